@@ -33,22 +33,22 @@ drivers=(confluent-kafka kazoo nats-py pymongo redis)
 
 # Filters for the names of the Rust tests that need each prerequisite.
 declare -A tests_that_need=(
-  [etcd]="against_etcd:: every_answer_to_every_user_is_etcds a_snapshot_of_an_etcd process_world::cluster:: an_unmodified_etcd"
+  [etcd]="against_etcd:: auth_responses_match_etcd a_snapshot_of_an_etcd process_world::cluster:: an_unmodified_etcd"
   [etcd-3.5.0]="etcdctl_3_5_0"
   [etcd-3.7.4]="rights::"
-  [python3]="ssh:: promises:: trees:: images:: network::faults:: network::link_ network::a_ workloads:: models:: extensions::a_ extensions::log_lines extensions::doctor work_in_python own_store:: composed_faults::"
-  [go]="models:: work_in_go a_toy_in_go"
-  [fuse]="the_keys_of_a_crash_test combinations:: crash:: reference_store:: ssh:: promises::a_kill_ promises::commands_ images:: process_world::disks:: triggers:: a_node_with_a_bad_disk on_a_disk_that_forgets"
-  [tun]="combinations:: ssh:: of_an_ordinary_user network::a_ network::the_ network::without_ network::link_ on_the_private_network"
+  [python3]="ssh:: promises:: trees:: images:: network::faults:: network::link_ network::partition_ workloads:: models:: extensions::fenced_ extensions::broken_ extensions::custom_ extensions::log_lines extensions::doctor work_in_python own_store:: composed_faults::"
+  [go]="models:: work_in_go go_template_passes"
+  [fuse]="the_keys_of_a_crash_test combinations:: crash:: reference_store:: ssh:: promises::kill_ promises::commands_ images:: process_world::disks:: triggers:: killed_disk_server disk_faults_block_puts survive_kill_on_volatile_disk"
+  [tun]="combinations:: ssh:: of_an_ordinary_user network::partition_ network::rerun_ network::without_ network::link_ on_the_private_network"
   [postgres]="sql::postgresql sql::logins::postgresql sql::replication::postgresql sql::setup::postgresql sql::every_workload"
   [mariadbd]="sql::mariadb sql::logins::mariadb sql::replication::mariadb sql::setup::mariadb"
   [sshd]="ssh::"
-  [root]="another_user an_ordinary_user images:: nothing_outlives_a_killed_tribunal"
+  [root]="another_user an_ordinary_user images:: killed_tribunal_leaves_no_processes"
   [docker-sandbox]="compose::under_docker"
   [podman-sandbox]="compose::under_podman"
   [check-jsonschema]="reference::schema_validates"
   [histories]="verdicts_match_knossos"
-  [port-2379]="every_way_to_start_an_etcd a_folder_is_served_again"
+  [port-2379]="every_etcd_invocation_style data_survives_server_restart"
 )
 
 has() {

@@ -55,7 +55,7 @@ fn nightly_shards_finish_before_ci_timeout() {
 
 /// Changes from forks run without the project's variables, so the file itself must contain the address.
 #[test]
-fn the_examples_contain_the_address_of_the_repository() {
+fn ci_examples_hardcode_repository_url() {
     assert!(example("gitlab.yml").contains("TRIBUNAL_SOURCE: https://"));
     assert!(!example("github.yml").contains("vars."));
 }

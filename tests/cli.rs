@@ -98,7 +98,7 @@ fn unwritable_directory_exits_4_before_start() {
 }
 
 #[test]
-fn lists_print_one_name_first_on_each_line() {
+fn list_output_starts_each_line_with_name() {
     for (what, expected) in [
         (
             "workloads",
@@ -337,7 +337,7 @@ fn run_directory_can_be_rechecked_and_rerun() {
 /// A planted bug in virtual time, where the result depends only on
 /// the seed, is a finding, and `--expect-fail` swaps the exit codes.
 #[test]
-fn a_planted_bug_is_a_finding_with_its_files() {
+fn planted_bug_produces_finding_and_report_files() {
     let folder = tempfile::tempdir().expect("a folder");
     let runs = folder.path().display().to_string();
     let arguments = [
@@ -513,7 +513,7 @@ const LOST: &str = r#"{"format":"tribunal-history","version":2}
 "#;
 
 #[test]
-fn follow_checks_history_of_strings_to_its_end() {
+fn follow_checks_entire_kv_history() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.jsonl").display().to_string();
     std::fs::write(&path, LOST).expect("writes");
@@ -535,7 +535,7 @@ fn follow_checks_history_of_strings_to_its_end() {
 }
 
 #[test]
-fn a_history_has_the_same_verdict_in_every_form() {
+fn verdict_is_same_in_every_export_format() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = |name: &str| folder.path().join(name).display().to_string();
     std::fs::write(path("first.jsonl"), STALE).expect("writes");
@@ -596,7 +596,7 @@ fn broken_pipe_does_not_panic() {
 }
 
 #[test]
-fn a_history_that_does_not_fit_into_the_memory_is_inconclusive() {
+fn exceeding_memory_limit_is_inconclusive() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.edn");
     let row = |number: u32, kind: &str| format!("{{:process 0, :type :{kind}, :f :write, :value {number}}}\n");

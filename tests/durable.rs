@@ -188,7 +188,7 @@ fn same_as_recovered(log: &DurableLog, image: &Image, case: &str) {
 }
 
 #[test]
-fn the_reader_agrees_with_the_stores_own_recovery() {
+fn durable_log_reader_matches_store_recovery() {
     let mut work = (0, 0, 0);
     for seed in 1..=20 {
         let mut simulation = Simulation::new(Settings {

@@ -51,7 +51,7 @@ fn diagram_texts<'a>(page: &'a str, class: &str) -> Vec<&'a str> {
 }
 
 #[test]
-fn a_cycle_is_a_graph_with_the_steps_that_form_its_edges() {
+fn cycle_finding_is_drawn_as_dependency_graph() {
     let txn = |client, steps: Value| (client, 1, "txn", steps.clone(), steps, None);
     let skew = [
         txn(0, json!([["r", "<x>", []], ["r", "z", []], ["append", "y", 1]])),
@@ -73,7 +73,7 @@ fn a_cycle_is_a_graph_with_the_steps_that_form_its_edges() {
 }
 
 #[test]
-fn a_watch_shows_the_revision_that_it_missed_and_only_its_own_events() {
+fn watch_finding_shows_missed_revision_and_only_relevant_events() {
     let put = |revision: u64| {
         let input = json!({"key": "k5", "value": revision.to_string()});
         (0, 1, "put", input, json!({}), Some(revision))
@@ -115,7 +115,7 @@ fn lost_elements_are_shown_on_the_node_that_acknowledged_them() {
 }
 
 #[test]
-fn two_holders_of_a_lock_overlap() {
+fn lock_finding_shows_overlapping_holders() {
     let grant = |client| {
         (
             client,

@@ -39,7 +39,7 @@ const STALE: &str = "[{:process 0, :type :invoke, :f :write, :value 1}
  {:process 1, :type :ok, :f :read, :value 1}]";
 
 #[test]
-fn a_foreign_history_gets_the_same_report_as_a_run() {
+fn imported_history_gets_full_report() {
     let folder = tempfile::tempdir().expect("a folder");
     let (code, output) = check(folder.path(), &[], STALE);
     assert_eq!(code, 1, "{}", String::from_utf8_lossy(&output.stderr));
@@ -93,7 +93,7 @@ fn detects_transactions_and_checks_requested_model() {
 }
 
 #[test]
-fn a_specification_that_is_not_inferred_must_be_named() {
+fn ambiguous_history_requires_spec_flag() {
     let folder = tempfile::tempdir().expect("a folder");
     let queue = "{:process 0, :type :invoke, :f :enqueue, :value 1}\n{:process 0, :type :ok, :f :enqueue, :value 1}
 {:process 0, :type :invoke, :f :dequeue, :value nil}\n{:process 0, :type :ok, :f :dequeue, :value 1}";
@@ -108,7 +108,7 @@ fn a_specification_that_is_not_inferred_must_be_named() {
 }
 
 #[test]
-fn a_broken_foreign_history_is_refused_by_line_and_column() {
+fn malformed_history_error_has_line_and_column() {
     let folder = tempfile::tempdir().expect("a folder");
     let broken = STALE.replace("2}\n {:process 1", "2)\n {:process 1");
     let (code, output) = check(folder.path(), &[], &broken);
@@ -131,7 +131,7 @@ fn rejected_operation_has_line_and_column() {
 
 /// Like Knossos' own model, this assumes that the registers are 0 at first.
 #[test]
-fn several_registers_are_recognised() {
+fn infers_multi_register_specification() {
     let folder = tempfile::tempdir().expect("a folder");
     let history = |seen: i64| {
         format!(
@@ -160,7 +160,7 @@ fn accepts_initial_state_for_history() {
 }
 
 #[test]
-fn a_history_is_read_from_standard_input_or_from_the_folder_of_a_test() {
+fn reads_history_from_stdin_or_jepsen_test_directory() {
     let folder = tempfile::tempdir().expect("a folder");
     let path = folder.path().join("history.edn");
     std::fs::write(&path, STALE).expect("writes");
@@ -233,7 +233,7 @@ fn printed(arguments: &[&str], content: &str) -> (i32, String) {
 }
 
 #[test]
-fn a_model_of_elle_that_is_not_checked_names_the_closest_ones() {
+fn unsupported_elle_model_error_suggests_closest_models() {
     let (code, text) = printed(&["--consistency", "monotonic-atomic-view"], "[0 :invoke :read nil]");
     assert!(
         code == 64 && text.contains("read-committed, which is weaker, and read-atomic"),
@@ -261,7 +261,7 @@ fn ambiguous_lock_values_require_specification() {
 }
 
 #[test]
-fn a_finding_names_a_client_as_the_file_does() {
+fn finding_uses_client_ids_from_input_file() {
     let table = "client,op,value,start,end,status\n4,write,1,1,2,timeout\n4,write,2,3,4,ok\n4,read,,5,6,ok\n";
     let (code, text) = printed(&[], table);
     assert!(
@@ -282,7 +282,7 @@ fn sessions_without_times_are_not_checked_against_real_time() {
 }
 
 #[test]
-fn the_mapping_in_an_error_can_be_edited_and_passed_back() {
+fn mapping_suggested_in_error_is_accepted_by_mapping_flag() {
     let table = "client,op,key,value,start,end,status\n1,put,k,a,1,2,ok\n1,put,k,b,3,4,shed\n2,get,k,a,5,6,ok\n";
     let (code, text) = printed(&[], table);
     assert!(code == 64 && text.contains("history:3:1: it is unclear"), "{text}");
@@ -299,7 +299,7 @@ fn the_mapping_in_an_error_can_be_edited_and_passed_back() {
 }
 
 #[test]
-fn a_finding_has_the_times_and_lines_of_the_file() {
+fn finding_uses_times_and_line_numbers_from_input_file() {
     let table = "client,op,value,start,end\n1,write,7,10,20\n1,write,8,30,40\n2,read,7,55,60\n";
     let (_, text) = printed(&["--json"], table);
     for expected in ["at time 55", "15 time units", "lines 2, 3 and 4"] {

@@ -39,7 +39,7 @@ fn assert_warns(directory: &TempDir, line: &str, expected: &[&str]) {
 }
 
 #[test]
-fn run_warns_once_and_not_about_recorded_settings() {
+fn run_warns_once_per_ignored_flag_and_not_on_rerun() {
     let directory = tempdir().expect("a directory");
     let line = format!("{SIMULATION} -w append --value-bytes 9 --keys 2 --repeat 2 --quiet");
     assert_warns(&directory, &line, &["--value-bytes"]);
@@ -64,7 +64,7 @@ fn flags_replace_the_settings_of_a_run_directory() {
 }
 
 #[test]
-fn simulate_and_list_warn() {
+fn simulate_and_list_warn_about_ignored_flags() {
     let directory = tempdir().expect("a directory");
     let line = "simulate --seeds 1..2 --nodes 1 --rate 20 --time-limit 1s --nemesis none --nemesis-interval 1s";
     assert_warns(&directory, line, &["--nemesis-interval"]);
@@ -72,7 +72,7 @@ fn simulate_and_list_warn() {
 }
 
 #[test]
-fn campaign_warns_if_no_case_of_a_table_uses_a_key() {
+fn campaign_warns_about_key_unused_by_all_cases() {
     let directory = tempdir().expect("a directory");
     let file = "
         [[runs]]

@@ -97,7 +97,7 @@ fn every_page_is_in_the_table_of_contents() {
 
 /// The first command in the readme, which people type after cloning, must start a run.
 #[test]
-fn the_readme_begins_with_a_run() {
+fn first_readme_command_starts_run() {
     let readme = fs::read_to_string(root().join("README.md")).expect("README.md");
     let first = readme.lines().find(|line| line.starts_with("cargo "));
     let command = first.and_then(|line| line.split('#').next()).map(str::trim);

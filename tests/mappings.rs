@@ -28,7 +28,7 @@ fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &st
 }
 
 #[test]
-fn printed_mapping_settles_in_one_round() {
+fn suggested_mapping_resolves_all_errors_at_once() {
     let mut many_errors = "client,op,key,value,start,end,error\n0,put,x,1,0,5,\n0,get,x,1,6,7,\n".to_owned();
     many_errors.extend((10..200).map(|time| format!("1,get,x,,{time},{time},proposal {time} dropped\n")));
     let contradiction = include_str!("data/histories/rejected-timeout.csv");
@@ -62,7 +62,7 @@ fn printed_mapping_settles_in_one_round() {
 }
 
 #[test]
-fn default_for_errors_leaves_timeouts_indeterminate() {
+fn wildcard_outcome_mapping_leaves_timeouts_indeterminate() {
     for (error, code, verdict) in [("E17", 1, "FAIL"), ("request timed out", 0, "PASS")] {
         let history = format!("client,op,key,value,start,end,error\n1,put,x,1,0,5,{error}\n2,get,x,1,6,7,\n");
         assert_result(&[("h", &history)], "h --mapping outcomes.'*'='fail'", code, verdict);
@@ -111,7 +111,7 @@ fn merged_files_keep_their_clients_apart() {
 }
 
 #[test]
-fn messages_name_what_was_not_understood_or_checked() {
+fn output_reports_unrecognized_and_unchecked_operations() {
     for (rows, code, phrase) in [
         (
             "1,write,1,0,1,ok\n1,read,1,2,3,ok\n1,scan,,4,5,ok",
@@ -135,7 +135,7 @@ fn messages_name_what_was_not_understood_or_checked() {
 }
 
 #[test]
-fn final_marks_are_read_or_asked_about() {
+fn final_read_column_is_parsed_or_reported_as_ambiguous() {
     for (column, mark, code, phrase) in [
         ("final?", "1", 1, "diverged"),
         ("final?", "Yes", 1, "diverged"),
@@ -151,7 +151,7 @@ fn final_marks_are_read_or_asked_about() {
 }
 
 #[test]
-fn ignored_offsets_and_partitions_are_asked_about() {
+fn unmapped_offset_and_partition_columns_are_reported() {
     let skipped = "client,op,key,value,offset,from_offset,start,end\n1,send,o,7,0,,0,1\n1,send,o,8,1,,2,3\n\
                    2,poll,o,\"[[1,8]]\",,0,4,5\n3,poll,o,\"[[0,7],[1,8]]\",,0,4,5\n";
     assert_result(&[("h", skipped)], "h", 64, "may be the requested offset");

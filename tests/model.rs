@@ -90,7 +90,7 @@ impl Project {
 }
 
 #[test]
-fn a_model_gets_sensitivity_a_small_counterexample_and_a_picture() {
+fn custom_model_report_has_sensitivity_counterexample_and_diagram() {
     let Some(project) = Project::new("pass") else { return };
     let report = project.report("valid", &[]);
     assert_eq!(report["verdict"]["outcome"], "pass");
@@ -184,7 +184,7 @@ fn a_model_that_floods_its_output_is_a_harness_error() {
 }
 
 #[test]
-fn a_model_that_changes_its_answer_is_a_harness_error() {
+fn inconsistent_model_responses_are_harness_error() {
     // It is wrong only once, in a way that would reverse the verdict.
     for (history, wrong) in [("valid", 0), ("invalid", 29)] {
         let once = format!(
@@ -219,7 +219,7 @@ fn an_operation_without_the_partition_field_is_rejected() {
 }
 
 #[test]
-fn a_report_directory_does_not_start_the_model_that_it_names() {
+fn rechecking_report_directory_does_not_run_recorded_model() {
     let Some(project) = Project::new("open('started', 'w')") else {
         return;
     };
@@ -233,7 +233,7 @@ fn a_report_directory_does_not_start_the_model_that_it_names() {
 }
 
 #[test]
-fn model_infers_table_values_and_hints_at_other_shapes() {
+fn model_check_infers_csv_values_and_hints_at_shape_mismatch() {
     let stack = "if function == 'stash': return [((state or []) + [args['value']], None)]\n    \
                  if function == 'top': return [(state, state[-1] if state else None)]";
     let Some(project) = Project::new(stack) else { return };

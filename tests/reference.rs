@@ -55,7 +55,7 @@ fn generated_pages_and_schemas_are_up_to_date() {
 }
 
 #[test]
-fn a_stale_page_is_named_and_regenerated() {
+fn stale_reference_page_is_reported_and_regenerated() {
     let copy = tempfile::tempdir().expect("a directory");
     let copied = Command::new("cp")
         .arg("-r")

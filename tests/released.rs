@@ -26,13 +26,13 @@ const _: fn() = is_eq::<tribunal_store::kv::Kv>;
 fn is_eq<T: Eq>() {}
 
 #[test]
-fn needs_leader_takes_a_selection() {
+fn released_needs_leader_function_accepts_select() {
     assert!(needs_leader(&Select::Leader { otherwise: NodeId(1) }));
     assert!(!needs_leader(&Select::All));
 }
 
 #[test]
-fn bring_copies_a_run_directory() {
+fn released_bring_function_copies_run_directory() {
     let folder = tempfile::tempdir().expect("a folder");
     let from = folder.path().join("from");
     let to = folder.path().join("new/to");

@@ -29,7 +29,7 @@ fn error_of(directory: &Path, words: &str, url: &str) -> String {
 }
 
 #[test]
-fn misplaced_url_is_rejected_without_password() {
+fn misplaced_url_error_omits_password() {
     let directory = TempDir::new().unwrap();
     for words in [
         "check URL",

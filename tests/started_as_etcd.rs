@@ -107,7 +107,7 @@ fn folder() -> TempDir {
 
 /// Every way to start etcd also starts this server, which then accepts a write.
 #[test]
-fn every_way_to_start_an_etcd_starts_a_server() {
+fn server_starts_with_every_etcd_invocation_style() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     if !is_free() {
         return;
@@ -171,7 +171,7 @@ fn every_way_to_start_an_etcd_starts_a_server() {
 }
 
 #[test]
-fn a_folder_is_served_again() {
+fn data_survives_server_restart() {
     let _port = PORT.lock().unwrap_or_else(PoisonError::into_inner);
     if !is_free() {
         return;
@@ -188,7 +188,7 @@ fn a_folder_is_served_again() {
 }
 
 #[test]
-fn versions_are_printed_and_unknown_flags_refused() {
+fn prints_version_and_rejects_unknown_flags() {
     let run = |words: &[&str]| {
         let output = Command::new(env!("CARGO_BIN_EXE_tribunal"))
             .arg("node")
@@ -255,7 +255,7 @@ fn a_data_directory_of_etcd_is_rejected_and_left_unchanged() {
 
 /// The usual requests of load balancers, Prometheus and shell scripts.
 #[test]
-fn http_has_health_metrics_and_the_api_as_json() {
+fn http_serves_health_metrics_and_json_api() {
     const ADDRESS: &str = "127.83.42.1:2379";
     let words =
         format!("--data-dir D --listen-client-urls http://{ADDRESS} --listen-peer-urls http://127.83.42.1:2380");

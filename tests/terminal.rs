@@ -128,7 +128,7 @@ fn the_verdict_is_the_last_line() {
 }
 
 #[test]
-fn verbosity_and_color_are_chosen_anywhere_on_the_line() {
+fn verbosity_and_color_flags_work_in_any_position() {
     let project = Project::new();
     let quiet = project.run("-q check stale");
     assert_eq!((quiet.code, quiet.out.lines().count(), quiet.err.as_str()), (1, 2, ""));
@@ -222,7 +222,7 @@ fn rerun_starts_a_recorded_program_only_with_trust() {
 }
 
 #[test]
-fn checking_a_history_does_not_contradict_the_failure_of_its_run() {
+fn passing_check_mentions_that_original_run_failed() {
     let project = Project::new();
     let run = project.run("run --world simulation --seed 1 --defect ack-before-quorum --duration 5");
     assert_eq!(run.code, 1, "{}", run.out);
@@ -236,7 +236,7 @@ fn checking_a_history_does_not_contradict_the_failure_of_its_run() {
 }
 
 #[test]
-fn a_busy_port_is_reported_before_any_address() {
+fn port_in_use_fails_before_printing_url() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = listener.local_addr().expect("an address").port();
     let ended = Project::new().run(&format!("explore serve --port {port}"));
@@ -317,7 +317,7 @@ fn mistaken_usage_is_rejected_with_suggestion() {
 }
 
 #[test]
-fn old_names_run_the_same_test_and_files_keep_them() {
+fn legacy_fault_names_produce_identical_schedule() {
     let project = Project::new();
     let histories = ["wall-jump,cut-file", "wall-clock-jump,truncate-file"].map(|faults| {
         project.run(&format!(
@@ -332,7 +332,7 @@ fn old_names_run_the_same_test_and_files_keep_them() {
 }
 
 #[test]
-fn replay_of_interrupted_run_does_not_blame_its_files() {
+fn replay_of_interrupted_run_succeeds_with_notice() {
     let project = Project::new();
     project.run("run --world simulation --seed 1 --time-limit 1 --nemesis none");
     let edit = |name: &str, from: &str, to: &str| {
@@ -351,7 +351,7 @@ fn replay_of_interrupted_run_does_not_blame_its_files() {
 }
 
 #[test]
-fn rerun_and_shrink_take_the_newest_run() {
+fn rerun_and_shrink_default_to_latest_run() {
     let project = Project::new();
     project.run("check valid");
     project.run("run --world simulation --seed 1 --defect lock-held-twice --time-limit 2 --nemesis none");

@@ -211,7 +211,7 @@ fn crate_dependencies_match_architecture() {
 }
 
 #[test]
-fn each_crate_obeys_the_common_lints() {
+fn every_crate_inherits_workspace_lints() {
     for (name, manifest) in members() {
         let inherits = manifest
             .get("lints")
@@ -283,7 +283,7 @@ fn features(arguments: &[&str]) -> BTreeSet<String> {
 
 /// If a dev-dependency enables another feature of a crate, `cargo test` compiles it again, and everything above it.
 #[test]
-fn tests_reuse_the_dependencies_of_the_build() {
+fn dev_dependencies_enable_no_extra_features() {
     let build = features(&["--edges=normal,build"]);
     let test = features(&["--edges=normal,build,dev", "--workspace"]);
     assert!(build.len() > 100, "only {} packages were listed", build.len());
@@ -306,7 +306,7 @@ fn no_crate_limits_the_log_level_at_compile_time() {
 /// Text from elsewhere is escaped in one function, which everything printed must pass. The only exceptions are data:
 /// exported histories, and the results that a process returns to its parent.
 #[test]
-fn the_command_line_prints_in_one_place() {
+fn cli_prints_only_through_output_module() {
     let may_print = [
         "src/cli/console/output.rs",
         "src/cli/check/export.rs",
@@ -490,7 +490,7 @@ fn only_the_verdict_layer_creates_a_pass() {
 }
 
 #[test]
-fn every_built_in_property_is_tested_from_both_sides() {
+fn every_built_in_property_has_positive_and_negative_tests() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a source file");
     let runner = sources().into_iter().filter(|path| path.starts_with("runner/src"));
     let code: String = runner.map(|path| read(&path).replace([' ', '\n'], "")).collect();
@@ -503,13 +503,13 @@ fn every_built_in_property_is_tested_from_both_sides() {
     let names: Vec<&str> = rows.filter_map(|row| Some(row.trim().split_once(": ")?.0)).collect();
     assert!(names.len() > 30, "{names:?}");
     for name in names {
-        let call = format!("BuiltIn::{name}.assert_both_sides(");
+        let call = format!("BuiltInProperty::{name}.assert_expected_outcomes(");
         assert!(code.contains(&call), "no test calls {call}...)");
     }
 }
 
 #[test]
-fn only_resolve_changes_a_run_spec() {
+fn only_resolve_module_mutates_run_spec() {
     // A test shares its `RunSpec` through an `Arc`, so a change needs a copy or one of these calls.
     let changes = ["mut RunSpec", "mut spec", "Arc::make_mut", "Arc::get_mut"];
     for (path, lines) in runner_code() {
@@ -545,7 +545,7 @@ fn every_test_file_is_run() {
 }
 
 #[test]
-fn nothing_is_unfinished_or_ignored() {
+fn sources_have_no_todo_macros_or_ignored_tests() {
     let banned = [
         ["to", "do!("].concat(),
         ["unimple", "mented!("].concat(),

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-fn every_history_gets_its_right_verdict() {
+fn sample_histories_get_expected_verdicts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/histories");
     let runs = tempfile::tempdir().expect("a folder");
     let table = fs::read_to_string(folder.join("verdicts.tsv")).expect("the table");

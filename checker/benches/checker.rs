@@ -44,11 +44,11 @@ fn main() {
         "history", "operations", "steps", "shortest", "processor", "memory"
     );
     if wanted("porcupine") {
-        porcupine();
+        bench_porcupine_histories();
     }
     if wanted("online") {
-        online();
-        online_all();
+        bench_online_from_disk();
+        bench_online_in_memory();
     }
     for operations in [10_000, 100_000, 1_000_000] {
         for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
@@ -61,12 +61,12 @@ fn main() {
                 seed: 9,
             };
             if wanted(&name) {
-                from_events(&name, operations, "list-append", &list_transactions(&shape));
+                bench_full_check(&name, operations, "list-append", &list_transactions(&shape));
             }
             let name = format!("events of etcd-kv, {operations}, 20 clients, 1 % info, {wrong:?}");
             if wanted(&name) {
                 let events = events_with_revisions(&revisions(&shape));
-                from_events(&name, operations, "etcd-kv", &events);
+                bench_full_check(&name, operations, "etcd-kv", &events);
             }
             let name = format!("events of 100 registers, {operations}, 20 clients, 1 % info, {wrong:?}");
             if wanted(&name) {
@@ -76,7 +76,7 @@ fn main() {
                     Ok::<_, Infallible>(())
                 });
                 made.unwrap_or_else(|never| match never {});
-                from_events(&name, operations, "register", &events);
+                bench_full_check(&name, operations, "register", &events);
             }
         }
     }
@@ -84,11 +84,11 @@ fn main() {
         for (kind, names) in [("kv", 100), ("set", 100), ("fifo-queue", 0), ("mutex", 1)] {
             let name = format!("events of {kind}, {operations}, 20 clients, 1 % info");
             if wanted(&name) {
-                from_events(&name, operations, kind, &world(kind, names, operations));
+                bench_full_check(&name, operations, kind, &generate_events(kind, names, operations));
             }
         }
     }
-    for (clients, info, operations) in shapes() {
+    for (clients, info, operations) in benchmark_shapes() {
         for wrong in [Wrong::Nothing, Wrong::Stale, Wrong::Lost] {
             let shape = Shape {
                 operations,
@@ -108,29 +108,29 @@ fn main() {
             };
             let different = name("register, different values");
             if wanted(&different) {
-                report(&different, &different_values(&shape));
+                bench_history(&different, &different_values(&shape));
             }
             let five = name("register, five values");
             if operations <= 10_000 && wanted(&five) {
-                report(&five, &five_values(&shape));
+                bench_history(&five, &five_values(&shape));
             }
             let keys = name("kv, 100 keys");
             if wanted(&keys) {
-                report(&keys, &hundred_keys(&shape));
+                bench_history(&keys, &hundred_keys(&shape));
             }
             let numbered = name("etcd-kv, 100 keys with revisions");
             if wanted(&numbered) {
-                with_revisions(&numbered, &shape);
+                bench_revision_check(&numbered, &shape);
             }
             let lists = name("kv, 10 lists");
             if operations <= 10_000 && wanted(&lists) {
-                report(&lists, &ten_lists(&shape));
+                bench_history(&lists, &ten_lists(&shape));
             }
         }
     }
 }
 
-fn shapes() -> impl Iterator<Item = (usize, u32, usize)> {
+fn benchmark_shapes() -> impl Iterator<Item = (usize, u32, usize)> {
     [1_000, 10_000, 100_000, 1_000_000].into_iter().flat_map(|operations| {
         [5, 20, 100]
             .into_iter()
@@ -145,7 +145,7 @@ const TIME_MAX: Duration = Duration::from_secs(60);
 const AGAIN_MAX: Duration = Duration::from_secs(3);
 
 /// Returns the verdict on all objects, including certificates.
-fn checked<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
+fn decide_all_objects<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
     let mut budget = Budget::new(u64::MAX, Some(TIME_MAX), 8 << 30);
     let Decisions { decisions, engines } = decide(&by_key(history), &mut budget);
     let mut verdict = "valid";
@@ -163,10 +163,10 @@ fn checked<S: Spec>(history: &[Entry<S>]) -> (&'static str, u64, String) {
     (verdict, budget.steps_used(), engines)
 }
 
-fn report<S: Spec>(name: &str, history: &[Entry<S>]) {
+fn bench_history<S: Spec>(name: &str, history: &[Entry<S>]) {
     let before = memory_kib("VmRSS:");
-    reset_peak();
-    let (verdict, times) = timed(|| checked(black_box(history)));
+    reset_peak_memory();
+    let (verdict, times) = time_repeatedly(|| decide_all_objects(black_box(history)));
     let memory = memory_kib("VmHWM:").zip(before).map_or_else(
         || "?".to_owned(),
         |(peak, before)| format!("{} KiB", peak.saturating_sub(before)),
@@ -175,22 +175,22 @@ fn report<S: Spec>(name: &str, history: &[Entry<S>]) {
     println!(
         "{name:<60} {:>9} {steps:>9} {:>11} {:>11} {memory:>10}  {verdict} by {engines}",
         history.len(),
-        millis(times.shortest),
-        millis(times.processor)
+        format_millis(times.shortest),
+        format_millis(times.processor)
     );
 }
 
 /// The duration of a measured call.
-struct Times {
+struct CallDurations {
     shortest: Duration,
     /// The average CPU time, or wall-clock time if the system does not provide it.
     processor: Duration,
 }
 
 /// Runs `once` five times, or as often as fits into a few seconds.
-fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
+fn time_repeatedly<T>(mut once: impl FnMut() -> T) -> (T, CallDurations) {
     let begun = Instant::now();
-    let busy = processor_time();
+    let busy = thread_cpu_time();
     let mut shortest = Duration::MAX;
     let mut runs = 0;
     loop {
@@ -201,23 +201,23 @@ fn timed<T>(mut once: impl FnMut() -> T) -> (T, Times) {
         if runs < 5 && begun.elapsed() < AGAIN_MAX {
             continue;
         }
-        let processor = match processor_time().zip(busy) {
+        let processor = match thread_cpu_time().zip(busy) {
             Some((now, before)) => now - before,
             None => begun.elapsed(),
         };
         let processor = processor / runs;
-        return (result, Times { shortest, processor });
+        return (result, CallDurations { shortest, processor });
     }
 }
 
 /// Returns the CPU time of this thread, if the system provides it, in ticks of some milliseconds.
-fn processor_time() -> Option<Duration> {
+fn thread_cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     stat.split(' ').next()?.parse().ok().map(Duration::from_nanos)
 }
 
 /// Returns the CPU time of all threads, including those that have ended, in ticks of 10 ms.
-fn processor_time_of_all() -> Option<Duration> {
+fn process_cpu_time() -> Option<Duration> {
     let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
     // The name may contain anything. After it come the state and ten numbers.
     let mut numbers = stat.rsplit(')').next()?.split_whitespace().skip(11);
@@ -225,17 +225,17 @@ fn processor_time_of_all() -> Option<Duration> {
     Some(Duration::from_millis(10 * (ticks()? + ticks()?)))
 }
 
-fn millis(time: Duration) -> String {
+fn format_millis(time: Duration) -> String {
     format!("{:.3} ms", time.as_secs_f64() * 1e3)
 }
 
 /// Checks all keys of one store by the revisions in its responses.
-fn with_revisions(name: &str, shape: &Shape) {
+fn bench_revision_check(name: &str, shape: &Shape) {
     let history = revisions(shape);
     let entries: Vec<_> = history.iter().collect();
     let before = memory_kib("VmRSS:");
-    reset_peak();
-    let (verdict, times) = timed(|| match revision_order::decide(&entries, true, u64::MAX) {
+    reset_peak_memory();
+    let (verdict, times) = time_repeatedly(|| match revision_order::decide(&entries, true, u64::MAX) {
         // The certificate was verified by the engine.
         Verdict::Linearizable(_) => "valid",
         Verdict::Conflict(_) => "invalid",
@@ -249,20 +249,20 @@ fn with_revisions(name: &str, shape: &Shape) {
         "{name:<60} {:>9} {:>9} {:>11} {:>11} {memory:>10}  {verdict} by revisions",
         entries.len(),
         "",
-        millis(times.shortest),
-        millis(times.processor)
+        format_millis(times.shortest),
+        format_millis(times.processor)
     );
 }
 
 /// Measures everything from the events to the verdict and its explanation.
-fn from_events(name: &str, operations: usize, specification: &str, events: &[Event]) {
+fn bench_full_check(name: &str, operations: usize, specification: &str, events: &[Event]) {
     let options = Options {
         owns_store: true,
         ..Options::default()
     };
     let before = memory_kib("VmRSS:");
-    reset_peak();
-    let (result, times) = timed(|| check(specification, black_box(events), &options).expect("well formed"));
+    reset_peak_memory();
+    let (result, times) = time_repeatedly(|| check(specification, black_box(events), &options).expect("well formed"));
     let verdict = match result.findings.first() {
         Some(finding) => format!("invalid: {}", finding.class),
         None => "valid".to_owned(),
@@ -274,14 +274,14 @@ fn from_events(name: &str, operations: usize, specification: &str, events: &[Eve
     println!(
         "{name:<60} {operations:>9} {:>9} {:>11} {:>11} {memory:>10}  {verdict} by {}",
         "",
-        millis(times.shortest),
-        millis(times.processor),
+        format_millis(times.shortest),
+        format_millis(times.processor),
         result.engine
     );
 }
 
 /// Checks each file separately, and prints the sum of the best of five runs, like the reference figures.
-fn porcupine() {
+fn bench_porcupine_histories() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/porcupine");
     for (kind, extension) in [("jepsen", "log"), ("kv", "txt")] {
         let mut files: Vec<_> = std::fs::read_dir(folder.join(kind))
@@ -293,8 +293,8 @@ fn porcupine() {
         let times: Vec<Duration> = files
             .iter()
             .map(|file| match kind {
-                "jepsen" => best_of_five::<CasRegister>(file),
-                _ => best_of_five::<Kv>(file),
+                "jepsen" => best_of_five_check_time::<CasRegister>(file),
+                _ => best_of_five_check_time::<Kv>(file),
             })
             .collect();
         let sum: Duration = times.iter().sum();
@@ -308,13 +308,13 @@ fn porcupine() {
     }
 }
 
-fn best_of_five<S: Recorded>(file: &Path) -> Duration {
+fn best_of_five_check_time<S: Recorded>(file: &Path) -> Duration {
     let events = read_any(file).expect("a committed history").events;
     let operations = pair(&events).expect("importers pair");
     let entries = entries::<S>(&operations).expect("operations of the specification").done;
     let once = || {
         let begun = Instant::now();
-        black_box(checked(black_box(&entries)));
+        black_box(decide_all_objects(black_box(&entries)));
         begun.elapsed()
     };
     (0..5).map(|_| once()).min().unwrap_or_default()
@@ -322,7 +322,7 @@ fn best_of_five<S: Recorded>(file: &Path) -> Duration {
 
 /// Follows a binary history on disk from the first to the last byte: a million operations, or the number in
 /// `TRIBUNAL_ONLINE`. The memory is that of the whole process.
-fn online() {
+fn bench_online_from_disk() {
     let operations = std::env::var("TRIBUNAL_ONLINE").map_or(1_000_000, |number| number.parse().expect("a number"));
     let path = std::env::temp_dir().join(format!("tribunal-online-{}.bin", std::process::id()));
     for (keys, clients, info, wrong) in [
@@ -345,9 +345,9 @@ fn online() {
             .and_then(|()| writer.finish().map(drop))
             .expect("a file that can be written");
         let size = std::fs::metadata(&path).map_or(0, |data| data.len());
-        reset_peak();
+        reset_peak_memory();
         let begun = Instant::now();
-        let busy = processor_time_of_all();
+        let busy = process_cpu_time();
         let mut reader = Reader::open(&path).expect("the file just written");
         let mut zones = Zones::<Register>::default();
         let mut found = None;
@@ -359,9 +359,7 @@ fn online() {
         });
         read.expect("the file just written");
         let time = begun.elapsed();
-        let processor = processor_time_of_all()
-            .zip(busy)
-            .map_or(time, |(now, before)| now - before);
+        let processor = process_cpu_time().zip(busy).map_or(time, |(now, before)| now - before);
         let verdict = match (found, zones.followed().given_up) {
             (Some(violation), _) => format!("invalid at event {}", violation.seq),
             (None, 0) => "valid".to_owned(),
@@ -381,7 +379,7 @@ fn online() {
 }
 
 /// Follows events of every other kind in memory: a tenth as many.
-fn online_all() {
+fn bench_online_in_memory() {
     let operations =
         std::env::var("TRIBUNAL_ONLINE").map_or(1_000_000, |number| number.parse().expect("a number")) / 10;
     for (kind, names) in [
@@ -392,7 +390,7 @@ fn online_all() {
         ("unique-ids", 1),
         ("etcd-kv", 100),
     ] {
-        let events = world(kind, names, operations);
+        let events = generate_events(kind, names, operations);
         let mut follow = follow(kind).expect("every kind is followed");
         let begun = Instant::now();
         for event in &events {
@@ -411,7 +409,7 @@ fn online_all() {
 }
 
 /// Generates the history of 20 clients on objects of this kind, with 1 % indeterminate operations.
-fn world(kind: &'static str, names: u64, operations: usize) -> Vec<Event> {
+fn generate_events(kind: &'static str, names: u64, operations: usize) -> Vec<Event> {
     let run = worlds::Run {
         kind,
         operations,
@@ -434,6 +432,6 @@ fn memory_kib(name: &str) -> Option<u64> {
 }
 
 /// Resets the peak memory, if the system allows it.
-fn reset_peak() {
+fn reset_peak_memory() {
     let _ = std::fs::write("/proc/self/clear_refs", "5");
 }

@@ -6,7 +6,7 @@ use tribunal_history::Event;
 use tribunal_history::operation::pair;
 
 use crate::invariants::{Invariant as _, TotalQueue};
-use crate::maelstrom::{self, Counter, Eventual, Guarantee as _, Register, Set};
+use crate::maelstrom::{self, Counter, EventualConvergence, Guarantee as _, Register, Set};
 
 /// The name of eventual consistency in flags and files, which is also the id of its property.
 pub const EVENTUAL: &str = maelstrom::EVENTUAL.0;
@@ -14,9 +14,9 @@ pub const EVENTUAL: &str = maelstrom::EVENTUAL.0;
 /// A one-line summary of eventual consistency.
 pub const SUMMARY: &str = "sets, counters and registers: reads may be stale, but replicas converge and lose nothing";
 
-const COUNTER: &str = Eventual::<Counter>::NAME;
-const REGISTER: &str = Eventual::<Register>::NAME;
-const SET: &str = Eventual::<Set>::NAME;
+const COUNTER: &str = EventualConvergence::<Counter>::NAME;
+const REGISTER: &str = EventualConvergence::<Register>::NAME;
+const SET: &str = EventualConvergence::<Set>::NAME;
 
 /// Returns the specification that checks the objects of another one for eventual consistency, if there is one.
 pub fn eventual_specification(specification: &str) -> Option<&'static str> {
@@ -42,7 +42,7 @@ pub fn missing(specification: &str, events: &[Event]) -> usize {
         SET => maelstrom::count_unconverged_keys::<Set>(&operations),
         COUNTER => maelstrom::count_unconverged_keys::<Counter>(&operations),
         REGISTER => maelstrom::count_unconverged_keys::<Register>(&operations),
-        TotalQueue::NAME => TotalQueue::missing(operations),
+        TotalQueue::NAME => TotalQueue::count_undelivered_values(operations),
         _ => 0,
     }
 }

@@ -11,8 +11,8 @@ use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::entries::read;
-use crate::explain::{Anomaly, capitalize, client, draw, seconds};
+use crate::entries::parse_erased_entries;
+use crate::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
 use crate::objects::{check_objects, check_paired_operations};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, reader, restore};
@@ -32,7 +32,7 @@ const SHORT_MAX: usize = 500;
 const SHOWN_MAX: usize = 6;
 
 /// Checks the bounds, and linearizability as far as the options ask for it.
-pub(crate) fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_counter_history(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     if options
         .consistency
         .is_some_and(|model| model != Consistency::Linearizable)
@@ -100,7 +100,7 @@ fn check_reads_within_bounds(
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let reader = reader::<Counter>();
-    let entries = read(reader, operations)?;
+    let entries = parse_erased_entries(reader, operations)?;
     let partitions = entries.partitions();
     let mut verdict = HistoryVerdict {
         partitions: partitions.len(),
@@ -112,25 +112,25 @@ fn check_reads_within_bounds(
         engine: "bounds".to_owned(),
         ..HistoryVerdict::from_counts(Counter::NAME, model.nearest(), operations)
     };
-    verdict.detail = verdict.counts();
+    verdict.detail = verdict.describe_counts();
     let violations = partitions
         .iter()
         .filter_map(|partition| Some((partition, first_out_of_bounds_read(partition, operations)?)));
     let violations: Vec<_> = violations.collect();
     let count = violations.len();
     for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
-        let finding = anomaly.finding(model.name(), events, partition.entries.len(), |id| {
-            draw(reader, &operations[id])
+        let finding = anomaly.into_finding(model.name(), events, partition.entries.len(), |id| {
+            to_drawn_operation(reader, &operations[id])
         });
         verdict.findings.push(finding);
     }
     match count {
-        0 if verdict.reads == 0 => verdict.conclude(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
-        0 => verdict.conclude(
+        0 if verdict.reads == 0 => verdict.set_outcome(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
+        0 => verdict.set_outcome(
             Outcome::Pass,
             "every read is within the bounds that the increments allow",
         ),
-        _ => verdict.conclude(
+        _ => verdict.set_outcome(
             Outcome::Fail,
             &format!("a read is out of bounds on {}", format_key_count(count)),
         ),
@@ -148,7 +148,7 @@ struct LowerBound {
 
 /// Sums of the additions so far.
 #[derive(Clone, Copy, Default)]
-struct Sums {
+struct AdditionSums {
     /// Positive and negative additions that were acknowledged.
     acknowledged: [i128; 2],
     /// Positive and negative additions that began.
@@ -167,7 +167,7 @@ fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation])
         moments.extend(entry.end.map(|end| (end, true, index)));
     }
     moments.sort_unstable();
-    let mut sums = Sums::default();
+    let mut sums = AdditionSums::default();
     // The highest read, and the highest sum of indeterminate additions that a read needed.
     let mut highest = LowerBound::default();
     let mut needed = LowerBound::default();
@@ -202,8 +202,8 @@ fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation])
                     floor
                 };
                 if !(floor.value..=most).contains(&sum) {
-                    let anomaly = describe(&entries, operations, index, (sum, floor, most));
-                    return Some(anomaly.on(partition.key.as_ref()));
+                    let anomaly = out_of_bounds_anomaly(&entries, operations, index, (sum, floor, most));
+                    return Some(anomaly.with_key(partition.key.as_ref()));
                 }
                 for (floor, value) in [(&mut highest, sum), (&mut needed, sum - sums.certain)] {
                     if value > floor.value {
@@ -221,7 +221,7 @@ fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation])
 }
 
 /// Describes the read at `index`, which returned `sum`.
-fn describe(
+fn out_of_bounds_anomaly(
     entries: &[Entry<Counter>],
     operations: &[Operation],
     index: usize,
@@ -241,7 +241,7 @@ fn describe(
     shown.extend([read].into_iter().chain(earlier).map(|entry| entry.id));
     let (class, why) = match earlier.map(|earlier| &operations[earlier.id]) {
         Some(earlier) => {
-            let who = client(earlier);
+            let who = describe_client(earlier);
             let at = seconds(earlier.completed_ns.unwrap_or_default());
             let why = format!(
                 "{who} had read {} at {at}, so with the increments since then it was at least {}",
@@ -275,7 +275,7 @@ fn describe(
         }
     };
     let operation = &operations[read.id];
-    let who = capitalize(&client(operation));
+    let who = capitalize(&describe_client(operation));
     let at = seconds(operation.invoked_ns);
     Anomaly::new(
         class,

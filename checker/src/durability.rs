@@ -22,9 +22,9 @@ use tribunal_history::{
     AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
 };
 
-use crate::explain::{Anomaly, client, labelled, seconds};
+use crate::explain::{Anomaly, describe_client, labelled, seconds};
 use crate::invariants::bank::for_each_balance;
-use crate::spec::fields::{self, brief};
+use crate::spec::fields::{self, abbreviate_value};
 
 /// The id of the property.
 pub const ID: &str = "durability";
@@ -46,7 +46,7 @@ pub struct Durability {
 /// successful final read.
 pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     let rule = loss_finder_for(specification)?;
-    let phases = RunPhases::of(events)?;
+    let phases = RunPhases::from_events(events)?;
     let operations = pair(events).ok()?;
     let LostWrites { due, lost, mut shown } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
@@ -80,10 +80,10 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     };
     shown.sort_by_key(|anomaly| anomaly.shown.first().copied());
     let findings = shown.into_iter().take(FINDINGS_MAX).map(|anomaly| {
-        let draw = |index: usize| labelled(&operations[index], label(&operations[index]));
+        let draw = |index: usize| labelled(&operations[index], operation_label(&operations[index]));
         anomaly
             .with_confirmation(true)
-            .finding(ID, events, operations.len(), draw)
+            .into_finding(ID, events, operations.len(), draw)
     });
     Some(Durability {
         findings: findings.collect(),
@@ -104,7 +104,7 @@ pub fn is_part_of(specification: &str) -> bool {
 
 /// Returns true if [`check`] would fail on these operations, which may differ from those in `events`.
 pub(crate) fn is_violated(specification: &str, events: &[Event], operations: &[Operation]) -> bool {
-    let losses = || loss_finder_for(specification)?(operations, RunPhases::of(events)?);
+    let losses = || loss_finder_for(specification)?(operations, RunPhases::from_events(events)?);
     losses().is_some_and(|losses| !losses.shown.is_empty())
 }
 
@@ -129,7 +129,7 @@ struct RunPhases {
 }
 
 impl RunPhases {
-    fn of(events: &[Event]) -> Option<Self> {
+    fn from_events(events: &[Event]) -> Option<Self> {
         let begin = |wanted: &dyn Fn(Phase) -> bool| {
             events.iter().find_map(|event| match event {
                 Event::Phase(event) if wanted(event.phase) => Some(event.seq),
@@ -205,7 +205,9 @@ fn find_lost_elements(operations: &[Operation], phases: RunPhases) -> Option<Los
                     describe_acknowledgement(write)
                 );
                 let anomaly = Anomaly::new(AnomalyClass::LostWrite, [index, *read], sentence);
-                losses.shown.push(anomaly.on(Some(key).filter(|key| !key.is_null())));
+                losses
+                    .shown
+                    .push(anomaly.with_key(Some(key).filter(|key| !key.is_null())));
             }
         }
     }
@@ -219,8 +221,8 @@ fn element_accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)
         ("add", true) => Vec::from_iter(operation.input.get("value").map(|element| (key, element))),
         ("read", false) => vec![(key, &operation.output)],
         ("txn", _) => {
-            let steps = fields::steps(if writes { &operation.input } else { &operation.output });
-            let steps = steps.unwrap_or_default().iter().filter_map(fields::step);
+            let steps = fields::transaction_steps(if writes { &operation.input } else { &operation.output });
+            let steps = steps.unwrap_or_default().iter().filter_map(fields::split_step);
             let steps = steps.filter(|(function, ..)| (*function != "r") == writes);
             steps.map(|(_, key, value)| (key, value)).collect()
         }
@@ -236,7 +238,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
     let mut overwritten_by: HashMap<(&str, &Value), usize> = HashMap::new();
     let mut deleted = HashSet::new();
     for (index, operation) in operations.iter().enumerate() {
-        let key = fields::key(operation);
+        let key = fields::operation_key(operation);
         if matches!(operation.function.as_str(), "delete" | "remove") {
             deleted.insert(key);
         }
@@ -259,7 +261,10 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
     }
     let mut by_key: BTreeMap<&str, Vec<(usize, &Operation)>> = BTreeMap::new();
     for (index, read) in phases.final_reads(operations) {
-        by_key.entry(fields::key(read)).or_default().push((index, read));
+        by_key
+            .entry(fields::operation_key(read))
+            .or_default()
+            .push((index, read));
     }
     for (key, reads) in by_key.iter().filter(|(key, _)| !deleted.contains(*key)) {
         let newer = |(index, read): &(usize, &Operation)| Some((*overwritten_by.get(&(*key, &read.output))?, *index));
@@ -279,7 +284,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         );
         losses.lost += 1;
         let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
-        losses.shown.push(anomaly.on(Some(key)));
+        losses.shown.push(anomaly.with_key(Some(key)));
     }
     (!by_key.is_empty()).then_some(losses)
 }
@@ -320,7 +325,10 @@ fn find_lost_additions(operations: &[Operation], phases: RunPhases) -> Option<Lo
 
 /// Checks accounts against the balances that were read before the first transfer.
 fn find_lost_transfers(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
-    let transfers: Vec<Transfer> = operations.iter().filter_map(|one| Transfer::of(one, phases)).collect();
+    let transfers: Vec<Transfer> = operations
+        .iter()
+        .filter_map(|one| Transfer::from_operation(one, phases))
+        .collect();
     let first = operations.iter().find(|operation| operation.function == "transfer");
     let is_opening = |read: &&Operation| {
         read.ending == Ending::Ok
@@ -333,7 +341,9 @@ fn find_lost_transfers(operations: &[Operation], phases: RunPhases) -> Option<Lo
     // Each account alone, and all from each one on: the workload moves money toward the later accounts, so that losses
     // add up instead of canceling out.
     let groups = (0..accounts.len()).flat_map(|at| [&accounts[at..=at], &accounts[at..]]);
-    let groups: Vec<_> = groups.map(|group| (group, Inflow::of(group, &transfers))).collect();
+    let groups: Vec<_> = groups
+        .map(|group| (group, AccountInflow::from_transfers(group, &transfers)))
+        .collect();
     let mut losses = LostWrites {
         due: transfers.iter().filter(|transfer| transfer.is_due).count(),
         ..LostWrites::default()
@@ -368,7 +378,7 @@ fn find_lost_transfers(operations: &[Operation], phases: RunPhases) -> Option<Lo
             group.iter().join(", "),
             inflow.least,
             inflow.most,
-            client(read),
+            describe_client(read),
         );
         shown = Some(Anomaly::new(class, [index], sentence));
     }
@@ -388,7 +398,7 @@ struct Transfer {
 }
 
 impl Transfer {
-    fn of(operation: &Operation, phases: RunPhases) -> Option<Self> {
+    fn from_operation(operation: &Operation, phases: RunPhases) -> Option<Self> {
         let value = operation
             .input
             .get("value")
@@ -404,7 +414,7 @@ impl Transfer {
 
 /// The money that transfers move into a group of accounts.
 #[derive(Default)]
-struct Inflow {
+struct AccountInflow {
     /// The sum of the transfers that are due.
     due: i128,
     /// The bounds that the other transfers leave.
@@ -412,8 +422,8 @@ struct Inflow {
     most: i128,
 }
 
-impl Inflow {
-    fn of(group: &[&String], transfers: &[Transfer]) -> Self {
+impl AccountInflow {
+    fn from_transfers(group: &[&String], transfers: &[Transfer]) -> Self {
         let mut inflow = Self::default();
         for transfer in transfers {
             let direction = i128::from(group.contains(&&transfer.to)) - i128::from(group.contains(&&transfer.from));
@@ -439,20 +449,20 @@ fn parse_balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
 /// Names the client of a write and the time of its acknowledgement.
 fn describe_acknowledgement(write: &Operation) -> String {
     let time = seconds(write.completed_ns.unwrap_or(write.invoked_ns));
-    format!("{} and acknowledged at {time}", client(write))
+    format!("{} and acknowledged at {time}", describe_client(write))
 }
 
 /// Describes an operation, which may be a transaction.
-fn label(operation: &Operation) -> String {
+fn operation_label(operation: &Operation) -> String {
     if operation.function != "txn" {
-        return fields::label(operation);
+        return fields::describe_with_result(operation);
     }
-    let steps = fields::steps(&operation.output).unwrap_or_default();
+    let steps = fields::transaction_steps(&operation.output).unwrap_or_default();
     let mut steps = steps
         .iter()
-        .filter_map(fields::step)
+        .filter_map(fields::split_step)
         .map(|(function, key, value)| match function {
-            "r" => format!("r {key} → {}", brief(value)),
+            "r" => format!("r {key} → {}", abbreviate_value(value)),
             _ => format!("{function} {key} {value}"),
         });
     steps.join(", ")

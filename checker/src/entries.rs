@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::{Ending, Operation};
 
 use crate::linearizability::by_key;
-use crate::linearizability::keys::by_parts;
+use crate::linearizability::keys::map_chunks_in_parallel;
 use crate::spec::erased::Reader;
 use crate::spec::{Entry, Erased, ParseOperation, Partition, Recorded, Spec};
 
@@ -46,7 +46,10 @@ pub fn entries<S: Recorded>(operations: &[Operation]) -> Result<Entries<S>, Pars
 }
 
 /// Reads the operations with the reader of any specification.
-pub(crate) fn read(reader: &dyn Reader, operations: &[Operation]) -> Result<Entries<Erased>, ParseOperation> {
+pub(crate) fn parse_erased_entries(
+    reader: &dyn Reader,
+    operations: &[Operation],
+) -> Result<Entries<Erased>, ParseOperation> {
     parse_entries_with(operations, &|operation| {
         let (op, ret) = reader.parse(operation)?;
         Ok(ParsedOperation {
@@ -72,7 +75,7 @@ fn parse_entries_with<S: Spec>(
     operations: &[Operation],
     read: &(impl Fn(&Operation) -> Result<ParsedOperation<S>, ParseOperation> + Sync),
 ) -> Result<Entries<S>, ParseOperation> {
-    let mut parts = by_parts(operations, |first, part| parse_chunk(first, part, read)).into_iter();
+    let mut parts = map_chunks_in_parallel(operations, |first, part| parse_chunk(first, part, read)).into_iter();
     let mut all = parts.next().unwrap_or_else(|| Ok(Entries::default()))?;
     for part in parts {
         let mut part = part?;

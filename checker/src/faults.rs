@@ -7,7 +7,7 @@ use tribunal_history::{Event, FaultKind, NemesisAction};
 use crate::running_extrema::PrefixMax;
 
 /// Returns the sequence numbers at which each matching fault started and stopped; `u64::MAX` if it never stopped.
-pub fn spans(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64, u64)> {
+pub fn fault_intervals(events: &[Event], matches: impl Fn(FaultKind) -> bool) -> Vec<(u64, u64)> {
     let mut spans: Vec<(u64, u64)> = Vec::new();
     // By step of the schedule: the index of its span.
     let mut open: BTreeMap<u32, usize> = BTreeMap::new();
@@ -35,7 +35,7 @@ impl Periods {
     }
 
     /// Returns true if a period overlaps the time between two sequence numbers.
-    pub fn overlap(&self, from: u64, to: u64) -> bool {
-        self.0.before(to).is_some_and(|end| end >= from)
+    pub fn overlaps(&self, from: u64, to: u64) -> bool {
+        self.0.max_before(to).is_some_and(|end| end >= from)
     }
 }

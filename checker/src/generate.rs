@@ -143,7 +143,7 @@ pub fn revisions(shape: &Shape) -> Vec<Entry<EtcdKv>> {
 /// Passes the events of a history like that of [`different_values`], but of `keys` registers, to `sink` one after
 /// another without holding them, so it can have any length. Values are different on all keys together.
 pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> Result<(), E>) -> Result<(), E> {
-    struct Open {
+    struct OpenOperation {
         process: ProcessId,
         op: register::Op,
         ret: Option<register::Ret>,
@@ -153,7 +153,7 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
     let mut store: Store<Register> = Store::new();
     let mut past = store.clone();
     let mut is_planted = shape.wrong == Wrong::Nothing;
-    let mut open: Vec<Option<Open>> = (0..shape.clients).map(|_| None).collect();
+    let mut open: Vec<Option<OpenOperation>> = (0..shape.clients).map(|_| None).collect();
     let mut processes: Vec<u32> = (0..shape.clients as u32).collect();
     let mut next_process = shape.clients as u32;
     let mut begun = 0;
@@ -180,10 +180,10 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                 busy += 1;
                 let process = ProcessId(processes[client]);
                 let request = recorded_request(&op);
-                open[client] = Some(Open { process, op, ret: None });
+                open[client] = Some(OpenOperation { process, op, ret: None });
                 invocation(Seq(seq), seq * 1_000, process, 1 + (client % 3) as u16, request)
             }
-            Some(Open { process, op, ret: None }) => {
+            Some(OpenOperation { process, op, ret: None }) => {
                 let is_due = !is_planted && begun > shape.operations / 3 * 2 + 20 * shape.clients;
                 let is_indeterminate = random.percent(shape.info);
                 let ret = (!is_indeterminate || random.percent(50)).then(|| {
@@ -200,7 +200,7 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                     ret
                 });
                 if !is_indeterminate {
-                    open[client] = Some(Open { process, op, ret });
+                    open[client] = Some(OpenOperation { process, op, ret });
                     continue;
                 }
                 busy -= 1;
@@ -209,7 +209,7 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
                 next_process += 1;
                 Event::Info(completion(seq, process, None))
             }
-            Some(Open { process, ret, .. }) => {
+            Some(OpenOperation { process, ret, .. }) => {
                 busy -= 1;
                 Event::Ok(completion(seq, process, ret.as_ref()))
             }
@@ -222,7 +222,7 @@ pub fn stream<E>(shape: &Shape, keys: u64, mut sink: impl FnMut(&mut Event) -> R
 
 /// Returns the function and the input of a register's operation as recorded.
 fn recorded_request(op: &register::Op) -> (&'static str, Value) {
-    op.action.request().map(Value::clone).recorded(Some(&op.key))
+    op.action.as_request().map(Value::clone).recorded(Some(&op.key))
 }
 
 /// Returns the invocation of a request, which is a function and its input.
@@ -282,7 +282,7 @@ pub fn events_with_revisions(entries: &[Entry<EtcdKv>]) -> Vec<Event> {
             }
             _ => register::Ret::Written,
         });
-        entry.with((op, ret))
+        entry.with_operation((op, ret))
     };
     let revision = |entry: &Entry<EtcdKv>| entry.ret.as_ref()?.revision.map(|revision| Revision(revision as i64));
     register_events(entries.iter().map(|entry| (as_register(entry), revision(entry))))
@@ -320,7 +320,7 @@ impl Shape {
     /// Generates a history of this shape. `draw` makes the operations, given the current state of the object under `k`,
     /// or of the only object.
     pub fn history<S: Spec>(&self, mut draw: impl FnMut(&mut Draw, &S) -> S::Op) -> Vec<Entry<S>> {
-        struct Open<R> {
+        struct OpenOperation<R> {
             id: usize,
             ret: Option<R>,
         }
@@ -328,7 +328,7 @@ impl Shape {
         let mut store: Store<S> = Store::new();
         let mut past = store.clone();
         let mut is_planted = self.wrong == Wrong::Nothing;
-        let mut open: Vec<Option<Open<S::Ret>>> = (0..self.clients).map(|_| None).collect();
+        let mut open: Vec<Option<OpenOperation<S::Ret>>> = (0..self.clients).map(|_| None).collect();
         let mut busy = 0;
         let mut entries: Vec<Entry<S>> = Vec::with_capacity(self.operations);
         let fresh = S::default();
@@ -344,12 +344,12 @@ impl Shape {
                 None if entries.len() < self.operations => {
                     busy += 1;
                     let id = entries.len();
-                    open[client] = Some(Open { id, ret: None });
+                    open[client] = Some(OpenOperation { id, ret: None });
                     let held = store.get("k").or_else(|| store.get("")).unwrap_or(&fresh);
                     entries.push(Entry::indeterminate(id, draw(&mut random, held), now));
                 }
                 None => {}
-                Some(Open { id, ret: None }) => {
+                Some(OpenOperation { id, ret: None }) => {
                     let op = &entries[id].op;
                     let is_indeterminate = random.percent(self.info);
                     if is_indeterminate && random.percent(50) {
@@ -369,10 +369,10 @@ impl Shape {
                     if is_indeterminate {
                         busy -= 1;
                     } else {
-                        open[client] = Some(Open { id, ret: Some(ret) });
+                        open[client] = Some(OpenOperation { id, ret: Some(ret) });
                     }
                 }
-                Some(Open { id, ret }) => {
+                Some(OpenOperation { id, ret }) => {
                     busy -= 1;
                     entries[id].ret = ret;
                     entries[id].end = Some(now);

@@ -21,10 +21,10 @@ use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcom
 
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
-use crate::requests::parse::Call;
-use crate::requests::{Format, History};
+use crate::requests::parse::KvCall;
+use crate::requests::{History, RequestFormat};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
-use crate::spec::etcd_kv::Refusal;
+use crate::spec::etcd_kv::RejectionReason;
 use crate::spec::{Fields, ParseOperation};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 
@@ -55,9 +55,9 @@ struct Lease<'a> {
 }
 
 /// The recorded form of the workload's requests on keys.
-const FORMAT: Format = Format {
+const FORMAT: RequestFormat = RequestFormat {
     parse: |operation| Ok(to_kv_request(operation)),
-    describe,
+    describe: describe_operation,
 };
 
 /// Checks a history of the workload `lease`.
@@ -68,9 +68,9 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     ensure_supported_model(&[Consistency::Linearizable], SPECIFICATION, options)?;
     let operations = pair(events)?;
     let leases = group_by_lease(&operations)?;
-    let anomalies = anomalies(events, &operations, &leases, &lease_timer_resets(events))?;
-    let draw = |id| labelled(&operations[id], describe(&operations[id]));
-    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    let anomalies = find_anomalies(events, &operations, &leases, &lease_timer_resets(events))?;
+    let draw = |id| labelled(&operations[id], describe_operation(&operations[id]));
+    let finding = |anomaly: Anomaly| anomaly.into_finding(SPECIFICATION, events, operations.len(), draw);
     let count = |is: &dyn Fn(&Lease, &Operation) -> bool| -> usize {
         leases
             .iter()
@@ -119,29 +119,34 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
 pub use check as judge;
 
 /// Measures sensitivity, on the operations of one lease at a time.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
+pub(crate) fn measure_sensitivity(
+    events: &[Event],
+    each: usize,
+    _: &Options,
+) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let all = group_by_lease(&operations)?;
     let began = lease_timer_resets(events);
     let window = |at: usize| all[at].all.iter().map(|(_, one)| (*one).clone()).collect();
-    let is_violated = |window: &[Operation]| Ok(!anomalies(&[], window, &group_by_lease(window)?, &began)?.is_empty());
+    let is_violated =
+        |window: &[Operation]| Ok(!find_anomalies(&[], window, &group_by_lease(window)?, &began)?.is_empty());
     let errors: [windows::Injection; 2] = [
         (Mutation::StaleRead, inject_stale_read),
         (Mutation::LostAcknowledgement, inject_lost_lease),
     ];
-    windows::measure(all.len(), each, &window, &errors, &is_violated)
+    windows::measure_in_windows(all.len(), each, &window, &errors, &is_violated)
 }
 
 /// Makes a read return the state from before the key was attached.
 fn inject_stale_read(window: &mut [Operation]) -> Option<()> {
-    let look = windows::find(window, |one| one.function == "look" && one.output == Value::Bool(true))?;
+    let look = windows::find_injection_site(window, |one| one.function == "look" && one.output == Value::Bool(true))?;
     window[look].output = false.into();
     Some(())
 }
 
 /// Makes the store forget the lease after an acknowledged renewal.
 fn inject_lost_lease(window: &mut [Operation]) -> Option<()> {
-    let renewal = windows::find(window, |one| {
+    let renewal = windows::find_injection_site(window, |one| {
         one.function == "renew" && guaranteed_alive_until(one).is_some()
     })?;
     for later in window[renewal + 1..].iter_mut().filter(|one| one.ending == Ending::Ok) {
@@ -176,7 +181,7 @@ fn group_by_lease(operations: &[Operation]) -> Result<Vec<Lease<'_>>, ParseOpera
 }
 
 /// Returns the first violation of each class.
-fn anomalies(
+fn find_anomalies(
     events: &[Event],
     operations: &[Operation],
     leases: &[Lease],
@@ -220,7 +225,7 @@ fn anomalies(
         return Ok(anomalies);
     }
     // The model names a lost write. Any other disagreement with it mostly repeats a violation found above.
-    match History::new(events, operations, FORMAT)?.decide_sparse() {
+    match History::new(events, operations, FORMAT)?.find_sparse_history_violation() {
         Some(lost) if lost.class == AnomalyClass::LostWrite => anomalies.insert(0, lost),
         Some(other) if anomalies.iter().all(|one| one.class == AnomalyClass::LeaseNeverEnded) => {
             anomalies.insert(0, other)
@@ -231,19 +236,19 @@ fn anomalies(
 }
 
 /// Translates an operation to a request of the key-value API.
-fn to_kv_request(operation: &Operation) -> Option<Call> {
+fn to_kv_request(operation: &Operation) -> Option<KvCall> {
     let key = operation.input.get("key")?.as_text()?;
     let lease = operation.input.get("lease").and_then(Value::as_int).unwrap_or(0);
     match operation.function.as_str() {
-        "attach" | "write" => Some(Call::put(operation, key, String::new(), lease)),
-        "look" | "read" => Some(Call::exists(operation, key, operation.output.as_bool())),
+        "attach" | "write" => Some(KvCall::put(operation, key, String::new(), lease)),
+        "look" | "read" => Some(KvCall::existence_read(operation, key, operation.output.as_bool())),
         _ => None,
     }
 }
 
 /// Returns the lease that an operation concerns, if any.
 fn lease_of(operation: &Operation) -> Result<Option<i64>, ParseOperation> {
-    let fields = Fields::named(SPECIFICATION, operation);
+    let fields = Fields::with_specification_name(SPECIFICATION, operation);
     let lease = |value: &Value| value.get("lease").and_then(Value::as_int).map(Some);
     match operation.function.as_str() {
         "grant" if fields.is_done() => {
@@ -313,7 +318,7 @@ impl<'a> Lease<'a> {
             ("renew", Ending::Ok) => ttl_ns(operation) == Some(0),
             ("revoke", Ending::Ok) => true,
             ("attach" | "revoke", Ending::Fail) => {
-                operation.cause.as_ref().and_then(Refusal::of) == Some(Refusal::NoLease)
+                operation.cause.as_ref().and_then(RejectionReason::from_cause) == Some(RejectionReason::NoLease)
             }
             ("look", Ending::Ok) => {
                 operation.output == Value::Bool(false) && self.operations_before(operation).any(attaches)
@@ -475,7 +480,7 @@ impl<'a> Lease<'a> {
 }
 
 /// Describes an operation with its response in one line.
-fn describe(operation: &Operation) -> String {
+fn describe_operation(operation: &Operation) -> String {
     let answer = match (operation.function.as_str(), &operation.output) {
         ("grant", output) => output
             .get("lease")

@@ -21,7 +21,7 @@
 //! An element missing from a set needs no search: the addition and the read are the counterexample ([`elements`]).
 //!
 //! Objects whose operations do not name their values are reduced in other ways: to some of their parts
-//! ([`Spec::within`]), such as one element of a set, by dropping reads, and to the operations after the last moment at
+//! ([`Spec::restrict_to_parts`]), such as one element of a set, by dropping reads, and to the operations after the last moment at
 //! which only one state is possible (`late`). Where a write replaces the whole object, the part of the history that
 //! begins with it ([`window`]) is tried first. Strings lose the tokens that no read shows and those that have no part
 //! in the violation (`strings`).
@@ -95,7 +95,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
             steps: recorded.len() as u64,
         };
     }
-    let mut prover = Prover {
+    let mut prover = IllegalityProver {
         start: fresh.clone(),
         fresh: fresh.clone(),
         begins_with: None,
@@ -103,7 +103,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
         steps_max,
         budget: Budget::new(steps_max, Some(TIME_MAX.min(time_max)), u64::MAX),
     };
-    let of_set = chain::decide(&Partition::new(None, recorded).entries).and_then(Result::err);
+    let of_set = chain::decide_grow_only_set(&Partition::new(None, recorded).entries).and_then(Result::err);
     let few = of_set.or_else(|| shrink_queue_history(&mut prover, recorded));
     let recorded = few.as_deref().unwrap_or(recorded);
     let in_part = drop_object_parts(&mut prover, recorded);
@@ -113,7 +113,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
     let part = illegal_suffix(&mut prover, all);
     let all = part.as_deref().unwrap_or(all);
     let mut entries =
-        shortest_illegal_prefix_end(&mut prover, all).map_or_else(|| all.to_vec(), |end| prefix(all, end));
+        shortest_illegal_prefix_end(&mut prover, all).map_or_else(|| all.to_vec(), |end| history_prefix(all, end));
     if values_are_known(&entries) {
         let strong = entries.clone();
         entries = weaken_all(&mut prover, entries);
@@ -128,7 +128,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
     if !values_are_known(&entries) {
         entries = strings::drop_unobserved_writes(&mut prover, entries);
         entries = strings::drop_tokens(&mut prover, entries);
-        let mut late = late::late_starting_points(&entries, LATE_LEAST).into_iter();
+        let mut late = late::suffix_starting_points(&entries, LATE_LEAST).into_iter();
         // A few operations explain more than a state does.
         if entries.len() > READABLE
             && let Some(late) = late.find(|late| late.start == fresh || prover.proves_illegal(&late.entries))
@@ -153,7 +153,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
 }
 
 /// Runs the engines within a budget.
-struct Prover {
+struct IllegalityProver {
     /// State of the object before the entries.
     start: Erased,
     /// State of a new object.
@@ -167,7 +167,7 @@ struct Prover {
     budget: Budget,
 }
 
-impl Prover {
+impl IllegalityProver {
     /// Returns whether `entries` are proved to be illegal. An undecided search counts as no.
     fn proves_illegal(&mut self, entries: &[Entry]) -> bool {
         // Copying and indexing an entry costs about as much as this many steps.
@@ -232,7 +232,7 @@ pub fn smallest<T: Clone>(mut items: Vec<T>, mut fails: impl FnMut(&[T]) -> Opti
 
 /// Returns the operations on as few values of a queue as possible, without the indeterminate dequeues, if they are still
 /// illegal. Those can only have taken values that were not seen to come out, which are removed with them.
-fn shrink_queue_history(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn shrink_queue_history(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Vec<Entry>> {
     let passages = entries
         .iter()
         .map(|entry| Erased::passage(&entry.op, entry.ret.as_ref()));
@@ -268,7 +268,7 @@ fn shrink_queue_history(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<En
 
 /// Step 1. Returns the completion that ends the shortest illegal prefix; every longer prefix is illegal too. None if no
 /// operation is required.
-fn shortest_illegal_prefix_end(prover: &mut Prover, entries: &[Entry]) -> Option<u64> {
+fn shortest_illegal_prefix_end(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<u64> {
     let mut ends: Vec<u64> = entries.iter().filter_map(|entry| entry.end).collect();
     ends.sort_unstable();
     let mut low = 0;
@@ -276,7 +276,7 @@ fn shortest_illegal_prefix_end(prover: &mut Prover, entries: &[Entry]) -> Option
     // Invariant: the prefix of all ends before `high` is illegal; that of `low` is not known to be.
     while low + 1 < high {
         let middle = low.midpoint(high);
-        if prover.proves_illegal(&prefix(entries, ends[middle - 1])) {
+        if prover.proves_illegal(&history_prefix(entries, ends[middle - 1])) {
             high = middle;
         } else {
             low = middle;
@@ -286,7 +286,7 @@ fn shortest_illegal_prefix_end(prover: &mut Prover, entries: &[Entry]) -> Option
 }
 
 /// Returns the history as it was known right after the completion at `end`.
-pub(crate) fn prefix(entries: &[Entry], end: u64) -> Vec<Entry> {
+pub(crate) fn history_prefix(entries: &[Entry], end: u64) -> Vec<Entry> {
     entries
         .iter()
         .filter(|entry| entry.call < end)
@@ -311,7 +311,7 @@ fn values_are_known(entries: &[Entry]) -> bool {
 }
 
 /// Returns the entries without those of [`Class::Differs`], if they are still illegal.
-fn drop_failed_comparisons(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn drop_failed_comparisons(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Vec<Entry>> {
     let differs = |entry: &Entry| matches!(entry.class(), Class::Differs(_));
     if !entries.iter().any(differs) {
         return None;
@@ -322,7 +322,7 @@ fn drop_failed_comparisons(prover: &mut Prover, entries: &[Entry]) -> Option<Vec
 
 /// Returns an illegal part that begins with a write, if one is found. Where values are known, steps 1 to 3 find smaller
 /// ones.
-fn illegal_suffix(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn illegal_suffix(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Vec<Entry>> {
     if values_are_known(entries) {
         return None;
     }
@@ -338,11 +338,11 @@ fn illegal_suffix(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> 
 
 /// Returns the weaker form of an entry, if it has one.
 fn weakened_entry(entry: &Entry) -> Option<Entry> {
-    Erased::weaken(&entry.op, entry.ret.as_ref()).map(|weak| entry.with(weak))
+    Erased::weaken(&entry.op, entry.ret.as_ref()).map(|weak| entry.with_operation(weak))
 }
 
 /// Step 2, for all entries at once: right for most counterexamples, and cheap on a long history.
-fn weaken_all(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn weaken_all(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let weak: Vec<Entry> = entries
         .iter()
         .map(|entry| weakened_entry(entry).unwrap_or_else(|| entry.clone()))
@@ -351,7 +351,7 @@ fn weaken_all(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
 }
 
 /// Step 2, for all entries but the fewest that must keep their comparison.
-fn weaken_where_possible(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn weaken_where_possible(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let can = entries
         .iter()
         .positions(|entry| weakened_entry(entry).is_some())
@@ -367,7 +367,7 @@ fn weaken_where_possible(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry>
 }
 
 /// Step 3.
-fn drop_values(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn drop_values(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let named = |class: Class| [class.observed().cloned(), class.made().cloned()];
     let values = entries.iter().map(Entry::class).flat_map(named).flatten();
     let values = values.unique().collect();
@@ -401,13 +401,13 @@ fn restrict_to_values(entries: &[Entry], mut kept: BTreeSet<&Value>) -> Vec<Entr
 }
 
 /// Step 4.
-fn drop_reads(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn drop_reads(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
     drop_removable_entries(prover, entries, reads)
 }
 
 /// Returns the entries with as few as possible of those at the indexes in `can_go`, which are in order.
-fn drop_removable_entries(prover: &mut Prover, entries: Vec<Entry>, can_go: Vec<usize>) -> Vec<Entry> {
+fn drop_removable_entries(prover: &mut IllegalityProver, entries: Vec<Entry>, can_go: Vec<usize>) -> Vec<Entry> {
     prover.smallest_illegal_subset(can_go.clone(), |kept| {
         let stays = |index: &usize| kept.binary_search(index).is_ok() || can_go.binary_search(index).is_err();
         let stay = (0..entries.len()).filter(stays);
@@ -417,7 +417,7 @@ fn drop_removable_entries(prover: &mut Prover, entries: Vec<Entry>, can_go: Vec<
 
 /// Step 5. A comparison is restored if no maker of its expected value was dropped: then everything that was dropped
 /// could have been dropped with the comparison in place.
-fn restore_comparisons(prover: &mut Prover, entries: Vec<Entry>, strong: &[Entry]) -> Vec<Entry> {
+fn restore_comparisons(prover: &mut IllegalityProver, entries: Vec<Entry>, strong: &[Entry]) -> Vec<Entry> {
     let left: BTreeSet<usize> = entries.iter().map(|entry| entry.id).collect();
     let dropped: BTreeSet<Value> = strong
         .iter()
@@ -443,7 +443,7 @@ fn restore_comparisons(prover: &mut Prover, entries: Vec<Entry>, strong: &[Entry
 /// Step 6. A write is hidden if another one that took effect began after its end and ended before any read of its value
 /// began, not counting reads that ended before the write began. The last write of a value stays, to show where it came
 /// from.
-fn drop_overwritten_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+fn drop_overwritten_writes(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     let end = |entry: &Entry| entry.end.unwrap_or(u64::MAX);
     let classes: Vec<Class> = entries.iter().map(Entry::class).collect();
     let mut makers: Vec<(u64, u64)> = Vec::new();
@@ -466,16 +466,18 @@ fn drop_overwritten_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entr
         let (entry, Class::Write(value)) = (&entries[*index], &classes[*index]) else {
             return false;
         };
-        let first_found = finders.get(value).map_or(u64::MAX, |finders| finders.after(entry.call));
+        let first_found = finders
+            .get(value)
+            .map_or(u64::MAX, |finders| finders.min_after(entry.call));
         let is_last = last_made.get(value) == Some(&end(entry));
-        first_found == u64::MAX || !is_last && makers.after(end(entry)) < first_found
+        first_found == u64::MAX || !is_last && makers.min_after(end(entry)) < first_found
     };
     let hidden = (0..entries.len()).filter(is_hidden).collect();
     drop_removable_entries(prover, entries, hidden)
 }
 
 /// Restricts the entries to as few parts of the object as possible; none if it does not consist of several parts.
-fn drop_object_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry>> {
+fn drop_object_parts(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Vec<Entry>> {
     let parts: BTreeSet<Value> = entries
         .iter()
         .flat_map(|entry| Erased::parts(&entry.op, entry.ret.as_ref()))
@@ -488,7 +490,10 @@ fn drop_object_parts(prover: &mut Prover, entries: &[Entry]) -> Option<Vec<Entry
     let mut left: Option<Vec<Entry>> = None;
     let within = |entries: &[Entry], kept: &[Value]| -> Vec<Entry> {
         let kept: BTreeSet<Value> = kept.iter().cloned().collect();
-        entries.iter().filter_map(|entry| entry.within(&kept)).collect()
+        entries
+            .iter()
+            .filter_map(|entry| entry.restrict_to_parts(&kept))
+            .collect()
     };
     let kept = smallest(parts.into_iter().collect(), |kept| {
         (prover.steps < prover.steps_max).then(|| {

@@ -11,7 +11,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency::{self, Linearizable};
-use crate::entries::{Entries, entries, read};
+use crate::entries::{Entries, entries, parse_erased_entries};
 use crate::explain::{self, ErasedCase, phrase_if_nonzero};
 use crate::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::linearizability::{HardSpot, Partition};
@@ -29,7 +29,7 @@ pub(crate) fn check_objects(
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     if let Some(model) = options.consistency.filter(|model| model.is_weaker()) {
-        return weaker::check(reader, model, events, options);
+        return weaker::check_weak_model(reader, model, events, options);
     }
     ensure_supported_model(&Consistency::OF_OBJECTS, reader.name(), options)?;
     check_paired_operations(reader, events, &pair(events)?, options)
@@ -47,12 +47,17 @@ pub(crate) fn check_paired_operations(
         Some((_, decide)) => decide(operations, clock.clone())?,
         None => {
             let observes = |op: &erased::Op, ret: &erased::Ret| reader.observes(op, ret);
-            ObjectDecisions::new(&read(reader, operations)?, observes, decide, clock.clone())
+            ObjectDecisions::new(
+                &parse_erased_entries(reader, operations)?,
+                observes,
+                decide,
+                clock.clone(),
+            )
         }
     };
 
     let mut verdict = verdict_with_findings(reader, events, operations, options, &checked, &clock, &minimise_erased);
-    weaker::ties::check(reader, events, operations, &clock, &mut verdict)?;
+    weaker::ties::check_client_order(reader, events, operations, &clock, &mut verdict)?;
     Ok(verdict)
 }
 
@@ -109,7 +114,7 @@ pub(crate) fn verdict_with_findings(
             ));
             continue;
         }
-        verdict.findings.push(explain::explain(&ErasedCase {
+        verdict.findings.push(explain::explain_counterexample(&ErasedCase {
             events,
             operations,
             partition: &Partition::new(object.key.clone(), &object.entries),
@@ -122,7 +127,7 @@ pub(crate) fn verdict_with_findings(
     sort_by_number(&mut verdict.findings, |finding| {
         u64::from(finding.class == AnomalyClass::NotLinearizable)
     });
-    conclude(&mut verdict, illegal.len(), &open, &errors);
+    set_outcome_and_detail(&mut verdict, illegal.len(), &open, &errors);
     verdict
 }
 
@@ -236,14 +241,14 @@ impl ObjectDecision {
 }
 
 /// Sets the outcome and the detail. A violation outweighs an error of the checker, which outweighs everything else.
-fn conclude(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], errors: &[String]) {
+fn set_outcome_and_detail(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], errors: &[String]) {
     let verified = verdict.certificates_verified;
     let violated = match (illegal, verdict.partitions) {
         (_, 1) => "the history is not linearizable".to_owned(),
         (1, all) => format!("1 of {} is not linearizable", format_key_count(all)),
         (_, all) => format!("{} of {} are not linearizable", grouped(illegal), format_key_count(all)),
     };
-    verdict.detail = verdict.counts();
+    verdict.detail = verdict.describe_counts();
     if !verdict.findings.is_empty() {
         let key = |finding: &Finding| finding.key.clone();
         // If some keys are only counted, those without a known anomaly are counted too.
@@ -265,17 +270,17 @@ fn conclude(verdict: &mut HistoryVerdict, illegal: usize, open: &[String], error
         let named = phrase_if_nonzero(named.len(), |_| format!(": {named}"));
         let more = phrase_if_nonzero(unlisted, |n| format!(" and {} more", grouped(n)));
         let left = phrase_if_nonzero(open.len(), |n| format!("; {} undecided", grouped(n)));
-        verdict.conclude(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
+        verdict.set_outcome(Outcome::Fail, &format!("{violated}{named}{more}{left}"));
     } else if !errors.is_empty() {
         verdict.record_internal_disagreement(&errors.join("; "));
     } else if illegal > 0 {
-        verdict.conclude(Outcome::Fail, &violated);
+        verdict.set_outcome(Outcome::Fail, &violated);
     } else if !open.is_empty() {
         const SHOWN: usize = 3;
         let more = phrase_if_nonzero(open.len().saturating_sub(SHOWN), |n| format!("; and {n} more"));
-        verdict.conclude(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
+        verdict.set_outcome(Outcome::Unknown, &(open.iter().take(SHOWN).join("; ") + &more));
     } else if verdict.reads == 0 {
-        verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED);
+        verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED);
     } else {
         verdict.detail += &format!(
             "; {verified} verified by replay",

@@ -9,7 +9,8 @@ use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
 use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
 use crate::maelstrom::{
-    self, Broadcast, DurableLog, Echo, Eventual, GCounter, GSet, Guarantee, Kafka, Listing, PnCounter,
+    self, Broadcast, DurableLog, Echo, EventualConvergence, GCounter, GSet, Guarantee, Kafka, ListingGuarantee,
+    PnCounter,
 };
 use crate::objects::check_objects;
 use crate::online::{self, Follow};
@@ -20,7 +21,7 @@ use crate::spec::{
     CasRegister, Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Register, Set,
     UniqueIds, UnorderedQueue,
 };
-use crate::transactions::{self, Kind};
+use crate::transactions::{self, ObjectKind};
 use crate::verdict::{CheckError, HistoryVerdict, Options};
 use crate::{counters, leases, locks, requests, sets, watches};
 
@@ -37,7 +38,7 @@ pub struct Specification {
     pub(crate) check: CheckFn,
     /// Creates the online checker, if the specification has one.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
-    /// See [`sensitivity`](crate::sensitivity::sensitivity).
+    /// See [`measure_sensitivity`](crate::sensitivity::sensitivity).
     pub(crate) sensitivity: SensitivityFn,
     /// See [`Specification::property`].
     pub(crate) property: Option<(&'static str, &'static str)>,
@@ -74,7 +75,7 @@ const fn offline_specification(
     }
 }
 
-const fn specification<S: Recorded>() -> Specification {
+const fn linearizable_specification<S: Recorded>() -> Specification {
     Specification {
         follow: Some(online::generic_checker::<S>),
         sensitivity: sensitivity::of::<S>,
@@ -83,14 +84,14 @@ const fn specification<S: Recorded>() -> Specification {
 }
 
 const fn invariant_specification<I: invariants::Invariant>() -> Specification {
-    offline_specification(I::NAME, I::SUMMARY, Invariant, invariants::check::<I>)
+    offline_specification(I::NAME, I::SUMMARY, Invariant, invariants::check_invariant::<I>)
 }
 
 const fn guarantee_specification<G: Guarantee>() -> Specification {
     Specification {
-        sensitivity: maelstrom::sensitivity::<G>,
+        sensitivity: maelstrom::measure_sensitivity::<G>,
         property: Some(G::PROPERTY),
-        ..offline_specification(G::NAME, G::SUMMARY, Invariant, maelstrom::check::<G>)
+        ..offline_specification(G::NAME, G::SUMMARY, Invariant, maelstrom::check_guarantee::<G>)
     }
 }
 
@@ -103,21 +104,21 @@ static ALL: &[Specification] = &[
     guarantee_specification::<Broadcast>(),
     Specification {
         follow: Some(online::register_checker::<CasRegister>),
-        ..specification::<CasRegister>()
+        ..linearizable_specification::<CasRegister>()
     },
     invariant_specification::<CausalReverse>(),
     Specification {
-        check: counters::check,
-        ..specification::<Counter>()
+        check: counters::check_counter_history,
+        ..linearizable_specification::<Counter>()
     },
     guarantee_specification::<Echo>(),
     Specification {
         check: crate::revisions::check,
         sensitivity: sensitivity::measure_etcd,
-        ..specification::<EtcdKv>()
+        ..linearizable_specification::<EtcdKv>()
     },
     Specification {
-        sensitivity: requests::sensitivity,
+        sensitivity: requests::measure_sensitivity,
         ..offline_specification(
             requests::SPECIFICATION,
             requests::SUMMARY,
@@ -125,22 +126,22 @@ static ALL: &[Specification] = &[
             requests::check,
         )
     },
-    guarantee_specification::<Eventual<maelstrom::Counter>>(),
-    guarantee_specification::<Eventual<maelstrom::Register>>(),
-    guarantee_specification::<Eventual<maelstrom::Set>>(),
+    guarantee_specification::<EventualConvergence<maelstrom::Counter>>(),
+    guarantee_specification::<EventualConvergence<maelstrom::Register>>(),
+    guarantee_specification::<EventualConvergence<maelstrom::Set>>(),
     Specification {
         follow: Some(online::fifo_checker),
-        ..specification::<FifoQueue>()
+        ..linearizable_specification::<FifoQueue>()
     },
     guarantee_specification::<GCounter>(),
     guarantee_specification::<GSet>(),
     guarantee_specification::<Kafka>(),
     Specification {
         check: check_kv,
-        ..specification::<Kv>()
+        ..linearizable_specification::<Kv>()
     },
     Specification {
-        sensitivity: leases::sensitivity,
+        sensitivity: leases::measure_sensitivity,
         ..offline_specification(leases::SPECIFICATION, leases::SUMMARY, Linearizable, leases::check)
     },
     Specification {
@@ -150,11 +151,13 @@ static ALL: &[Specification] = &[
         check: transactions::check_lists,
         follow: None,
         property: None,
-        sensitivity: |events, each, options| sensitivity::transactions::measure(Kind::Lists, events, each, options),
+        sensitivity: |events, each, options| {
+            sensitivity::transactions::measure_transactions(ObjectKind::Lists, events, each, options)
+        },
     },
-    guarantee_specification::<Listing>(),
+    guarantee_specification::<ListingGuarantee>(),
     Specification {
-        sensitivity: locks::sensitivity,
+        sensitivity: locks::measure_sensitivity,
         ..offline_specification(locks::SPECIFICATION, locks::SUMMARY, Invariant, locks::check)
     },
     guarantee_specification::<DurableLog>(),
@@ -166,15 +169,15 @@ static ALL: &[Specification] = &[
     ),
     Specification {
         check: check_multi_register,
-        ..specification::<MultiRegister>()
+        ..linearizable_specification::<MultiRegister>()
     },
-    specification::<Mutex>(),
-    specification::<NamedMutex>(),
+    linearizable_specification::<Mutex>(),
+    linearizable_specification::<NamedMutex>(),
     guarantee_specification::<PnCounter>(),
-    specification::<ReentrantMutex>(),
+    linearizable_specification::<ReentrantMutex>(),
     Specification {
         follow: Some(online::register_checker::<Register>),
-        ..specification::<Register>()
+        ..linearizable_specification::<Register>()
     },
     Specification {
         name: transactions::RW_REGISTER,
@@ -183,12 +186,14 @@ static ALL: &[Specification] = &[
         check: transactions::check_registers,
         follow: None,
         property: None,
-        sensitivity: |events, each, options| sensitivity::transactions::measure(Kind::Registers, events, each, options),
+        sensitivity: |events, each, options| {
+            sensitivity::transactions::measure_transactions(ObjectKind::Registers, events, each, options)
+        },
     },
     Specification {
-        check: sets::check,
+        check: sets::check_set_history,
         follow: Some(online::set_checker),
-        ..specification::<Set>()
+        ..linearizable_specification::<Set>()
     },
     Specification {
         sensitivity: sensitivity::workloads::measure_queue,
@@ -196,11 +201,11 @@ static ALL: &[Specification] = &[
     },
     Specification {
         sensitivity: sensitivity::workloads::measure_unique_ids,
-        ..specification::<UniqueIds>()
+        ..linearizable_specification::<UniqueIds>()
     },
-    specification::<UnorderedQueue>(),
+    linearizable_specification::<UnorderedQueue>(),
     Specification {
-        sensitivity: watches::sensitivity,
+        sensitivity: watches::measure_sensitivity,
         ..offline_specification(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::check)
     },
 ];
@@ -247,12 +252,12 @@ pub fn check_under(
         }
         (Counter::NAME, ConsistencyModel::CounterBounds) => return counters::check_bounds(events, options),
         (_, ConsistencyModel::CounterBounds) => None,
-        (transactions::LIST_APPEND, _) => Some(Kind::Lists),
-        (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(Kind::Registers),
+        (transactions::LIST_APPEND, _) => Some(ObjectKind::Lists),
+        (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(ObjectKind::Registers),
         _ => None,
     };
     if let Some(kind) = kind {
-        return transactions::check_under(kind, events, model, options);
+        return transactions::check_extended_model(kind, events, model, options);
     }
     // The specification names its own models when it rejects one that it does not have.
     let other = if model == ConsistencyModel::CounterBounds {

@@ -16,7 +16,7 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 use crate::budget::{Budget, Limit};
 use crate::consistency::Consistency;
 use crate::entries::entries;
-use crate::explain::{Anomaly, client, draw, fault_context, seconds};
+use crate::explain::{Anomaly, describe_client, fault_context, seconds, to_drawn_operation};
 use crate::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Entry, HardSpot, Partition, brute};
@@ -83,7 +83,12 @@ fn verdict_with_counts(operations: &[Operation]) -> HistoryVerdict {
 }
 
 /// Completes the `counted` verdict of these entries with the outcome by their revisions.
-fn verdict(entries: &[&Entry<EtcdKv>], counted: HistoryVerdict, outcome: Outcome, detail: &str) -> HistoryVerdict {
+fn complete_verdict(
+    entries: &[&Entry<EtcdKv>],
+    counted: HistoryVerdict,
+    outcome: Outcome,
+    detail: &str,
+) -> HistoryVerdict {
     let observes = |entry: &&&Entry<EtcdKv>| {
         entry.is_required() && entry.ret.as_ref().is_some_and(|ret| EtcdKv::observes(&entry.op, ret))
     };
@@ -106,7 +111,7 @@ fn verdict(entries: &[&Entry<EtcdKv>], counted: HistoryVerdict, outcome: Outcome
 }
 
 /// Decides what [`check`] would decide, without an explanation.
-pub(crate) fn decisions(
+pub(crate) fn decide_partitions(
     partitions: &[erased::Partition<'_>],
     is_exclusive: bool,
     budget: &mut Budget,
@@ -163,12 +168,12 @@ impl RevisionCheck<'_> {
         }
     }
 
-    fn verdict(&self, outcome: Outcome, detail: &str) -> HistoryVerdict {
-        verdict(self.entries, verdict_with_counts(self.operations), outcome, detail)
+    fn verdict_with_outcome(&self, outcome: Outcome, detail: &str) -> HistoryVerdict {
+        complete_verdict(self.entries, verdict_with_counts(self.operations), outcome, detail)
     }
 
     fn passing_verdict(&self) -> HistoryVerdict {
-        let mut verdict = self.verdict(Outcome::Pass, "the revision order was verified by replay");
+        let mut verdict = self.verdict_with_outcome(Outcome::Pass, "the revision order was verified by replay");
         if verdict.reads == 0 {
             verdict.outcome = Outcome::Vacuous;
         }
@@ -198,12 +203,12 @@ impl RevisionCheck<'_> {
             }
             _ => "the revisions are inconsistent; it is unknown whether the values alone are linearizable",
         };
-        let mut verdict = self.verdict(Outcome::Fail, about_values);
+        let mut verdict = self.verdict_with_outcome(Outcome::Fail, about_values);
         if let Some(values) = values {
             verdict.engine = values.engine;
             verdict.steps += values.steps;
         }
-        verdict.findings.push(self.finding(conflict));
+        verdict.findings.push(self.conflict_to_finding(conflict));
         Ok(verdict)
     }
 
@@ -211,7 +216,7 @@ impl RevisionCheck<'_> {
     fn check_undecided(&self, why: &str) -> Result<HistoryVerdict, CheckError> {
         match self.check_values_only().transpose()? {
             Some(values) if values.outcome == Outcome::Fail => Ok(values),
-            _ => Ok(self.verdict(Outcome::Unknown, why)),
+            _ => Ok(self.verdict_with_outcome(Outcome::Unknown, why)),
         }
     }
 
@@ -236,12 +241,12 @@ impl RevisionCheck<'_> {
     }
 
     /// Describes the request and its times for people.
-    fn describe(&self, entry: u32) -> String {
+    fn describe_entry(&self, entry: u32) -> String {
         let operation = self.operation(entry);
         let begin = seconds(operation.invoked_ns);
         let label = EtcdKv::label(operation);
         let end = operation.completed_ns.map_or_else(|| "open".to_owned(), seconds);
-        format!("{label} by {} ({begin} to {end})", client(operation))
+        format!("{label} by {} ({begin} to {end})", describe_client(operation))
     }
 
     fn revision(&self, entry: u32) -> u64 {
@@ -249,7 +254,7 @@ impl RevisionCheck<'_> {
         ret.and_then(|ret| ret.revision).unwrap_or_default()
     }
 
-    fn finding(&self, conflict: &Conflict) -> Finding {
+    fn conflict_to_finding(&self, conflict: &Conflict) -> Finding {
         let (shown, sentence) = match *conflict {
             Conflict::SameRevision { one, other } => (
                 vec![one, other],
@@ -257,8 +262,8 @@ impl RevisionCheck<'_> {
                     "Two writes were acknowledged with the same revision, {}: {}, and {}. Each write must create \
                      its own revision.",
                     self.revision(one),
-                    self.describe(one),
-                    self.describe(other)
+                    self.describe_entry(one),
+                    self.describe_entry(other)
                 ),
             ),
             Conflict::Backwards { first, second } => (
@@ -266,9 +271,9 @@ impl RevisionCheck<'_> {
                 format!(
                     "The revision went backward: {} returned revision {}, but the later request {} returned \
                      revision {}{}.",
-                    self.describe(first),
+                    self.describe_entry(first),
                     self.revision(first),
-                    self.describe(second),
+                    self.describe_entry(second),
                     self.revision(second),
                     match self.revision(first) == self.revision(second) {
                         true => ", although it is a write and must create a new one",
@@ -280,7 +285,7 @@ impl RevisionCheck<'_> {
                 vec![shown_by],
                 format!(
                     "No request can have created revision {revision}, but {} returned revision {}.",
-                    self.describe(shown_by),
+                    self.describe_entry(shown_by),
                     self.revision(shown_by)
                 ),
             ),
@@ -290,18 +295,18 @@ impl RevisionCheck<'_> {
                 format!(
                     "The request {} returned revision {}, but its result does not match the writes up to that \
                      revision.",
-                    self.describe(entry),
+                    self.describe_entry(entry),
                     self.revision(entry)
                 ),
             ),
         };
         let key = |entry: &u32| self.operation(*entry).input.get("key").and_then(Value::as_text);
         let ids = shown.iter().map(|entry| self.entries[*entry as usize].id);
-        let draw = |id| draw(reader::<EtcdKv>(), &self.operations[id]);
+        let draw = |id| to_drawn_operation(reader::<EtcdKv>(), &self.operations[id]);
         let mut finding = Anomaly::new(AnomalyClass::RevisionContract, ids, sentence)
-            .on(shown.iter().map(key).all_equal_value().ok().flatten())
+            .with_key(shown.iter().map(key).all_equal_value().ok().flatten())
             .with_confirmation(self.is_directly_provable(conflict))
-            .finding("linearizable", self.events, self.entries.len(), draw);
+            .into_finding("linearizable", self.events, self.entries.len(), draw);
         // A revision is given with the response, so the faults up to the last one matter.
         let invocations = finding.operations.iter().map(|operation| operation.invoked_ns);
         let begun_ns = invocations.min().unwrap_or_default();

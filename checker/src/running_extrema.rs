@@ -15,7 +15,7 @@ impl PrefixMax {
     }
 
     /// Returns the greatest number before `moment`, if there is any.
-    pub fn before(&self, moment: u64) -> Option<u64> {
+    pub fn max_before(&self, moment: u64) -> Option<u64> {
         Some(self.0[..self.0.partition_point(|pair| pair.0 < moment)].last()?.1)
     }
 }
@@ -34,7 +34,7 @@ impl SuffixMin {
     }
 
     /// Returns the least number after `moment`; `u64::MAX` if there is none.
-    pub fn after(&self, moment: u64) -> u64 {
+    pub fn min_after(&self, moment: u64) -> u64 {
         let after = self.0.partition_point(|pair| pair.0 <= moment);
         self.0.get(after).map_or(u64::MAX, |pair| pair.1)
     }

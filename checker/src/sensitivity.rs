@@ -20,7 +20,7 @@ use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Phase, Seq};
 
 use crate::budget::Budget;
-use crate::entries::read;
+use crate::entries::parse_erased_entries;
 use crate::linearizability::rounds::{Decision, decide};
 use crate::linearizability::{Linearization, initial};
 pub use crate::registry::sensitivity;
@@ -78,7 +78,7 @@ pub struct Caught {
 }
 
 impl Caught {
-    pub(crate) fn none(mutation: Mutation) -> Self {
+    pub(crate) fn new(mutation: Mutation) -> Self {
         Self {
             mutation,
             tried: 0,
@@ -114,7 +114,7 @@ pub(crate) fn measure_etcd(
     options: &Options,
 ) -> Result<Option<Sensitivity>, CheckError> {
     measure_with_decider(reader::<EtcdKv>(), events, each, options, &|partitions, budget| {
-        revisions::decisions(partitions, options.owns_store, budget)
+        revisions::decide_partitions(partitions, options.owns_store, budget)
     })
 }
 
@@ -130,7 +130,7 @@ pub(crate) fn measure_with_decider(
 ) -> Result<Option<Sensitivity>, CheckError> {
     let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
-    let entries = read(reader, &operations)?;
+    let entries = parse_erased_entries(reader, &operations)?;
     let partitions = entries.partitions();
     let mut explained: Vec<LinearizedPartition<'_>> = Vec::with_capacity(partitions.len());
     let decisions = decide(&partitions, &mut budget);
@@ -205,7 +205,7 @@ fn run_injections(
     decide: &DecideFn<'_>,
     budget: &mut Budget,
 ) -> Caught {
-    let mut result = Caught::none(mutation);
+    let mut result = Caught::new(mutation);
     let total: usize = explained.iter().map(|one| one.order.len()).sum();
     if total == 0 || each == 0 {
         return result;

@@ -13,7 +13,7 @@ use crate::spec::erased::{Entry, Op, Ret};
 use crate::spec::{Class, Erased, Spec};
 
 /// The tokens that strings can consist of, with the operations that write or append them.
-pub struct Tokens<'a>(BTreeMap<String, TokenWriters<'a>>);
+pub struct StringTokens<'a>(BTreeMap<String, TokenWriters<'a>>);
 
 /// An operation that replaces the string by a token, and one that appends the token.
 #[derive(Default)]
@@ -22,17 +22,19 @@ struct TokenWriters<'a> {
     adds: Option<&'a Op>,
 }
 
-impl<'a> Tokens<'a> {
+impl<'a> StringTokens<'a> {
     /// Returns none if one token is a prefix of another, or if any operation is neither a read nor a change of a
     /// string.
-    pub fn of(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Self> {
+    pub fn from_entries(entries: impl IntoIterator<Item = &'a Entry>) -> Option<Self> {
         let mut tokens: BTreeMap<String, TokenWriters<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
             if !is_string_operation(&class) || writes_empty_string(&entry.op, &class) {
                 return None;
             }
-            let Some(token) = class.clone().token() else { continue };
+            let Some(token) = class.clone().into_written_string() else {
+                continue;
+            };
             let makers = tokens.entry(token).or_default();
             match class {
                 Class::Write(_) => makers.writes = Some(&entry.op),
@@ -54,7 +56,7 @@ impl<'a> Tokens<'a> {
     pub fn split<'t>(&self, text: &'t str) -> (Vec<&'t str>, &'t str) {
         let mut tokens = Vec::new();
         let mut rest = text;
-        while let Some((token, _)) = self.first(rest, tokens.is_empty()) {
+        while let Some((token, _)) = self.first_token(rest, tokens.is_empty()) {
             let (token, behind) = rest.split_at(token.len());
             tokens.push(token);
             rest = behind;
@@ -64,7 +66,7 @@ impl<'a> Tokens<'a> {
 
     /// Returns the first token of a string and the operation that puts it there. A written token can only be at the
     /// beginning.
-    fn first(&self, text: &str, is_begin: bool) -> Option<(&str, &'a Op)> {
+    fn first_token(&self, text: &str, is_begin: bool) -> Option<(&str, &'a Op)> {
         // No token is a prefix of another, so only the last one that is not greater than the string can begin it.
         let mut before = self.0.range::<str, _>((Bound::Unbounded, Bound::Included(text)));
         let (token, makers) = before.next_back().filter(|(token, _)| text.starts_with(*token))?;
@@ -73,12 +75,12 @@ impl<'a> Tokens<'a> {
     }
 
     /// Returns the entries without these tokens. A read that does not consist of tokens is dropped as well.
-    pub fn without(&self, entries: &[Entry], dropped: &BTreeSet<&str>) -> Vec<Entry> {
+    pub fn entries_without_tokens(&self, entries: &[Entry], dropped: &BTreeSet<&str>) -> Vec<Entry> {
         let left = entries.iter().filter_map(|entry| match entry.class() {
             Class::Grow(Value::Text(token)) if dropped.contains(token.as_str()) => None,
             Class::Read(Some(Value::Text(text))) => {
                 let ret = self.read_without_tokens(&entry.op, &text, dropped)?;
-                Some(entry.with((entry.op.clone(), Some(ret))))
+                Some(entry.with_operation((entry.op.clone(), Some(ret))))
             }
             _ => Some(entry.clone()),
         });
@@ -90,7 +92,7 @@ impl<'a> Tokens<'a> {
         let mut state = Erased::initial(read);
         let mut rest = text;
         while !rest.is_empty() {
-            let (token, op) = self.first(rest, rest.len() == text.len())?;
+            let (token, op) = self.first_token(rest, rest.len() == text.len())?;
             if !dropped.contains(token) {
                 state.invoke(op);
             }

@@ -135,7 +135,7 @@ impl HistoryVerdict {
     }
 
     /// Describes the numbers of operations and keys.
-    pub(crate) fn counts(&self) -> String {
+    pub(crate) fn describe_counts(&self) -> String {
         let keys = format_key_count(self.partitions);
         format!(
             "{} on {keys} ({} observed a value, {} indeterminate, {} failed)",
@@ -147,7 +147,7 @@ impl HistoryVerdict {
     }
 
     /// Sets the outcome, and puts its reason before the detail.
-    pub(crate) fn conclude(&mut self, outcome: Outcome, why: &str) {
+    pub(crate) fn set_outcome(&mut self, outcome: Outcome, why: &str) {
         self.outcome = outcome;
         self.detail = format!("{why}; {}", self.detail);
     }

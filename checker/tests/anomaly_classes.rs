@@ -272,7 +272,7 @@ fn read_from_outdated_replica_is_stale_read() {
 /// An acknowledged write is lost by a kill; the value read afterwards was made from the previous value by an
 /// indeterminate request.
 #[test]
-fn lost_write_is_shown_by_update_of_previous_value() {
+fn cas_on_overwritten_value_reveals_lost_write() {
     let mut history = History::default();
     history
         .write(0, "k7", 1731)

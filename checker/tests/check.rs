@@ -37,7 +37,7 @@ fn valid_history_passes_with_operation_counts() {
 }
 
 #[test]
-fn a_history_that_observes_nothing_is_vacuous() {
+fn history_without_reads_is_vacuous() {
     let mut history = History::default();
     history.write(0, "a", 1);
     assert_eq!(check_registers(&history).outcome, Outcome::Vacuous);
@@ -98,7 +98,7 @@ fn renumber(events: &mut [Event]) {
 }
 
 #[test]
-fn a_stale_read_is_reported_with_keys_clients_nodes_times_fault_and_leaders() {
+fn stale_read_finding_includes_full_context() {
     let mut history = History::default();
     history
         .write(1, "k2", 1844)
@@ -166,7 +166,7 @@ fn a_write_that_is_never_seen_again_is_lost() {
 }
 
 #[test]
-fn two_updates_of_one_state_are_a_lost_update() {
+fn two_successful_cas_from_same_value_are_lost_update() {
     let mut history = History::default();
     history
         .write(0, "a", 1)
@@ -197,7 +197,7 @@ fn read_of_unwritten_value_is_phantom() {
 
 /// Digits of one value that occur in another do not show where that comes from.
 #[test]
-fn finding_names_predecessor_value() {
+fn finding_names_unwritten_value_that_cas_expected() {
     let cas = Value::map([("expect", "1".into()), ("value", "10".into())]);
     let mut history = History::default();
     history.invoke(0, "cas", cas).info(0);
@@ -236,7 +236,7 @@ fn reports_failed_write_that_took_effect() {
 }
 
 #[test]
-fn hard_key_does_not_hide_violation_on_other_key() {
+fn hard_to_check_key_does_not_hide_violation_on_other_key() {
     let mut history = hard_history();
     history.write(100, "b", 1).read(100, "b", Value::Null);
     let verdict = check_registers(&history);

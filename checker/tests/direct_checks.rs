@@ -110,7 +110,7 @@ fn direct_set_check_matches_brute_force() {
 }
 
 #[test]
-fn a_long_set_with_many_timeouts_takes_one_step_for_each_operation() {
+fn set_check_takes_linear_steps_despite_timeouts() {
     for (wrong, is_legal) in [(Wrong::Nothing, true), (Wrong::Stale, false)] {
         let mut element = 0;
         let shape = Shape {

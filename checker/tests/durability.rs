@@ -52,7 +52,7 @@ fn assert_findings(specification: &str, writes: &str, cases: &[(&str, Option<Ano
 const LOST: Option<AnomalyClass> = Some(AnomalyClass::LostWrite);
 
 #[test]
-fn a_lost_append_is_found_although_the_history_is_serializable() {
+fn detects_lost_append_in_serializable_history() {
     let writes = r#"
         0 txn [["append","x",1]] [["append","x",1]]
         0 txn [["append","x",2]] [["append","x",2]]
@@ -74,7 +74,7 @@ fn a_lost_append_is_found_although_the_history_is_serializable() {
 }
 
 #[test]
-fn sets_and_counters_keep_what_was_acknowledged() {
+fn detects_lost_adds_in_sets_and_counters() {
     let writes =
         "0 add {\"value\":1} null\n0 add {\"value\":2} null\n1 add {\"value\":4} info\n2 add {\"value\":8} fail";
     assert_findings(
@@ -91,7 +91,7 @@ fn sets_and_counters_keep_what_was_acknowledged() {
 }
 
 #[test]
-fn a_register_must_not_end_with_a_value_that_a_client_replaced() {
+fn final_read_of_overwritten_value_is_lost_write() {
     let writes = r#"
         0 write {"key":"x","value":1} null
         1 read {"key":"x"} 1
@@ -109,7 +109,7 @@ fn a_register_must_not_end_with_a_value_that_a_client_replaced() {
 }
 
 #[test]
-fn final_balances_follow_from_the_opening_balances_and_the_transfers() {
+fn final_balances_must_match_transfers() {
     let writes = r#"
         0 read null {"0":50,"1":50}
         0 transfer {"value":{"from":0,"to":1,"amount":5}} null
@@ -137,7 +137,7 @@ fn durability_needs_writes_and_final_reads() {
 }
 
 #[test]
-fn accounts_that_start_empty_total_zero_and_may_be_overdrawn() {
+fn initially_empty_accounts_may_go_negative_but_sum_to_zero() {
     let transfer = r#"0 transfer {"value":{"from":0,"to":1,"amount":3}} null"#;
     for (read, expected) in [
         (r#"{"0":-3,"1":3}"#, Outcome::Pass),

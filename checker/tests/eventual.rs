@@ -30,7 +30,7 @@ const ADDS: &str = r#"
     3 add {"value":3} fail"#;
 
 #[test]
-fn a_set_may_be_stale_but_must_converge_on_all_acknowledged_elements() {
+fn eventual_set_must_converge_on_acknowledged_elements() {
     assert_findings(
         "eventual-set",
         ADDS,
@@ -65,7 +65,7 @@ fn a_set_may_be_stale_but_must_converge_on_all_acknowledged_elements() {
 }
 
 #[test]
-fn a_counter_must_converge_on_a_sum_that_its_increments_allow() {
+fn eventual_counter_must_converge_on_possible_sum() {
     assert_findings(
         "eventual-counter",
         ADDS,
@@ -103,7 +103,7 @@ fn a_register_may_converge_on_any_write_that_was_not_superseded() {
 }
 
 #[test]
-fn each_session_guarantee_rejects_only_its_own_anomaly_of_a_set() {
+fn each_session_guarantee_rejects_only_its_own_set_anomaly() {
     use Consistency::{MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
     let anomalies = [
         (MonotonicReads, r#"1 read null [1]; 1 read null []"#),

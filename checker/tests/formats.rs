@@ -589,7 +589,7 @@ fn verdict(specification: &str, file: Vec<u8>) -> Result<Outcome, String> {
 
 /// Tries 25 histories of each kind of object, or the number in `TRIBUNAL_DIFFERENTIAL`.
 #[test]
-fn a_history_gets_one_verdict_from_every_format() {
+fn verdict_is_same_in_every_history_format() {
     let each = std::env::var("TRIBUNAL_DIFFERENTIAL");
     let each: u64 = each.map_or(25, |each| each.parse().expect("a number of histories"));
     let mut used = BTreeSet::new();

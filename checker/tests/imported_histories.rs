@@ -111,7 +111,7 @@ fn process_after_timeout_maps_to_original_client() {
 }
 
 #[test]
-fn completions_with_late_indexes_are_an_excerpt() {
+fn history_starting_at_high_index_is_treated_as_excerpt() {
     let classes = |first: u32, kind: &str| {
         let text = format!(
             "{{:index {first} :type :{kind} :process 0 :value [[:append :k 30]]}}
@@ -126,7 +126,7 @@ fn completions_with_late_indexes_are_an_excerpt() {
 }
 
 #[test]
-fn final_reads_make_a_set_or_a_counter_eventually_consistent() {
+fn final_reads_select_eventual_set_or_counter_spec() {
     for (name, added, stale, whole) in [
         ("g-counter", "2", "0", "2"),
         ("pn-counter", "-2", "0", "-2"),
@@ -150,7 +150,7 @@ fn final_reads_make_a_set_or_a_counter_eventually_consistent() {
 }
 
 #[test]
-fn the_other_workloads_of_maelstrom_are_recognized() {
+fn recognizes_maelstrom_workloads() {
     let broadcast = |read| jepsen_rows(&[(0, "broadcast", "3", "3"), (1, "read", "nil", read)]);
     assert_eq!(
         [outcome(&broadcast("[3]")), outcome(&broadcast("[3 4]"))],
@@ -188,7 +188,7 @@ fn a_duplicate_in_a_set_is_a_violation() {
 }
 
 #[test]
-fn locks_may_be_named_by_their_values_and_may_return_tokens() {
+fn imports_lock_names_and_fencing_tokens() {
     for [one, other] in [["\"a\"", "\"b\""], ["[:a 1]", "[:b 1]"]] {
         let locks = |second| jepsen_rows(&[(0, "acquire", one, one), (1, "acquire", second, second)]);
         assert_eq!(
@@ -264,7 +264,7 @@ fn session_histories(version: u32) -> [String; 4] {
 }
 
 #[test]
-fn sessions_of_plume_and_dbcop_are_transactions_without_real_time() {
+fn imports_plume_and_dbcop_as_untimed_transactions() {
     for (version, expected) in [
         (0, None),
         (5, None),

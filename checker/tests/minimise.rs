@@ -51,7 +51,7 @@ fn minimised_findings(planted: Planted) -> Vec<(AnomalyClass, usize)> {
 }
 
 #[test]
-fn a_planted_stale_read_is_found_and_small() {
+fn planted_stale_read_gives_small_counterexample() {
     let found = minimised_findings(Planted::StaleReads);
     assert!(found.len() >= 10, "each seed has one: {found:?}");
     assert!(found.iter().all(|(_, left)| *left <= 6), "{found:?}");
@@ -65,7 +65,7 @@ fn a_planted_stale_read_is_found_and_small() {
 }
 
 #[test]
-fn a_planted_lost_write_is_found_and_small() {
+fn planted_lost_write_gives_small_counterexample() {
     let found = minimised_findings(Planted::LostWrites);
     assert!(found.len() >= 10, "each seed has one: {found:?}");
     assert!(found.iter().all(|(_, left)| *left <= 6), "{found:?}");
@@ -162,7 +162,7 @@ fn shrinks_highly_concurrent_history() {
 }
 
 #[test]
-fn every_small_counterexample_is_illegal_by_itself() {
+fn minimized_counterexamples_are_still_not_linearizable() {
     let mut rng = ChaCha8Rng::seed_from_u64(11);
     let mut counterexamples = 0;
     for round in 0..crate::support::cases(20_000) {

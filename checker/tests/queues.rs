@@ -95,7 +95,7 @@ fn queue_engine_matches_brute_force() {
 }
 
 #[test]
-fn a_long_history_of_a_busy_queue_is_decided_without_a_search() {
+fn long_concurrent_queue_history_needs_no_search() {
     let mut rng = ChaCha8Rng::seed_from_u64(7);
     let mut entries = generate_entries(&mut rng, [100_000, 20], [0, 1]);
     assert!(matches!(

@@ -180,7 +180,7 @@ fn lease_expiry_deletes_all_its_keys_in_one_revision() {
 }
 
 #[test]
-fn a_transaction_is_one_revision() {
+fn transaction_writes_share_one_revision() {
     let put = |key: &str, value: i64| Value::map([("put", Value::map([("key", key.into()), ("value", value.into())]))]);
     let txn = Value::map([("then", Value::List(vec![put("x", 1), put("y", 2)]))]);
     let answer = Value::map([

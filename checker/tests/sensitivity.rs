@@ -83,7 +83,7 @@ fn reports_keys_not_read_after_heal() {
 }
 
 #[test]
-fn failing_history_has_no_sensitivity() {
+fn sensitivity_is_not_measured_for_failing_history() {
     assert_eq!(register_sensitivity(&register_history(Wrong::Stale, 3_000)), None);
     assert_eq!(
         sensitivity("nosuch", &register_history(Wrong::Nothing, 60), 10, &Options::default()),

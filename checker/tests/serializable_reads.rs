@@ -91,7 +91,7 @@ fn serializable_read_may_return_past_state() {
 }
 
 #[test]
-fn unmarked_read_must_be_linearizable() {
+fn read_without_serializable_flag_must_be_linearizable() {
     let mut history = four_writes();
     history
         .invoke(5, "range", range_request(false))

@@ -45,7 +45,7 @@ fn a_stale_read_is_sequentially_consistent_and_not_linearizable() {
 }
 
 #[test]
-fn two_clients_that_miss_each_others_write_are_not_sequentially_consistent() {
+fn clients_missing_each_others_writes_violate_sequential_model() {
     // Each key by itself is sequentially consistent, but this is not a local property.
     let mut history = History::default();
     history

@@ -101,7 +101,7 @@ fn account_balance_must_not_be_negative() {
 /// An indeterminate request can only have removed a value if it began before a drain missed it, and only a drain
 /// removes several.
 #[test]
-fn indeterminate_request_explains_loss_only_if_kind_and_time_fit() {
+fn only_early_indeterminate_drain_explains_several_lost_values() {
     for (taker, is_early, expected) in [
         ("dequeue", true, Outcome::Fail),
         ("drain", true, Outcome::Pass),
@@ -183,7 +183,7 @@ fn visible_insert_implies_earlier_inserts_are_visible() {
 }
 
 #[test]
-fn a_value_leaves_the_queue_only_after_its_enqueue_began() {
+fn dequeue_before_enqueue_is_violation() {
     for overlaps in [true, false] {
         let mut history = History::default();
         history.invoke(0, "dequeue", Value::Null);
@@ -199,7 +199,7 @@ fn a_value_leaves_the_queue_only_after_its_enqueue_began() {
 }
 
 #[test]
-fn an_imported_read_of_a_bank_needs_its_balances() {
+fn rejects_imported_bank_read_without_balances() {
     let mut history = History::default();
     history.invoke(0, "read", Value::Null).ok(0, Value::Null);
     history.invoke(0, "read", Value::Null).ok(0, list(&[45, 55]));

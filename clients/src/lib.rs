@@ -148,7 +148,7 @@ impl Isolation {
 
 /// A function that returns the value of an environment variable.
 #[cfg(any(feature = "postgres", feature = "mysql", feature = "s3"))]
-type Environment<'a> = &'a dyn Fn(&str) -> Option<String>;
+type EnvVarLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// A function that connects to the client port of a node.
 pub type Dial = Arc<dyn Fn() -> BoxFuture<'static, io::Result<TcpStream>> + Send + Sync>;

@@ -1,6 +1,6 @@
 //! Finds and removes the secrets of connection strings inside other text. They may be invalid, and of any scheme.
 
-use crate::url::{Url, is_go_dsn, is_secret_parameter, keyword_value};
+use crate::url::{Url, is_go_dsn, is_secret_parameter, split_keyword_value};
 
 /// The keywords of passwords in libpq's and .NET's connection strings.
 const SECRET_KEYWORDS: [&str; 3] = ["password", "sslpassword", "pwd"];
@@ -109,7 +109,7 @@ pub fn redact_message(mut message: &str) -> String {
         let (before, value) = message.split_at(start);
         let (before, equals_sign) = before.split_at(start - 1);
         redacted.extend([&redact_words(before), equals_sign, "..."]);
-        message = keyword_value(value).map_or("", |(_, rest)| rest);
+        message = split_keyword_value(value).map_or("", |(_, rest)| rest);
     }
     redacted + &redact_words(message)
 }

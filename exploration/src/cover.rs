@@ -39,7 +39,7 @@ struct Edge {
 pub fn cover(settings: &Settings) -> Result<TransitionCover, OutOfRange> {
     settings.check()?;
     let protocol = Protocol::new(settings.clone());
-    let mut graph = Graph::of(&protocol);
+    let mut graph = StateGraph::from_protocol(&protocol);
     let mut traces = Vec::new();
     for index in 0..graph.edges.len() {
         while let Some(trace) = graph.trace_through(index) {
@@ -53,18 +53,18 @@ pub fn cover(settings: &Settings) -> Result<TransitionCover, OutOfRange> {
     })
 }
 
-struct Graph {
+struct StateGraph {
     /// The outgoing edges of each state. States are in the order of their discovery.
     edges: Vec<Vec<Edge>>,
     /// The state and the edge through which each state was reached first.
     met: Vec<Option<(usize, usize)>>,
 }
 
-impl Graph {
-    fn of(protocol: &Protocol) -> Self {
+impl StateGraph {
+    fn from_protocol(protocol: &Protocol) -> Self {
         let mut states = protocol.init_states();
         let mut indexes: BTreeMap<Vec<u8>, usize> = BTreeMap::new();
-        indexes.extend(states.iter().map(State::key).zip(0..));
+        indexes.extend(states.iter().map(State::deduplication_key).zip(0..));
         let mut graph = Self {
             edges: Vec::new(),
             met: vec![None; states.len()],
@@ -73,7 +73,7 @@ impl Graph {
         while let Some(state) = states.get(index).copied() {
             let mut edges = Vec::new();
             for (step, next) in protocol.next_steps(&state) {
-                let to = *indexes.entry(next.key()).or_insert_with(|| {
+                let to = *indexes.entry(next.deduplication_key()).or_insert_with(|| {
                     states.push(next);
                     graph.met.push(Some((index, edges.len())));
                     states.len() - 1
@@ -90,7 +90,7 @@ impl Graph {
         graph
     }
 
-    fn take(&mut self, index: usize, edge: usize, trace: &mut Vec<Step>) -> usize {
+    fn traverse_edge(&mut self, index: usize, edge: usize, trace: &mut Vec<Step>) -> usize {
         let edge = &mut self.edges[index][edge];
         edge.is_taken = true;
         trace.push(edge.step);
@@ -110,11 +110,11 @@ impl Graph {
         }
         let mut trace = Vec::new();
         for (from, edge) in before.into_iter().rev() {
-            self.take(from, edge, &mut trace);
+            self.traverse_edge(from, edge, &mut trace);
         }
         at = index;
         loop {
-            at = self.take(at, next, &mut trace);
+            at = self.traverse_edge(at, next, &mut trace);
             match new(&self.edges[at]) {
                 Some(edge) if trace.len() < LENGTH_MAX => next = edge,
                 _ => return Some(trace),

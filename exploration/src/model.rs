@@ -23,7 +23,7 @@ use crate::invariant::Invariant;
 use crate::reachable::{REACHABLE_EVENTS, ReachableEvent};
 use crate::settings::Settings;
 use crate::state::State;
-use crate::state_svg::draw;
+use crate::state_svg::render_svg;
 use crate::step::Step;
 
 /// The protocol within its bounds.
@@ -52,7 +52,7 @@ impl Protocol {
     }
 
     /// Returns the state with its canonical node names.
-    pub(crate) fn canonical(&self, state: State) -> State {
+    pub(crate) fn canonicalize(&self, state: State) -> State {
         if self.keeps_names {
             return state;
         }
@@ -65,7 +65,7 @@ impl Model for Protocol {
     type Action = Step;
 
     fn init_states(&self) -> Vec<State> {
-        vec![self.canonical(self.settings.founded())]
+        vec![self.canonicalize(self.settings.founded())]
     }
 
     fn actions(&self, state: &State, steps: &mut Vec<Step>) {
@@ -75,7 +75,7 @@ impl Model for Protocol {
     }
 
     fn next_state(&self, state: &State, step: Step) -> Option<State> {
-        self.settings.take(state, step).map(|state| self.canonical(state))
+        self.settings.take(state, step).map(|state| self.canonicalize(state))
     }
 
     fn format_action(&self, step: &Step) -> String {
@@ -88,7 +88,7 @@ impl Model for Protocol {
     }
 
     fn as_svg(&self, path: Path<State, Step>) -> Option<String> {
-        Some(draw(&self.settings, path.last_state()))
+        Some(render_svg(&self.settings, path.last_state()))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
@@ -112,27 +112,27 @@ impl Model for Protocol {
     }
 }
 
-type Condition = fn(&Protocol, &State) -> bool;
+type StatePredicate = fn(&Protocol, &State) -> bool;
 
 /// The condition of each invariant, in the order of [`Invariant::ALL`]. stateright takes function pointers, which
 /// cannot capture the invariant, so its bit is a const parameter.
-const HOLDS: [Condition; Invariant::ALL.len()] = [
-    holds::<0>,
-    holds::<1>,
-    holds::<2>,
-    holds::<3>,
-    holds::<4>,
-    holds::<5>,
-    holds::<6>,
-    holds::<7>,
-    holds::<8>,
-    holds::<9>,
-    holds::<10>,
-    holds::<11>,
+const HOLDS: [StatePredicate; Invariant::ALL.len()] = [
+    invariant_holds::<0>,
+    invariant_holds::<1>,
+    invariant_holds::<2>,
+    invariant_holds::<3>,
+    invariant_holds::<4>,
+    invariant_holds::<5>,
+    invariant_holds::<6>,
+    invariant_holds::<7>,
+    invariant_holds::<8>,
+    invariant_holds::<9>,
+    invariant_holds::<10>,
+    invariant_holds::<11>,
 ];
 
 /// Returns false only for the first state that violates the invariant; see [`Protocol::told`].
-fn holds<const BIT: u16>(protocol: &Protocol, state: &State) -> bool {
+fn invariant_holds<const BIT: u16>(protocol: &Protocol, state: &State) -> bool {
     let bit = 1 << BIT;
     state.violated & bit == 0 || protocol.told.fetch_or(bit, Ordering::Relaxed) & bit != 0
 }

@@ -166,7 +166,7 @@ impl Settings {
             settings: self,
             state: *state,
         };
-        transition.take(step);
+        transition.apply_step(step);
         transition.drop_read_if_deposed();
         (transition.state != *state).then_some(transition.state)
     }
@@ -192,7 +192,7 @@ pub(crate) struct Transition<'a> {
 }
 
 impl Transition<'_> {
-    fn take(&mut self, step: Step) {
+    fn apply_step(&mut self, step: Step) {
         match step {
             Step::Stand { node } => self.start_election(node),
             Step::Transfer { to, .. } => self.start_election(to),

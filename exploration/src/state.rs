@@ -175,7 +175,7 @@ impl Log {
         index.map(|index| index as u8 + 1)
     }
 
-    fn rename(&mut self, names: &NodeRenaming) {
+    fn rename_nodes(&mut self, names: &NodeRenaming) {
         for entry in &mut self.entries {
             if let Some(voters) = entry.voters() {
                 *entry = Entry::change(entry.term(), names.of_all(voters));
@@ -442,7 +442,7 @@ impl State {
     }
 
     /// Returns a key that is equal for equal states.
-    pub(crate) fn key(&self) -> Vec<u8> {
+    pub(crate) fn deduplication_key(&self) -> Vec<u8> {
         self.encode().into()
     }
 
@@ -456,9 +456,9 @@ impl State {
                 node.vote.candidate = names.of(candidate);
             }
             node.granted = names.of_all(node.granted);
-            node.log.rename(names);
+            node.log.rename_nodes(names);
             if let Some(on_disk) = &mut node.on_disk {
-                on_disk.log.rename(names);
+                on_disk.log.rename_nodes(names);
             }
             let matched = node.matched;
             for (old, matched) in matched.into_iter().enumerate() {
@@ -468,7 +468,7 @@ impl State {
         }
 
         renamed.founders = names.of_all(self.founders);
-        renamed.committed.rename(names);
+        renamed.committed.rename_nodes(names);
         if let Some(read) = &mut renamed.read {
             read.leader = names.of(read.leader);
             read.confirmed = names.of_all(read.confirmed);

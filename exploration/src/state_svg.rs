@@ -20,7 +20,7 @@ const LEGEND: [(&str, &str); 4] = [
 ];
 
 /// Returns the state as an SVG image. It has only numbers and names of nodes, so nothing needs to be escaped.
-pub(crate) fn draw(settings: &Settings, state: &State) -> String {
+pub(crate) fn render_svg(settings: &Settings, state: &State) -> String {
     let nodes = usize::from(settings.nodes);
     let below = 30 + ROW * nodes;
     let height = below + 50 + 18 * LEGEND.len();
@@ -128,7 +128,7 @@ mod tests {
             heard: true,
         };
         let trace = follow(&settings, [Step::Stand { node: 0 }, vote]);
-        let svg = draw(&settings, &trace.last().expect("two steps").state);
+        let svg = render_svg(&settings, &trace.last().expect("two steps").state);
         assert!(
             svg.contains("n1  leader of term 1") && svg.contains("n2  voted for n1 in term 1"),
             "{svg}"

@@ -67,7 +67,7 @@ pub fn tell(protocol: &Protocol, steps: impl IntoIterator<Item = Step>) -> Vec<T
     let founded = protocol.settings.founded();
     let count = protocol.settings.nodes;
     let mut own = founded.canonical_names(count).undone();
-    let mut state = protocol.canonical(founded);
+    let mut state = protocol.canonicalize(founded);
     let mut named = Vec::new();
     for step in steps {
         let next = protocol.settings.take(&state, step);

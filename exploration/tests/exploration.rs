@@ -176,7 +176,7 @@ fn counterexample_can_be_replayed() {
 /// The Explorer identifies a state by the indexes of the steps that lead there, among those that are possible each
 /// time.
 #[test]
-fn trace_maps_to_browser_page() {
+fn trace_converts_to_explorer_url() {
     let settings = Layer::Basic.settings();
     assert_eq!(page(&settings, 3000, &[]), "http://127.0.0.1:3000/#/steps/0");
     let mut steps = Vec::new();

@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flipped_bit_is_an_error() {
+    fn flipped_bit_fails_decoding() {
         let mut bytes = sample_file();
         bytes[17] ^= 1;
         assert!(matches!(decode(&bytes[..]), Err(DecodeError::Damaged { frame: 0, .. })));

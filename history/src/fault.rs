@@ -284,12 +284,12 @@ impl Fault {
                     Direction::Inbound => "inbound",
                     Direction::Outbound => "outbound",
                 };
-                Some(match effect.parameters() {
+                Some(match effect.describe_parameters() {
                     Some(parameters) => format!("{ways}, {parameters}"),
                     None => ways.to_owned(),
                 })
             }
-            Self::DirectedLink { to, effect, .. } => Some(match effect.parameters() {
+            Self::DirectedLink { to, effect, .. } => Some(match effect.describe_parameters() {
                 Some(parameters) => format!("toward {to}, {parameters}"),
                 None => format!("toward {to}"),
             }),
@@ -299,9 +299,9 @@ impl Fault {
                 Direction::Outbound => "responses",
             })),
             Self::Slow { percent, .. } => Some(format!("stopped for {percent} % of the time")),
-            Self::Disk { effect, .. } => effect.parameters(),
-            Self::Folder { effect, .. } => effect.parameters(),
-            Self::Clock { effect, .. } => Some(effect.parameters()),
+            Self::Disk { effect, .. } => effect.describe_parameters(),
+            Self::Folder { effect, .. } => effect.describe_parameters(),
+            Self::Clock { effect, .. } => Some(effect.describe_parameters()),
             Self::Compact { keep, .. } => Some(format!("all but {keep} revisions")),
             Self::Recorded { name } => Some(name.clone()),
             Self::Kill { .. }
@@ -427,7 +427,7 @@ impl LinkEffect {
         }
     }
 
-    fn parameters(self) -> Option<String> {
+    fn describe_parameters(self) -> Option<String> {
         match self {
             Self::Delay { min_ms, max_ms } => Some(format!("{min_ms} to {max_ms} ms")),
             Self::Loss { percent } | Self::Duplicate { percent } => Some(format!("{percent} %")),
@@ -491,7 +491,7 @@ impl DiskEffect {
         }
     }
 
-    fn parameters(self) -> Option<String> {
+    fn describe_parameters(self) -> Option<String> {
         match self {
             Self::SlowSync { min_ms, max_ms } => Some(format!("{min_ms} to {max_ms} ms")),
             Self::SyncError { percent } | Self::WriteError { percent } | Self::LyingSync { percent } => {
@@ -533,7 +533,7 @@ impl ClockEffect {
         }
     }
 
-    fn parameters(self) -> String {
+    fn describe_parameters(self) -> String {
         match self {
             Self::Drift { ppm } => format!("{ppm:+} ppm"),
             Self::Jump { by_ms } => format!("+{by_ms} ms"),

@@ -5,15 +5,15 @@ use crate::view::ValueView;
 
 /// Storage for many values.
 #[derive(Debug, Default)]
-pub(crate) struct Store {
-    pub nodes: Vec<Node>,
+pub(crate) struct FlatValueStore {
+    pub nodes: Vec<ValueNode>,
     /// The strings of all values, concatenated.
     pub texts: String,
 }
 
 /// A value, or the header of a collection.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Node {
+pub(crate) enum ValueNode {
     Null,
     Bool(bool),
     Int(i64),
@@ -60,17 +60,19 @@ impl Span {
     }
 }
 
-impl Store {
+impl FlatValueStore {
     /// Returns the value that begins at `index`.
     #[inline(always)]
     pub fn view(&self, index: u32) -> ValueView<'_> {
         match self.nodes[index as usize] {
-            Node::Null => ValueView::Null,
-            Node::Bool(truth) => ValueView::Bool(truth),
-            Node::Int(number) => ValueView::Int(number),
-            Node::Text(text) => ValueView::Text(text.as_str(&self.texts)),
-            Node::Literal(text) => ValueView::Literal(text.as_str(&self.texts)),
-            Node::List { .. } | Node::Set { .. } | Node::Map { .. } => ValueView::Flat(Flat { store: self, index }),
+            ValueNode::Null => ValueView::Null,
+            ValueNode::Bool(truth) => ValueView::Bool(truth),
+            ValueNode::Int(number) => ValueView::Int(number),
+            ValueNode::Text(text) => ValueView::Text(text.as_str(&self.texts)),
+            ValueNode::Literal(text) => ValueView::Literal(text.as_str(&self.texts)),
+            ValueNode::List { .. } | ValueNode::Set { .. } | ValueNode::Map { .. } => {
+                ValueView::Flat(Flat { store: self, index })
+            }
         }
     }
 
@@ -78,7 +80,9 @@ impl Store {
     #[inline]
     fn end_of_value(&self, index: u32) -> u32 {
         match self.nodes[index as usize] {
-            Node::List { nodes, .. } | Node::Set { nodes, .. } | Node::Map { nodes, .. } => index + 1 + nodes,
+            ValueNode::List { nodes, .. } | ValueNode::Set { nodes, .. } | ValueNode::Map { nodes, .. } => {
+                index + 1 + nodes
+            }
             _ => index + 1,
         }
     }
@@ -87,14 +91,14 @@ impl Store {
 /// A list, a set or a map in flat memory.
 #[derive(Clone, Copy, Debug)]
 pub struct Flat<'a> {
-    store: &'a Store,
+    store: &'a FlatValueStore,
     index: u32,
 }
 
 /// The remaining elements of a list in flat memory.
 #[derive(Clone, Debug)]
 pub(crate) struct FlatList<'a> {
-    store: &'a Store,
+    store: &'a FlatValueStore,
     next: u32,
     pub left: u32,
 }
@@ -116,12 +120,12 @@ impl<'a> Flat<'a> {
     #[inline(always)]
     pub(crate) fn get(self, name: &str) -> Option<ValueView<'a>> {
         let Self { store, index } = self;
-        let Node::Map { count, .. } = store.nodes[index as usize] else {
+        let ValueNode::Map { count, .. } = store.nodes[index as usize] else {
             return None;
         };
         let mut index = index + 1;
         for _ in 0..count {
-            if let Node::Text(text) = store.nodes[index as usize]
+            if let ValueNode::Text(text) = store.nodes[index as usize]
                 && text.len() == name.len()
                 && text.bytes(&store.texts) == name.as_bytes()
             {
@@ -134,9 +138,9 @@ impl<'a> Flat<'a> {
 
     /// Returns the elements, if this is a list.
     #[inline]
-    pub(crate) fn list(self) -> Option<FlatList<'a>> {
+    pub(crate) fn as_list(self) -> Option<FlatList<'a>> {
         let Self { store, index } = self;
-        let Node::List { count, .. } = store.nodes[index as usize] else {
+        let ValueNode::List { count, .. } = store.nodes[index as usize] else {
             return None;
         };
         Some(FlatList {
@@ -157,17 +161,17 @@ impl<'a> Flat<'a> {
         };
         match store.nodes[index as usize] {
             // Long lists are mostly of integers, which need no view.
-            Node::List { count, nodes } if count == nodes => {
+            ValueNode::List { count, nodes } if count == nodes => {
                 let elements = (index + 1..index + 1 + count).zip(&store.nodes[index as usize + 1..][..count as usize]);
-                let element = |(index, node): (u32, &Node)| match *node {
-                    Node::Int(number) => Value::Int(number),
+                let element = |(index, node): (u32, &ValueNode)| match *node {
+                    ValueNode::Int(number) => Value::Int(number),
                     _ => store.view(index).to_value(),
                 };
                 Value::List(elements.map(element).collect())
             }
-            Node::List { count, .. } => Value::List((0..count).map(|_| value()).collect()),
-            Node::Set { count, .. } => Value::set((0..count).map(|_| value())),
-            Node::Map { count, .. } => {
+            ValueNode::List { count, .. } => Value::List((0..count).map(|_| value()).collect()),
+            ValueNode::Set { count, .. } => Value::set((0..count).map(|_| value())),
+            ValueNode::Map { count, .. } => {
                 let pairs = (0..count).map(|_| match value() {
                     Value::Text(name) => (name, value()),
                     other => (other.to_string(), value()),

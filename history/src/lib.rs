@@ -96,4 +96,4 @@ pub use view::{CompletionView, EventView, InvocationView, ValueView};
 /// Runs the example in the README as a test.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
-struct Readme;
+struct ReadmeDoctest;

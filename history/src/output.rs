@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_input_is_not_overwritten_under_any_of_its_names() {
+    fn rejects_output_path_that_aliases_input() {
         let directory = tempfile::tempdir().expect("a directory");
         let [input, soft, hard, new] = ["input", "soft", "hard", "new"].map(|name| directory.path().join(name));
         fs::write(&input, "mine").expect("written");
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn the_target_changes_only_on_commit_and_keeps_its_mode_and_links() {
+    fn commit_replaces_target_and_keeps_mode_and_symlinks() {
         let directory = tempfile::tempdir().expect("a directory");
         let [target, link] = ["target", "link"].map(|name| directory.path().join(name));
         symlink("target", &link).expect("linked");

@@ -28,14 +28,14 @@ impl Phantom {
     pub fn of(finding: &Finding) -> Option<Self> {
         match finding.class {
             AnomalyClass::Internal => {
-                let rows = rows_in_ranges(finding.operations.first()?, finding.key.as_ref()?);
+                let rows = row_presence_by_step(finding.operations.first()?, finding.key.as_ref()?);
                 let differs = |pair: &[Option<bool>]| matches!(pair, [Some(one), Some(next)] if one != next);
                 rows.windows(2).any(differs).then_some(Self::Pmp)
             }
             AnomalyClass::G2Item => {
                 let mut first_reads = finding.blocked.iter().filter_map(|blocked| {
                     let edge = Dependency::parse(&blocked.why).filter(|edge| edge.kind == "read-write")?;
-                    *rows_in_ranges(finding.operations.get(blocked.operation)?, &edge.key?).first()?
+                    *row_presence_by_step(finding.operations.get(blocked.operation)?, &edge.key?).first()?
                 });
                 first_reads.any(|has_row| !has_row).then_some(Self::G2)
             }
@@ -58,7 +58,7 @@ pub fn title(finding: &Finding) -> &'static str {
 }
 
 /// Returns an item for each step of a transaction on a key. For the read of a range, it is true if the row was present.
-fn rows_in_ranges(operation: &DrawnOperation, key: &str) -> Vec<Option<bool>> {
+fn row_presence_by_step(operation: &DrawnOperation, key: &str) -> Vec<Option<bool>> {
     let [requested, returned] =
         [&operation.input, &operation.output].map(|steps| steps.as_elements().unwrap_or_default());
     let steps = requested.iter().zip(returned).filter_map(|(request, result)| {

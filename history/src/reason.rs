@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reasons_round_trip() {
+    fn dependency_and_watch_violation_texts_round_trip() {
         for key in [None, Some("k3"), Some("a on b (c")] {
             let evidence = "T2 read x (twice): [1 2]".to_owned();
             let edge = Dependency::new([11, 2], "write-read", key.map(str::to_owned), evidence);

@@ -100,7 +100,7 @@ pub trait Record: Serialize + DeserializeOwned {
 
     /// Reads a record from the file at `path`.
     fn load(path: &Path) -> Result<Self, RecordError> {
-        let text = read(path).map_err(|source| RecordError::Read {
+        let text = read_with_size_limit(path).map_err(|source| RecordError::Read {
             path: path.to_owned(),
             source,
         })?;
@@ -125,7 +125,7 @@ pub trait Record: Serialize + DeserializeOwned {
     }
 }
 
-fn read(path: &Path) -> io::Result<String> {
+fn read_with_size_limit(path: &Path) -> io::Result<String> {
     let mut text = String::new();
     if File::open(path)?.take(BYTES_MAX + 1).read_to_string(&mut text)? as u64 > BYTES_MAX {
         return Err(io::Error::other(format!("it is larger than {} MB", BYTES_MAX >> 20)));

@@ -148,7 +148,7 @@ impl<'a> ValueView<'a> {
     pub fn as_list(self) -> Option<impl ExactSizeIterator<Item = Self>> {
         match self {
             Self::Tree(Value::List(list)) => Some(Elements::Tree(list.iter())),
-            Self::Flat(flat) => flat.list().map(Elements::Flat),
+            Self::Flat(flat) => flat.as_list().map(Elements::Flat),
             _ => None,
         }
     }

@@ -112,7 +112,7 @@ fn accepts_nemesis_text_in_log() {
 }
 
 #[test]
-fn reads_pasted_native_history() {
+fn reads_native_history_inside_markdown_fence() {
     let text = "```json\n{\"format\":\"tribunal-history\",\"version\":3}\n// the write\n{\"type\":\"invoke\",\"seq\":0,\"time_ns\":1,\
                 \"process\":0,\"node\":\"n1\",\"function\":\"write\",\"input\":{\"key\":\"k\",\"value\":1}}\n```";
     assert_eq!(describe_operations(text), ["write {key k, value 1} Info"]);
@@ -120,7 +120,7 @@ fn reads_pasted_native_history() {
 
 /// No operation in the excerpt wrote a value that was there before it, and the time of its write is unknown.
 #[test]
-fn excerpt_starts_with_writes_of_prior_state() {
+fn partial_history_gets_synthetic_writes_for_prior_state() {
     let ok = |client: u8, f: &str, value: &str| format!("{{:process {client}, :type :ok, :f :{f}, :value {value}}}\n");
     let begin =
         |client: u8, f: &str, value: &str| format!("{{:process {client}, :type :invoke, :f :{f}, :value {value}}}\n");

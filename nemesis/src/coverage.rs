@@ -98,14 +98,14 @@ impl Coverage {
             }
         }
         let is_missed = |(_, is_certain, counts): &&FaultCounts<'_>| *is_certain && counts.effective == 0;
-        let missed: Vec<String> = rows.iter().filter(is_missed).map(describe).collect();
+        let missed: Vec<String> = rows.iter().filter(is_missed).map(describe_counts).collect();
         let verdict = match (rows.is_empty(), not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
             (true, false) => Outcome::Fail,
             (false, _) if !missed.is_empty() => Outcome::Fail,
             (false, _) => Outcome::Pass,
         };
-        let mut parts: Vec<String> = rows.iter().map(describe).collect();
+        let mut parts: Vec<String> = rows.iter().map(describe_counts).collect();
         if parts.is_empty() {
             parts.push("no fault was tried".to_owned());
         }
@@ -130,7 +130,7 @@ impl Coverage {
 type FaultCounts<'a> = (&'a str, bool, KindCoverage);
 
 /// Formats the counts of a fault, with the reason for its last miss.
-fn describe((name, _, counts): &FaultCounts<'_>) -> String {
+fn describe_counts((name, _, counts): &FaultCounts<'_>) -> String {
     let miss = counts.miss.as_ref().map(|miss| format!(" ({miss})"));
     format!(
         "{name} {} of {}{}",

@@ -44,7 +44,7 @@ use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select
 pub use self::adapt::{AdaptiveTiming, StoreObserver};
 use crate::footprint::Footprint;
 use crate::overlap::can_overlap;
-use crate::placement::{Placement, PlacementError};
+use crate::placement::{PlacementContext, PlacementError};
 use crate::requests::{FaultRequests, RequestState, RequestedFault};
 use crate::resolve::{View, format_nodes, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
@@ -227,7 +227,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
             // A firing goes before a request, because it has been taken from the triggers and must be handled now.
             if firing.is_none()
-                && let Some(request) = self.requests().and_then(FaultRequests::take)
+                && let Some(request) = self.requests().and_then(FaultRequests::pop_request)
             {
                 self.handle_request(request).await;
                 continue;
@@ -261,7 +261,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     }
                 }
                 (None, Some(NextAction::CheckEffect(index))) => self.check_effect(index).await,
-                (None, Some(NextAction::Stop(index))) => self.finish_on_time(index).await,
+                (None, Some(NextAction::Stop(index))) => self.finish_expired_step(index).await,
                 (None, None) => {}
             }
         }
@@ -362,16 +362,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         // Placement moves a custom fault away from a busy node, but on another node it would miss its event.
         let has_moved = |nodes: &[NodeId]| matches!(&target, Some(Select::Nodes { nodes: aimed }) if aimed != nodes);
         match placed {
-            Ok(nodes) if is_member && !has_moved(&nodes) && self.has_room_for(&step.fault, &nodes) => {
+            Ok(nodes) if is_member && !has_moved(&nodes) && self.can_start_without_conflict(&step.fault, &nodes) => {
                 self.steps.push(step);
-                self.inject(self.steps.len() as u32 - 1, nodes, true).await;
+                self.inject_fault(self.steps.len() as u32 - 1, nodes, true).await;
             }
             _ => self.notify_triggers(|triggers| triggers.skipped()),
         }
     }
 
     /// Returns true if a fault can start without ending an active one.
-    fn has_room_for(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+    fn can_start_without_conflict(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
         let all_can_overlap = self
             .active
             .iter()
@@ -387,7 +387,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             Err(error) => {
                 let reason = error.to_string();
                 self.notify_triggers(|triggers| _ = triggers.wait_for(None));
-                self.record(number, NemesisAction::Error, &[], &reason);
+                self.record_nemesis_event(number, NemesisAction::Error, &[], &reason);
                 self.set_outcome(number, Vec::new(), StepEnd::Error, reason);
                 return;
             }
@@ -405,13 +405,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             self.finish_step(index).await;
         }
 
-        self.inject(number, nodes, event_node.is_some()).await;
+        self.inject_fault(number, nodes, event_node.is_some()).await;
     }
 
     /// Starts the fault of a step on `nodes`, and makes the step active if that succeeds.
     ///
     /// `follows_event` is true for the fault of a trigger, and for a scheduled step that waited for an event.
-    async fn inject(&mut self, number: u32, nodes: Vec<NodeId>, follows_event: bool) {
+    async fn inject_fault(&mut self, number: u32, nodes: Vec<NodeId>, follows_event: bool) {
         let step = self.step(number).clone();
 
         let triggers = self.triggers.clone().filter(|_| follows_event);
@@ -427,7 +427,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             E::Runtime::sleep(TRIGGER_POLL_INTERVAL).await;
         }
 
-        self.record(number, NemesisAction::Start, &nodes, &cause);
+        self.record_nemesis_event(number, NemesisAction::Start, &nodes, &cause);
 
         // A late step still ends as planned, unless that would leave it less than half of its duration.
         let duration = Duration::from_millis(step.duration_ms);
@@ -461,7 +461,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 self.check_effect(self.active.len() - 1).await;
             }
             Err(FaultError(reason)) => {
-                self.record(number, NemesisAction::Error, &nodes, &reason);
+                self.record_nemesis_event(number, NemesisAction::Error, &nodes, &reason);
                 // The fault may have been applied in part.
                 self.undo_fault(number, &nodes).await;
                 self.set_outcome(number, nodes, StepEnd::Error, reason);
@@ -506,12 +506,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             restarted: self.target.restarted(),
         };
         let members = view.members.iter().copied();
-        let placement = Placement {
+        let placement = PlacementContext {
             permitted: members.filter(|node| self.target.may_hit(fault, *node)).collect(),
             is_busy: &|node| self.find_conflict(&self.target.footprint(fault, &[node])).is_some(),
             view,
         };
-        placement.nodes(fault, select)
+        placement.choose_target_nodes(fault, select)
     }
 
     /// Returns the nodes that a step hit, or the sender of its link; `None` if it has not started.
@@ -558,7 +558,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             effect => effect,
         };
         if let Effect::Proved(proof) = &effect {
-            self.record(active.number, NemesisAction::Effective, &active.nodes, proof);
+            self.record_nemesis_event(active.number, NemesisAction::Effective, &active.nodes, proof);
         }
         if let Some(requested) = self.requested.get(&active.number) {
             requested.set_state(RequestState::Active(effect.clone()));
@@ -582,7 +582,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let (end, detail) = match effect {
             Effect::Proved(proof) => (StepEnd::Effective, proof),
             Effect::NotYet(reason) => {
-                self.record(number, NemesisAction::NoEffect, &nodes, &reason);
+                self.record_nemesis_event(number, NemesisAction::NoEffect, &nodes, &reason);
                 (StepEnd::NoEffect, reason)
             }
         };
@@ -606,11 +606,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     Ok(()) => format!("{reason}; everything was healed instead"),
                     Err(FaultError(heal_error)) => format!("{reason}; healing failed too: {heal_error}"),
                 };
-                self.record(number, NemesisAction::Error, nodes, &reason);
+                self.record_nemesis_event(number, NemesisAction::Error, nodes, &reason);
                 reason
             }
         };
-        self.record(number, NemesisAction::Stop, nodes, &detail);
+        self.record_nemesis_event(number, NemesisAction::Stop, nodes, &detail);
     }
 
     /// Undoes everything, and gives the cluster time to settle.
@@ -634,7 +634,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.outcomes.insert(number, outcome);
     }
 
-    fn record(&self, number: u32, action: NemesisAction, nodes: &[NodeId], detail: &str) {
+    fn record_nemesis_event(&self, number: u32, action: NemesisAction, nodes: &[NodeId], detail: &str) {
         self.recorder
             .nemesis(number, action, &self.step(number).fault, nodes, detail);
     }

@@ -6,7 +6,7 @@ use std::str::FromStr;
 use tribunal_history::{ClockEffect, Fault, FaultKind, Needs, NodeId, Schedule, Select, Step};
 
 use crate::overlap::fault_name;
-use crate::resolve::with_select;
+use crate::resolve::with_target;
 
 /// Returns true if `word` is the name of the fault or of its group.
 pub fn is_called(fault: &Fault, word: &str) -> bool {
@@ -160,7 +160,7 @@ pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
                     continue;
                 }
                 active.push((step.at_ms + step.duration_ms, node_count(&select, nodes)));
-                step.fault = with_select(step.fault, select);
+                step.fault = with_target(step.fault, select);
             }
             kept.push(step);
         }

@@ -67,7 +67,7 @@ fn draw_node_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fa
     let is_recent = plan.aims_at_restarted && plan.rng(label, DrawPurpose::Restarted).random_bool(RESTARTED);
     let leader_or_one = if is_recent {
         Select::Restarted { otherwise: node }
-    } else if rng.random_bool(0.5) && plan.hosts() > 1 {
+    } else if rng.random_bool(0.5) && plan.targetable_node_count() > 1 {
         leader.clone()
     } else {
         one.clone()
@@ -80,7 +80,7 @@ fn draw_node_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fa
     };
     let strength = &mut plan.rng(label, DrawPurpose::Strength);
     match kind {
-        FaultKind::Kill if plan.hosts() == 1 => Fault::Kill { select: one },
+        FaultKind::Kill if plan.targetable_node_count() == 1 => Fault::Kill { select: one },
         FaultKind::Kill => Fault::Kill {
             select: shaped(kill_targets(plan, earlier, DrawPurpose::ShapesOfKills)),
         },
@@ -133,9 +133,9 @@ fn draw_node_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fa
             select: leader,
             direction: Direction::Both,
         },
-        FaultKind::Isolate => isolate(leader_or_one, Direction::Both),
-        FaultKind::IsolateInbound => isolate(leader_or_one, Direction::Inbound),
-        FaultKind::IsolateOutbound => isolate(leader_or_one, Direction::Outbound),
+        FaultKind::Isolate => isolation_fault(leader_or_one, Direction::Both),
+        FaultKind::IsolateInbound => isolation_fault(leader_or_one, Direction::Inbound),
+        FaultKind::IsolateOutbound => isolation_fault(leader_or_one, Direction::Outbound),
         FaultKind::CutClients => Fault::CutClients {
             select: leader_or_one,
             direction: *pick(strength, &[Direction::Both, Direction::Inbound, Direction::Outbound]),
@@ -261,7 +261,7 @@ fn draw_node_fault(plan: &Plan, kind: FaultKind, label: u32, earlier: u32) -> Fa
     }
 }
 
-fn isolate(select: Select, direction: Direction) -> Fault {
+fn isolation_fault(select: Select, direction: Direction) -> Fault {
     Fault::Isolate { select, direction }
 }
 

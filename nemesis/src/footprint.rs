@@ -43,7 +43,7 @@ pub(crate) enum ResourceKind {
 }
 
 impl ResourceKind {
-    pub(crate) fn of(kind: FaultKind) -> Self {
+    pub(crate) fn from_fault_kind(kind: FaultKind) -> Self {
         match kind.group() {
             "partition" => Self::Cut,
             "link" => Self::Quality,
@@ -72,7 +72,7 @@ impl Footprint {
         let kind = fault.kind();
         let hit = nodes.iter().copied();
         let links = pairs(fault, nodes, all).into_iter();
-        let mut resources: BTreeSet<Resource> = match ResourceKind::of(kind) {
+        let mut resources: BTreeSet<Resource> = match ResourceKind::from_fault_kind(kind) {
             _ if matches!(fault, Fault::DirectedLink { effect: CUT, .. }) => links.map(Resource::Cut).collect(),
             _ if skews_other_nodes(fault) => all.iter().copied().map(Resource::Process).collect(),
             ResourceKind::Process => hit.clone().map(Resource::Process).collect(),

@@ -39,7 +39,7 @@ impl MembershipCycle {
     }
 
     /// Returns the next change; `None` if the plan allows none.
-    pub(crate) fn next(&mut self) -> Option<FaultKind> {
+    pub(crate) fn next_change(&mut self) -> Option<FaultKind> {
         let has = |kind| self.kinds.contains(&kind);
         let can_grow = has(FaultKind::MemberGrow) && self.members < self.most;
         let can_shrink = has(FaultKind::MemberShrink) && self.members > self.least;
@@ -77,7 +77,7 @@ mod tests {
         plan.climbs = true;
         plan.aims_at_spares = true;
         let mut cycle = MembershipCycle::new(&plan);
-        let signs = std::iter::from_fn(|| cycle.next()).map(|kind| match kind {
+        let signs = std::iter::from_fn(|| cycle.next_change()).map(|kind| match kind {
             FaultKind::MemberGrow => '+',
             FaultKind::MemberShrink => '-',
             _ => '=',

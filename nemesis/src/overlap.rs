@@ -98,13 +98,14 @@ fn draw_overlapping_fault(plan: &Plan, pool: &[&Fault], round: &[Step], label: u
 /// Returns a fault of the same kind as `like` that leaves the resources of `round` alone, if there is one.
 fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Option<Fault> {
     let kind = like.kind();
-    let layer = ResourceKind::of(like.kind());
+    let layer = ResourceKind::from_fault_kind(like.kind());
     let fault = match like {
         Fault::Recorded { .. } => like.clone(),
         _ => draw_fault(plan, kind, label, label),
     };
     let is_disk = |kind: FaultKind| kind.group() == "disk";
-    let competes = |other: &&Fault| ResourceKind::of(other.kind()) == layer || is_disk(kind) && is_disk(other.kind());
+    let competes =
+        |other: &&Fault| ResourceKind::from_fault_kind(other.kind()) == layer || is_disk(kind) && is_disk(other.kind());
     let rivals: Vec<&Fault> = round.iter().map(|step| &step.fault).filter(competes).collect();
     if rivals.is_empty() {
         return Some(fault);
@@ -118,7 +119,7 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
         let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
         let place = rng.random_range(1..plan.nodes);
         let otherwise = plan.random_node(rng);
-        crate::resolve::with_select(fault, Select::Follower { place, otherwise })
+        crate::resolve::with_target(fault, Select::Follower { place, otherwise })
     })
 }
 

@@ -5,7 +5,7 @@ use tribunal_history::{Fault, Needs, NodeId, Select};
 use crate::resolve::{ResolveError, View, resolve, targets};
 
 /// The circumstances in which a fault starts.
-pub(crate) struct Placement<'a> {
+pub(crate) struct PlacementContext<'a> {
     pub view: View,
     /// The members that the fault may hit, in order.
     pub permitted: Vec<NodeId>,
@@ -22,17 +22,17 @@ pub(crate) enum PlacementError {
     Unresolved(#[from] ResolveError),
 }
 
-impl Placement<'_> {
+impl PlacementContext<'_> {
     /// Returns the nodes that `fault` hits when it is aimed at `select`.
     ///
     /// A target that means "any such node" (a follower, the stand-in for an unknown leader, the turn of a named fault)
     /// moves to the next node that is not busy. All other targets stay, and the driver ends the conflicting fault.
-    pub fn nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
+    pub fn choose_target_nodes(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
         let is_restricted = self.permitted.len() < self.view.members.len();
         if self.permitted.is_empty() && is_restricted {
             return Err(PlacementError::Excluded);
         }
-        let mut nodes = self.resolve(fault, select)?;
+        let mut nodes = self.resolve_selector(fault, select)?;
         if fault.kind().declaration().needs == Needs::FaultyMinority {
             if is_restricted {
                 // Always the same few, so that most of the permitted nodes keep their data.
@@ -53,7 +53,7 @@ impl Placement<'_> {
         Ok(nodes)
     }
 
-    fn resolve(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, ResolveError> {
+    fn resolve_selector(&self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, ResolveError> {
         // The next permitted member stands in for any other, as it does for a node that is not a member.
         let others = self.view.members.iter().filter(|node| !self.permitted.contains(node));
         let restricted = View {

@@ -97,7 +97,7 @@ impl Plan {
             .filter(|kind| match kind.declaration().needs {
                 Needs::Nothing => true,
                 Needs::Points => !self.points.is_empty(),
-                Needs::AnotherNode => self.hosts() > 1,
+                Needs::AnotherNode => self.targetable_node_count() > 1,
                 Needs::ThreeNodes => self.nodes > 2,
                 Needs::FourNodes => self.nodes > 3,
                 Needs::FaultyMinority => !self.faulty_minority().is_empty(),
@@ -127,11 +127,11 @@ impl Plan {
     /// Returns the mean time between the starts of two faults in a track: as requested (at least 0.2 s), or such that
     /// every applicable kind has its turn in the time given, between 2 s and 4 s.
     pub fn interval(&self) -> Duration {
-        self.interval_with(0)
+        self.interval_with_named_faults(0)
     }
 
     /// Like [`Plan::interval`], with room for this many named faults.
-    pub(crate) fn interval_with(&self, named: usize) -> Duration {
+    pub(crate) fn interval_with_named_faults(&self, named: usize) -> Duration {
         if let Some(interval) = self.interval {
             return interval.max(INTERVAL_MIN);
         }
@@ -159,7 +159,7 @@ impl Plan {
     }
 
     /// Returns the number of nodes that faults may target, n1 and up.
-    pub(crate) fn hosts(&self) -> u16 {
+    pub(crate) fn targetable_node_count(&self) -> u16 {
         if self.aims_at_spares {
             self.nodes.saturating_add(self.spares)
         } else {
@@ -168,7 +168,7 @@ impl Plan {
     }
 
     pub(crate) fn random_node(&self, rng: &mut ChaCha8Rng) -> NodeId {
-        NodeId(rng.random_range(1..=self.hosts()))
+        NodeId(rng.random_range(1..=self.targetable_node_count()))
     }
 }
 

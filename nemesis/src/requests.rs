@@ -69,7 +69,7 @@ impl FaultRequests {
         lock(&self.0).is_empty()
     }
 
-    pub(crate) fn take(&self) -> Option<Request> {
+    pub(crate) fn pop_request(&self) -> Option<Request> {
         lock(&self.0).pop_front()
     }
 }

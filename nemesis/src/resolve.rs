@@ -19,7 +19,7 @@ pub struct View {
 
 impl View {
     /// Returns the node if it is a member, the next member in order if it could become one, and an error otherwise.
-    fn member(&self, node: NodeId) -> Result<NodeId, ResolveError> {
+    fn member_or_substitute(&self, node: NodeId) -> Result<NodeId, ResolveError> {
         if self.members.contains(&node) {
             return Ok(node);
         }
@@ -56,10 +56,13 @@ pub fn resolve(select: &Select, view: &View) -> Result<Vec<NodeId>, ResolveError
     let members = &view.members;
     let leader = view.leader.filter(|leader| members.contains(leader));
     let chosen: BTreeSet<NodeId> = match select {
-        Select::Nodes { nodes } => nodes.iter().map(|node| view.member(*node)).collect::<Result<_, _>>()?,
-        Select::Leader { otherwise } => [leader.map_or_else(|| view.member(*otherwise), Ok)?].into(),
+        Select::Nodes { nodes } => nodes
+            .iter()
+            .map(|node| view.member_or_substitute(*node))
+            .collect::<Result<_, _>>()?,
+        Select::Leader { otherwise } => [leader.map_or_else(|| view.member_or_substitute(*otherwise), Ok)?].into(),
         Select::Follower { place, otherwise } => {
-            let leader = leader.map_or_else(|| view.member(*otherwise), Ok)?;
+            let leader = leader.map_or_else(|| view.member_or_substitute(*otherwise), Ok)?;
             let others = members.iter().filter(|member| **member != leader);
             // The followers in order, beginning after the leader.
             let mut followers: Vec<NodeId> = others.copied().collect();
@@ -70,10 +73,10 @@ pub fn resolve(select: &Select, view: &View) -> Result<Vec<NodeId>, ResolveError
         }
         Select::Restarted { otherwise } => {
             let restarted = view.restarted.filter(|node| members.contains(node));
-            [restarted.map_or_else(|| view.member(*otherwise), Ok)?].into()
+            [restarted.map_or_else(|| view.member_or_substitute(*otherwise), Ok)?].into()
         }
         Select::Majority { first } => {
-            let first = view.member(*first)?;
+            let first = view.member_or_substitute(*first)?;
             let index = members.iter().position(|node| *node == first).unwrap_or_default();
             let others = members.iter().cycle().skip(index).take(members.len()).copied();
             let mut majority: BTreeSet<NodeId> = leader.into_iter().collect();
@@ -111,7 +114,7 @@ pub fn targets_need_leader(fault: &Fault) -> bool {
 }
 
 /// Returns the same fault with another target; for a directed link, with another sender.
-pub(crate) fn with_select(mut fault: Fault, target: Select) -> Fault {
+pub(crate) fn with_target(mut fault: Fault, target: Select) -> Fault {
     match &mut fault {
         Fault::Kill { select }
         | Fault::Crash { select, .. }
@@ -238,7 +241,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directed_link_leads_from_the_first_node_to_the_second() {
+    fn directed_link_resolves_to_distinct_source_and_destination() {
         let leader = Select::Leader { otherwise: NodeId(1) };
         let follower = Select::Follower {
             place: 1,

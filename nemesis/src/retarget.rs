@@ -19,7 +19,7 @@ const LONG_DELAY: LinkEffect = LinkEffect::Delay {
 /// Shortens the default interval so that the schedule has time to pause every node.
 pub fn make_room_for_pauses(plan: &mut Plan) {
     if plan.kinds.contains(&FaultKind::Pause) {
-        plan.interval = Some(plan.interval_with(usize::from(plan.nodes.saturating_sub(1))));
+        plan.interval = Some(plan.interval_with_named_faults(usize::from(plan.nodes.saturating_sub(1))));
     }
 }
 
@@ -28,7 +28,7 @@ pub fn cover_leader(schedule: &mut Schedule) {
     for kind in [FaultKind::Kill, FaultKind::Pause] {
         let hits_leader =
             |select: &Select| matches!(select, Select::Leader { .. } | Select::Majority { .. } | Select::All);
-        let mut targets: Vec<&mut Select> = targets(schedule, kind).collect();
+        let mut targets: Vec<&mut Select> = targets_of_kind_mut(schedule, kind).collect();
         if !targets.iter().any(|select| hits_leader(select))
             && let Some(first) = targets.first_mut()
         {
@@ -46,14 +46,17 @@ pub fn cover_leader(schedule: &mut Schedule) {
 /// - The first delay is a long one on all links. Requests time out and still arrive, and so do their retries.
 /// - If the leader cannot be found, each of the `nodes` is paused in turn.
 pub fn cover_any_node(schedule: &mut Schedule, nodes: u16, finds_leader: bool) {
-    let mut kills: Vec<&mut Select> = targets(schedule, FaultKind::Kill).collect();
+    let mut kills: Vec<&mut Select> = targets_of_kind_mut(schedule, FaultKind::Kill).collect();
     if !kills.iter().any(|select| **select == Select::All)
         && let Some(first) = kills.first_mut()
     {
         **first = Select::All;
     }
-    let inbound = targets(schedule, FaultKind::IsolateInbound).next().cloned();
-    if let (Some(inbound), Some(outbound)) = (inbound, targets(schedule, FaultKind::IsolateOutbound).next()) {
+    let inbound = targets_of_kind_mut(schedule, FaultKind::IsolateInbound).next().cloned();
+    if let (Some(inbound), Some(outbound)) = (
+        inbound,
+        targets_of_kind_mut(schedule, FaultKind::IsolateOutbound).next(),
+    ) {
         *outbound = inbound;
     }
     let steps = &mut schedule.steps;
@@ -82,7 +85,7 @@ pub fn cover_any_node(schedule: &mut Schedule, nodes: u16, finds_leader: bool) {
 /// Pauses every node. The pauses replace faults whose kind has had its turn; if those are too few, the remaining nodes
 /// share the time of the first pause.
 fn pause_every_node(schedule: &mut Schedule, nodes: u16) {
-    let paused: BTreeSet<NodeId> = targets(schedule, FaultKind::Pause)
+    let paused: BTreeSet<NodeId> = targets_of_kind_mut(schedule, FaultKind::Pause)
         .filter_map(|select| fallback_node(select))
         .collect();
     let steps = &mut schedule.steps;
@@ -124,7 +127,7 @@ fn pause_every_node(schedule: &mut Schedule, nodes: u16) {
 }
 
 /// Returns the targets of the kills, pauses or isolations of one kind.
-fn targets(schedule: &mut Schedule, kind: FaultKind) -> impl Iterator<Item = &mut Select> {
+fn targets_of_kind_mut(schedule: &mut Schedule, kind: FaultKind) -> impl Iterator<Item = &mut Select> {
     let faults = schedule.steps.iter_mut().map(|step| &mut step.fault);
     faults
         .filter(move |fault| fault.kind() == kind)
@@ -157,7 +160,7 @@ mod tests {
             leader,
             ..View::default()
         };
-        let hits = targets(schedule, kind).flat_map(|select| resolve(select, &view).expect("it resolves"));
+        let hits = targets_of_kind_mut(schedule, kind).flat_map(|select| resolve(select, &view).expect("it resolves"));
         hits.collect()
     }
 

@@ -74,7 +74,7 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
     let deck: Vec<SlotFault<'_>> = named.chain(deck.into_iter().map(SlotFault::Kind)).collect();
     let mut cycle = plan.climbs.then(|| MembershipCycle::new(plan));
 
-    let interval = millis(plan.interval_with(names.len()));
+    let interval = millis(plan.interval_with_named_faults(names.len()));
     let end = millis(plan.time_limit.saturating_sub(TAIL));
     let tracks = u32::from(plan.tracks.max(1));
     let mut open: BTreeSet<u32> = (0..tracks).collect();
@@ -86,7 +86,7 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
             let card = u64::from(number) * u64::from(tracks) + u64::from(track);
             let label = first_label + ((track << TRACK_SHIFT) | number);
             let drawn = match &mut cycle {
-                Some(cycle) => cycle.next().map(SlotFault::Kind),
+                Some(cycle) => cycle.next_change().map(SlotFault::Kind),
                 None => usize::try_from(card)
                     .ok()
                     .and_then(|card| deck.get(card).copied())

@@ -81,7 +81,7 @@ impl Script {
         loop {
             let otherwise = NodeId(rng.random_range(1..=nodes.max(1)));
             let mut round = match self {
-                Self::LateAcks => late_acks(&mut rng, nodes, otherwise, millis(election)),
+                Self::LateAcks => draw_late_acks_round(&mut rng, nodes, otherwise, millis(election)),
             };
             round.sort_by_key(|step| step.at_ms);
             let ends_ms = round.iter().map(|step| step.at_ms + step.duration_ms).max();
@@ -108,7 +108,7 @@ impl Script {
 ///
 /// The other followers hear of the pause before this one does, so one of them mostly becomes the next leader. What they
 /// send to the old one is held longest, since it says that there is a new leader.
-fn late_acks(rng: &mut ChaCha8Rng, nodes: u16, otherwise: NodeId, election_ms: u64) -> Vec<Step> {
+fn draw_late_acks_round(rng: &mut ChaCha8Rng, nodes: u16, otherwise: NodeId, election_ms: u64) -> Vec<Step> {
     let part = |percent: u64| election_ms * percent / 100;
     let leader = || Select::Leader { otherwise };
     let follower = |place| Select::Follower { place, otherwise };

@@ -17,7 +17,7 @@ use tribunal_history::{
 use crate::exclude::parse_node_name;
 use crate::fault_parameters::draw_fault;
 use crate::plan::{DrawPurpose, Plan};
-use crate::resolve::with_select;
+use crate::resolve::with_target;
 use crate::schedule::{STEPS_MAX, TAIL, TRACK_SHIFT, WARM_UP, millis};
 use crate::target::Retarget;
 
@@ -185,14 +185,14 @@ impl SequenceStep {
         matches!(needs, Some(Needs::FaultyMinority | Needs::Spare))
     }
 
-    fn fault(&self, plan: &Plan, label: u32, select: Option<Select>, node: NodeId) -> Fault {
+    fn build_fault(&self, plan: &Plan, label: u32, select: Option<Select>, node: NodeId) -> Fault {
         let Some(kind) = self.kind() else {
             let name = self.fault.clone();
             return Fault::Recorded { name };
         };
         let mut fault = draw_fault(plan, kind, label, label);
         if let Some(select) = select {
-            fault = with_select(fault, select);
+            fault = with_target(fault, select);
         }
         if let Fault::Link { direction, .. } | Fault::CutClients { direction, .. } = &mut fault {
             *direction = Direction::Both;
@@ -340,7 +340,7 @@ impl Sequence {
                 None if written.target == Some(Role::Triggered) => Some(Retarget::Triggered),
                 None => select.clone().filter(|_| written.kind().is_none()).map(Retarget::To),
             };
-            let fault = written.fault(plan, label, select, stand_in);
+            let fault = written.build_fault(plan, label, select, stand_in);
             let step = Step {
                 at_ms,
                 duration_ms,

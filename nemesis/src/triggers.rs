@@ -5,7 +5,7 @@ use std::time::Duration;
 use tribunal_history::{Fault, NodeId, Select, Step};
 
 use crate::requests::FaultRequests;
-use crate::resolve::with_select;
+use crate::resolve::with_target;
 
 /// A source of faults that start on events. The driver polls it, so no method may block.
 ///
@@ -69,7 +69,7 @@ impl Firing {
         Self {
             node,
             target: matches!(fault, Fault::Recorded { .. }).then(|| target.clone()),
-            fault: Some((with_select(fault, target), duration_ms)),
+            fault: Some((with_target(fault, target), duration_ms)),
         }
     }
 }

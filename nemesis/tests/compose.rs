@@ -155,7 +155,7 @@ fn node(number: u16) -> Select {
 const EVERYTHING: &str = "kill,pause,load,restart,partition,link,disk,folder,clock,client";
 
 #[test]
-fn overlap_keeps_the_schedule_and_its_limits() {
+fn overlapping_faults_keep_base_schedule_and_respect_limits() {
     for (seed, most) in (0..40).flat_map(|seed| [(seed, 2), (seed, 4)]) {
         let plan = plan(seed, 3 + seed as u16 % 3, EVERYTHING);
         let alone = draw(&plan);
@@ -182,7 +182,7 @@ fn overlap_keeps_the_schedule_and_its_limits() {
 }
 
 #[test]
-fn faults_on_one_node_collide_unless_the_driver_knows_their_footprints() {
+fn driver_avoids_fault_conflicts_only_with_known_footprints() {
     for hides_footprints in [true, false] {
         let mut model = Model {
             hides_footprints,
@@ -213,7 +213,7 @@ fn conflicting_fault_moves_to_free_follower_or_preempts_named_node() {
 }
 
 #[test]
-fn the_isolation_of_a_killed_node_is_proved_only_if_the_node_returns() {
+fn isolating_killed_node_is_effective_only_if_it_restarts() {
     for (lasts, expected) in [(500, StepEnd::NoEffect), (2_000, StepEnd::Effective)] {
         let select = node(2);
         let direction = Direction::Both;
@@ -226,7 +226,7 @@ fn the_isolation_of_a_killed_node_is_proved_only_if_the_node_returns() {
 }
 
 #[test]
-fn protected_nodes_are_never_hit_and_damage_stays_on_a_minority_of_the_others() {
+fn faults_skip_protected_nodes_and_damage_only_minority() {
     for seed in 0..20 {
         let mut plan = plan(seed, 5, EVERYTHING);
         plan.aims_at_single_links = true;

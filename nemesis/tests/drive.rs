@@ -283,7 +283,7 @@ fn fault_is_undone_after_failed_start() {
 }
 
 #[test]
-fn a_target_that_hangs_does_not_hang_the_run() {
+fn hung_fault_start_times_out() {
     let habits = Habits {
         start_takes: Duration::from_secs(3600),
         ..Habits::default()
@@ -525,7 +525,7 @@ impl StoreObserver for SlowStore {
 }
 
 #[test]
-fn adaptive_timing_waits_for_writes_and_failovers_within_their_bounds() {
+fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
     let pause = Fault::Pause {
         select: Select::Leader { otherwise: NodeId(3) },
     };

@@ -160,7 +160,7 @@ fn crash_point_lasts_at_least_half_an_interval_even_on_all_nodes() {
 }
 
 #[test]
-fn the_first_bridge_on_processes_is_a_follower_and_later_ones_may_be_the_leader() {
+fn first_bridge_fault_targets_follower() {
     let mut later = Vec::new();
     for seed in 0..20 {
         let schedule = draw(&Plan {

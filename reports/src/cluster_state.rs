@@ -19,7 +19,7 @@ pub const HEADS: [&str; 8] = [
 ];
 
 /// Returns the row of a member, in the order of [`HEADS`].
-pub fn row(member: &MemberPicture) -> [String; 8] {
+pub fn member_row(member: &MemberPicture) -> [String; 8] {
     let name = match member.node {
         Some(node) => node.to_string(),
         None => format!("member {}", member.member),
@@ -59,7 +59,11 @@ pub fn row(member: &MemberPicture) -> [String; 8] {
             .map_or_else(|| "none".to_owned(), |term| format!("term {term}")),
         disk,
         entry,
-        format!("{} · {}", index(member.committed), index(member.applied)),
+        format!(
+            "{} · {}",
+            format_log_index(member.committed),
+            format_log_index(member.applied)
+        ),
         basis,
     ]
 }
@@ -82,7 +86,7 @@ pub fn caption(picture: &Picture) -> String {
 }
 
 /// Returns the CSS class for whether a member had the entry.
-pub fn tone(holds: Holding) -> &'static str {
+pub fn css_class(holds: Holding) -> &'static str {
     match holds {
         Holding::Log | Holding::Snapshot => "good",
         Holding::No | Holding::Other => "bad",
@@ -90,6 +94,6 @@ pub fn tone(holds: Holding) -> &'static str {
     }
 }
 
-fn index(index: Option<LogIndex>) -> String {
+fn format_log_index(index: Option<LogIndex>) -> String {
     index.map_or_else(|| "–".to_owned(), |index| index.to_string())
 }

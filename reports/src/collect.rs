@@ -370,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_fault_is_reported_from_its_start_to_its_end() {
+    fn fault_summary_has_start_end_and_effect() {
         use NemesisAction::{Effective, Error, NoEffect, Start, Stop};
         let events = [
             ok(5),

@@ -8,7 +8,7 @@ use tribunal_history::AnomalyClass;
 use tribunal_history::phantom::Phantom;
 use tribunal_history::report::RunOutcome;
 
-use crate::html::{self, tone};
+use crate::html::{self, outcome_css_class};
 use crate::words::{grouped, run_outcome, visible};
 
 /// The anomalies that have a row even if no level shows them.
@@ -98,7 +98,7 @@ impl From<IsolationTable> for TableWithPhantoms {
     }
 }
 
-fn cell(sighting: Option<&Sighting>) -> Cell {
+fn anomaly_cell(sighting: Option<&Sighting>) -> Cell {
     match sighting {
         None => ("-".to_owned(), "neutral"),
         Some(seen) if seen.is_forbidden => (format!("{} forbidden", grouped(seen.count as u64)), "violation"),
@@ -113,7 +113,7 @@ impl TableWithPhantoms {
         let mut rows = vec![
             row("promise", &|level| (level.promise.clone(), "")),
             row("verdict", &|level| {
-                (run_outcome(level.outcome).to_owned(), tone(level.outcome))
+                (run_outcome(level.outcome).to_owned(), outcome_css_class(level.outcome))
             }),
             row("committed transactions", &|level| (grouped(level.committed), "")),
         ];
@@ -124,10 +124,10 @@ impl TableWithPhantoms {
             .flat_map(|level| level.anomalies.keys().copied())
             .collect();
         let others = seen.into_iter().filter(|class| !ALWAYS_LISTED.contains(class));
-        let of_class = |class: AnomalyClass| row(class.title(), &|level| cell(level.anomalies.get(&class)));
+        let of_class = |class: AnomalyClass| row(class.title(), &|level| anomaly_cell(level.anomalies.get(&class)));
         rows.extend(ALWAYS_LISTED.map(of_class));
         for phantom in Phantom::ALL.into_iter().filter(|_| !self.phantoms.is_empty()) {
-            let cells = self.phantoms.iter().map(|level| cell(level.get(&phantom)));
+            let cells = self.phantoms.iter().map(|level| anomaly_cell(level.get(&phantom)));
             rows.push((phantom.title(), cells.collect()));
         }
         rows.extend(others.map(of_class));

@@ -27,17 +27,17 @@ pub struct JunitError(#[from] quick_junit::SerializeError);
 
 /// Returns the run as JUnit XML.
 pub fn junit(report: &Report) -> Result<String, JunitError> {
-    let mut suite = TestSuite::new(clean(&report.run.name));
+    let mut suite = TestSuite::new(sanitize_text(&report.run.name));
     let time = Duration::from_nanos(report.run.duration_ns);
     suite.set_time(time);
     for (name, value) in suite_properties(report) {
-        suite.add_property((name, clean(&value).as_str()));
+        suite.add_property((name, sanitize_text(&value).as_str()));
     }
-    let classname = format!("{}.{}", clean(&report.run.workload), nemesis(report));
+    let classname = format!("{}.{}", sanitize_text(&report.run.workload), fault_group_names(report));
     let mut reported = false;
     for property in &report.properties {
         reported |= !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
-        let mut case = TestCase::new(clean(&property.id), status(property, report));
+        let mut case = TestCase::new(sanitize_text(&property.id), status_with_findings(property, report));
         case.set_classname(&classname);
         suite.add_test_case(case);
     }
@@ -49,7 +49,10 @@ pub fn junit(report: &Report) -> Result<String, JunitError> {
         let of_type = words::run_outcome(report.verdict.outcome)
             .to_lowercase()
             .replace(' ', "-");
-        let mut case = TestCase::new("run", not_passed(Some(kind), &of_type, &report.verdict.headline));
+        let mut case = TestCase::new(
+            "run",
+            non_passing_status(Some(kind), &of_type, &report.verdict.headline),
+        );
         case.set_classname(&classname);
         suite.add_test_case(case);
     }
@@ -78,7 +81,7 @@ fn suite_properties(report: &Report) -> Vec<(&'static str, String)> {
 }
 
 /// Returns the groups of faults in the run: `kill-partition`, or `none`.
-fn nemesis(report: &Report) -> String {
+fn fault_group_names(report: &Report) -> String {
     let mut groups: Vec<&str> = report.faults.iter().map(|fault| fault.kind.group()).collect();
     groups.sort_unstable_by_key(|group| FaultKind::ALL.iter().position(|kind| kind.group() == *group));
     groups.dedup();
@@ -89,17 +92,17 @@ fn nemesis(report: &Report) -> String {
 }
 
 /// Returns the status of a test that did not pass, with the reason. Without a kind, the test is skipped.
-pub(crate) fn not_passed(kind: Option<NonSuccessKind>, of_type: &str, why: &str) -> TestCaseStatus {
+pub(crate) fn non_passing_status(kind: Option<NonSuccessKind>, of_type: &str, why: &str) -> TestCaseStatus {
     let mut status = kind.map_or_else(TestCaseStatus::skipped, TestCaseStatus::non_success);
     status
         .set_type(of_type)
-        .set_message(clean(why))
-        .set_description(clean(why));
+        .set_message(sanitize_text(why))
+        .set_description(sanitize_text(why));
     status
 }
 
 /// Returns the status that follows from the verdict on a property.
-pub(crate) fn of_property(property: &Property) -> TestCaseStatus {
+pub(crate) fn status_from_verdict(property: &Property) -> TestCaseStatus {
     let (kind, of_type) = match property.verdict {
         Outcome::Pass => return TestCaseStatus::success(),
         Outcome::Vacuous => (None, "not-exercised"),
@@ -108,11 +111,11 @@ pub(crate) fn of_property(property: &Property) -> TestCaseStatus {
         Outcome::Unknown => (Some(NonSuccessKind::Error), "inconclusive"),
         Outcome::Error => (Some(NonSuccessKind::Error), "harness"),
     };
-    not_passed(kind, of_type, &property.detail)
+    non_passing_status(kind, of_type, &property.detail)
 }
 
-fn status(property: &Property, report: &Report) -> TestCaseStatus {
-    let mut status = of_property(property);
+fn status_with_findings(property: &Property, report: &Report) -> TestCaseStatus {
+    let mut status = status_from_verdict(property);
     let findings: Vec<&Finding> = report
         .findings
         .iter()
@@ -121,32 +124,36 @@ fn status(property: &Property, report: &Report) -> TestCaseStatus {
     let Some(first) = findings.first().filter(|_| property.verdict == Outcome::Fail) else {
         return status;
     };
-    let mut text = clean(&property.detail) + "\n";
+    let mut text = sanitize_text(&property.detail) + "\n";
     for finding in &findings {
-        describe(&mut text, finding);
+        append_finding_description(&mut text, finding);
     }
     if !report.commands.is_empty() {
         text.push_str("\nRun it again:\n");
         for command in &report.commands {
-            let _ = writeln!(text, "  {}", clean(command));
+            let _ = writeln!(text, "  {}", sanitize_text(command));
         }
     }
     status
         .set_type(first.class.name())
-        .set_message(clean(&first.sentence))
+        .set_message(sanitize_text(&first.sentence))
         .set_description(words::clip(&text, TEXT_CHARS_MAX * 5));
     status
 }
 
-fn describe(text: &mut String, finding: &Finding) {
-    let _ = write!(text, "\n{}\n", clean(&finding.sentence));
+fn append_finding_description(text: &mut String, finding: &Finding) {
+    let _ = write!(text, "\n{}\n", sanitize_text(&finding.sentence));
     for line in finding.context.lines() {
-        let _ = writeln!(text, "{}", clean(line));
+        let _ = writeln!(text, "{}", sanitize_text(line));
     }
     if let Some(drawn) = &finding.picture {
-        let _ = writeln!(text, "{}:", clean(&cluster_state::caption(drawn)));
+        let _ = writeln!(text, "{}:", sanitize_text(&cluster_state::caption(drawn)));
         for member in drawn.members.iter().take(cluster_state::MEMBERS_MAX) {
-            let _ = writeln!(text, "  {}", clean(&cluster_state::row(member).join(" | ")));
+            let _ = writeln!(
+                text,
+                "  {}",
+                sanitize_text(&cluster_state::member_row(member).join(" | "))
+            );
         }
     }
     for (index, operation) in finding.operations.iter().enumerate().take(OPERATIONS_MAX) {
@@ -163,12 +170,12 @@ fn describe(text: &mut String, finding: &Finding) {
             "  {sign} client {}{}: {} ({}, {} to {to})",
             operation.process,
             operation.node.on(),
-            clean(&operation.label),
+            sanitize_text(&operation.label),
             words::ending(operation.ending),
             words::moment(operation.invoked_ns),
         );
         if let Some(blocked) = blocked {
-            let _ = writeln!(text, "    {}", clean(&blocked.why));
+            let _ = writeln!(text, "    {}", sanitize_text(&blocked.why));
         }
     }
     if let Some(more) = words::left_out(finding.operations.len(), OPERATIONS_MAX) {
@@ -177,6 +184,6 @@ fn describe(text: &mut String, finding: &Finding) {
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible.
-pub(crate) fn clean(text: &str) -> String {
+pub(crate) fn sanitize_text(text: &str) -> String {
     words::clip(&words::visible(text), TEXT_CHARS_MAX)
 }

@@ -50,7 +50,7 @@ pub use words::{failure, grouped, plural, run_outcome, verdict};
 pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};
 
 /// Returns the legend of a run whose nodes have names of their own, such as "n1 = primary, n2 = replica".
-fn node_names(report: &Report) -> Option<&str> {
+fn node_name_legend(report: &Report) -> Option<&str> {
     let legend = report.properties.iter().find(|property| property.id == "node-names")?;
     Some(&legend.detail)
 }

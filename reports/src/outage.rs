@@ -64,12 +64,12 @@ pub fn add_findings(report: &mut Report, events: &[Event], dir: &Path, stack_tra
         dir,
     };
     if property.id != NO_CRASH {
-        let finding = run.failed_recovery(property);
+        let finding = run.failed_recovery_finding(property);
         return report.findings.push(finding);
     }
 
     // As in the headline, only a violated invariant comes before a crash.
-    let crashes = run.crashes(property, stack_trace);
+    let crashes = run.crash_findings(property, stack_trace);
     let index = report
         .findings
         .iter()
@@ -106,7 +106,7 @@ struct FailedRun<'a> {
 }
 
 /// The lines of one kind in one node's log.
-struct Recurrence {
+struct RecurringLogLine {
     first_ns: u64,
     count: u64,
     last: log::LogLine,
@@ -121,7 +121,7 @@ impl FailedRun<'_> {
     }
 
     /// Returns a finding for the first exit with each message.
-    fn crashes(&self, property: &Property, stack_trace: fn(&str) -> Vec<String>) -> Vec<Finding> {
+    fn crash_findings(&self, property: &Property, stack_trace: fn(&str) -> Vec<String>) -> Vec<Finding> {
         let mut kinds = BTreeSet::new();
         let exits = self.node_events(NodeState::Exited).filter(|exit| {
             // The property leaves out the exits that were expected.
@@ -136,7 +136,7 @@ impl FailedRun<'_> {
                 moment(exit.time_ns),
                 exit.detail.trim_end_matches('.')
             );
-            let mut finding = self.finding(property, sentence, exit.time_ns, &[exit.node].into());
+            let mut finding = self.build_finding(property, sentence, exit.time_ns, &[exit.node].into());
             add_excerpt(
                 &mut finding,
                 &format!("The last output of {}", exit.node),
@@ -171,7 +171,7 @@ impl FailedRun<'_> {
         Vec::from(tail).join("\n")
     }
 
-    fn failed_recovery(&self, property: &Property) -> Finding {
+    fn failed_recovery_finding(&self, property: &Property) -> Finding {
         let healed_ns = self.events.iter().find_map(|event| match event {
             Event::Phase(event) if event.phase == Phase::Liveness => Some(event.time_ns),
             _ => None,
@@ -223,7 +223,7 @@ impl FailedRun<'_> {
                 .completed_ns
         };
         let time_ns = began_ns.and_then(first_failure).unwrap_or(healed_ns);
-        let mut finding = self.finding(
+        let mut finding = self.build_finding(
             property,
             sentence,
             time_ns,
@@ -238,7 +238,7 @@ impl FailedRun<'_> {
     }
 
     /// Creates a finding with the fault before it, and the errors of the clients of `nodes` after it.
-    fn finding(&self, property: &Property, sentence: String, time_ns: u64, nodes: &BTreeSet<NodeId>) -> Finding {
+    fn build_finding(&self, property: &Property, sentence: String, time_ns: u64, nodes: &BTreeSet<NodeId>) -> Finding {
         let before = self.report.faults.iter().filter(|fault| fault.start_ns <= time_ns);
         let mut context = match before.max_by_key(|fault| fault.start_ns) {
             Some(fault) => {
@@ -265,7 +265,7 @@ impl FailedRun<'_> {
             context += &format!(
                 " The most common client error since then ({}): {}",
                 plural(count, "time"),
-                quote(text)
+                clip_to_one_line(text)
             );
         }
 
@@ -295,7 +295,7 @@ impl FailedRun<'_> {
 
         let mut recurring = Vec::new();
         for node in BTreeSet::from_iter(self.node_events(NodeState::Started).map(|start| start.node)) {
-            let mut kinds: BTreeMap<String, Recurrence> = BTreeMap::new();
+            let mut kinds: BTreeMap<String, RecurringLogLine> = BTreeMap::new();
             for line in node_log(self.dir, node).filter(|line| line.time_ns >= start_ns) {
                 let kind = log::kind(&line.text);
                 if let Some(known) = kinds.get_mut(&kind) {
@@ -304,7 +304,7 @@ impl FailedRun<'_> {
                 } else if kinds.len() < KINDS_MAX && kind.contains(char::is_alphabetic) {
                     kinds.insert(
                         kind,
-                        Recurrence {
+                        RecurringLogLine {
                             first_ns: line.time_ns,
                             count: 1,
                             last: line,
@@ -319,7 +319,7 @@ impl FailedRun<'_> {
         }
 
         recurring.sort_by_cached_key(|(kind, lines)| {
-            let is_error = ShortLine::of(&lines.last.text).level == Level::Error
+            let is_error = ShortLine::parse(&lines.last.text).level == Level::Error
                 || ["error", "fail", "panic", "exception"]
                     .iter()
                     .any(|word| kind.to_lowercase().contains(word));
@@ -330,8 +330,8 @@ impl FailedRun<'_> {
             .iter()
             .filter(|(kind, _)| shown.insert(kind))
             .take(RECURRING_SHOWN);
-        let described = distinct.map(|(_, Recurrence { first_ns, count, last })| {
-            let text = quote(&ShortLine::of(&last.text).text);
+        let described = distinct.map(|(_, RecurringLogLine { first_ns, count, last })| {
+            let text = clip_to_one_line(&ShortLine::parse(&last.text).text);
             format!(
                 "{}, {} since {}: {text}",
                 last.node,
@@ -343,6 +343,6 @@ impl FailedRun<'_> {
     }
 }
 
-fn quote(text: &str) -> String {
+fn clip_to_one_line(text: &str) -> String {
     words::clip(&text.replace('\n', " "), QUOTE_CHARS_MAX)
 }

@@ -38,7 +38,7 @@ impl Statements {
 }
 
 /// Returns the statements of a finding's operations as a script, or `None` if the run recorded none.
-pub(crate) fn script(dir: &Path, finding: &Finding) -> Option<String> {
+pub(crate) fn script_for_finding(dir: &Path, finding: &Finding) -> Option<String> {
     let operations = &finding.operations[..finding.operations.len().min(OPERATIONS_MAX)];
     let mut file = BufReader::new(File::open(within(dir, FILE).ok()??).ok()?);
     let mut found = BTreeMap::new();

@@ -25,25 +25,25 @@ const TEXT_CHARS_MAX: usize = 2_000;
 
 /// Returns the run in Markdown.
 pub fn summary(report: &Report) -> String {
-    let mut blocks = vec![heading(report), run(&report.run, report)];
+    let mut blocks = vec![heading(report), format_run_summary(&report.run, report)];
     blocks.extend(
         report
             .findings
             .iter()
             .take(FINDINGS_MAX)
             .enumerate()
-            .map(|(index, one)| finding(index, one)),
+            .map(|(index, one)| format_finding(index, one)),
     );
     blocks.extend(words::left_out(report.findings.len(), FINDINGS_MAX).map(|more| format!("{more} in report.html\n")));
-    blocks.push(properties(&report.properties));
-    blocks.push(operations(&report.operations));
-    blocks.push(faults(report));
-    blocks.push(commands(&report.commands));
-    join(blocks.into_iter().filter(|block| !block.is_empty()), "report.html")
+    blocks.push(properties_table(&report.properties));
+    blocks.push(operations_table(&report.operations));
+    blocks.push(faults_table(report));
+    blocks.push(format_commands(&report.commands));
+    join_blocks_within_limit(blocks.into_iter().filter(|block| !block.is_empty()), "report.html")
 }
 
 /// Joins the blocks that fit, and adds a note that the rest is in the file `page`.
-pub(crate) fn join(blocks: impl Iterator<Item = String>, page: &str) -> String {
+pub(crate) fn join_blocks_within_limit(blocks: impl Iterator<Item = String>, page: &str) -> String {
     let left_out_note = format!("*This summary is truncated; see {page} for the rest.*\n");
     let mut text = String::new();
     let mut left_out = false;
@@ -77,7 +77,7 @@ fn heading(report: &Report) -> String {
     )
 }
 
-fn run(run: &RunSummary, report: &Report) -> String {
+fn format_run_summary(run: &RunSummary, report: &Report) -> String {
     let nodes = match run.nodes {
         0 => String::new(),
         nodes => format!(", {}", words::plural(nodes as u64, "node")),
@@ -103,12 +103,12 @@ fn run(run: &RunSummary, report: &Report) -> String {
             .as_ref()
             .map(|defect| format!("planted defect {}", escape(defect))),
     );
-    parts.extend(crate::node_names(report).map(|names| escape(names).to_string()));
+    parts.extend(crate::node_name_legend(report).map(|names| escape(names).to_string()));
     parts.extend(run.disk.as_ref().map(|disk| format!("disk {}", escape(disk))));
     parts.join(" · ") + "\n"
 }
 
-fn finding(index: usize, finding: &Finding) -> String {
+fn format_finding(index: usize, finding: &Finding) -> String {
     let mut text = format!(
         "### {}. {}",
         index + 1,
@@ -135,7 +135,7 @@ fn finding(index: usize, finding: &Finding) -> String {
         text.push_str(&"---|".repeat(cluster_state::HEADS.len()));
         text.push('\n');
         for member in drawn.members.iter().take(cluster_state::MEMBERS_MAX) {
-            let cells = cluster_state::row(member).map(|cell| escape(&cell).to_string());
+            let cells = cluster_state::member_row(member).map(|cell| escape(&cell).to_string());
             let _ = writeln!(text, "| {} |", cells.join(" | "));
         }
     }
@@ -167,12 +167,12 @@ fn finding(index: usize, finding: &Finding) -> String {
             words::moment(drawn.invoked_ns),
         );
     }
-    more_rows(&mut text, finding.operations.len(), ROWS_MAX);
+    append_omitted_rows_note(&mut text, finding.operations.len(), ROWS_MAX);
     text
 }
 
 /// Returns a table after its head; nothing if it has no rows.
-fn table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [String; N]) -> String {
+fn markdown_table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [String; N]) -> String {
     if rows.is_empty() {
         return String::new();
     }
@@ -180,13 +180,13 @@ fn table<T, const N: usize>(head: &str, rows: &[T], cells: impl Fn(&T) -> [Strin
     for row in rows.iter().take(ROWS_MAX) {
         let _ = writeln!(text, "| {} |", cells(row).join(" | "));
     }
-    more_rows(&mut text, rows.len(), ROWS_MAX);
+    append_omitted_rows_note(&mut text, rows.len(), ROWS_MAX);
     text
 }
 
-fn properties(properties: &[Property]) -> String {
+fn properties_table(properties: &[Property]) -> String {
     let head = "### Properties\n\n| property | verdict | details |\n|---|---|---|\n";
-    table(head, properties, |property| {
+    markdown_table(head, properties, |property| {
         let verdict = words::property_outcome(property);
         let verdict = match property.verdict {
             Outcome::Pass | Outcome::Vacuous => verdict.to_owned(),
@@ -196,10 +196,10 @@ fn properties(properties: &[Property]) -> String {
     })
 }
 
-fn operations(counts: &[FunctionCounts]) -> String {
+fn operations_table(counts: &[FunctionCounts]) -> String {
     let head = "### Operations\n\n| function | ok | failed | indeterminate | p50 | p99 | max |\n\
                 |---|--:|--:|--:|--:|--:|--:|\n";
-    table(head, counts, |one| {
+    markdown_table(head, counts, |one| {
         let latency = match one.latency_us {
             Some(latency) => latency.map(|us| words::duration(us.saturating_mul(1_000))).join(" | "),
             None => "– | – | –".to_owned(),
@@ -209,9 +209,9 @@ fn operations(counts: &[FunctionCounts]) -> String {
     })
 }
 
-fn faults(report: &Report) -> String {
+fn faults_table(report: &Report) -> String {
     let head = "### Faults\n\n| fault | from | to | effect | successful operations |\n|---|---|---|---|--:|\n";
-    let mut text = table(head, &report.faults, |fault| {
+    let mut text = markdown_table(head, &report.faults, |fault| {
         let proved = if fault.effective {
             "verified"
         } else {
@@ -232,7 +232,7 @@ fn faults(report: &Report) -> String {
     text
 }
 
-fn commands(commands: &[String]) -> String {
+fn format_commands(commands: &[String]) -> String {
     if commands.is_empty() {
         return String::new();
     }
@@ -244,7 +244,7 @@ fn commands(commands: &[String]) -> String {
 }
 
 /// Notes the number of rows that a table leaves out.
-pub(crate) fn more_rows(text: &mut String, rows: usize, shown: usize) {
+pub(crate) fn append_omitted_rows_note(text: &mut String, rows: usize, shown: usize) {
     if let Some(more) = words::left_out(rows, shown) {
         let _ = writeln!(text, "\n{more}");
     }

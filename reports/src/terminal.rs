@@ -62,9 +62,9 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     let mut lines = match verbosity {
         Verbosity::Quiet => Vec::new(),
         Verbosity::Normal => notable_properties(report),
-        Verbosity::Verbose => report.properties.iter().map(line).collect(),
+        Verbosity::Verbose => report.properties.iter().map(property_line).collect(),
     };
-    let names = crate::node_names(report).filter(|_| verbosity == Verbosity::Normal);
+    let names = crate::node_name_legend(report).filter(|_| verbosity == Verbosity::Normal);
     lines.extend(names.map(|names| format!("  nodes: {names}")));
     if let Some(finding) = report.findings.first().filter(|_| explains)
         && !headline.contains(&finding.sentence)
@@ -98,11 +98,11 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
 }
 
 /// Formats a property, with its outcome in a column.
-fn line(property: &Property) -> String {
-    format!("{}: {}", title(property), property.detail)
+fn property_line(property: &Property) -> String {
+    format!("{}: {}", outcome_and_title(property), property.detail)
 }
 
-fn title(property: &Property) -> String {
+fn outcome_and_title(property: &Property) -> String {
     format!("  {:<13}  {}", property_outcome(property), property.title)
 }
 
@@ -119,8 +119,8 @@ fn notable_properties(report: &Report) -> Vec<String> {
         // Low coverage does not matter once a violation has been found.
         .filter(|property| report.verdict.outcome != RunOutcome::Violation || property.class != PropertyClass::Coverage)
         .map(|property| match is_repeated(&property.detail) {
-            true => title(property),
-            false => line(property),
+            true => outcome_and_title(property),
+            false => property_line(property),
         })
         .collect();
     let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
@@ -134,8 +134,8 @@ fn notable_properties(report: &Report) -> Vec<String> {
                 .iter()
                 .take(UNEXERCISED_MAX)
                 .map(|property| match property.id.as_str() {
-                    PLANTED_BUG => line(property),
-                    _ => shortened(line(property)),
+                    PLANTED_BUG => property_line(property),
+                    _ => shorten_line(property_line(property)),
                 }),
         );
     }
@@ -157,7 +157,7 @@ fn notable_properties(report: &Report) -> Vec<String> {
 }
 
 /// Shortens a long line after its last complete clause, or else its last complete word.
-fn shortened(line: String) -> String {
+fn shorten_line(line: String) -> String {
     let Some((limit, _)) = line.char_indices().nth(UNEXERCISED_CHARS_MAX) else {
         return line;
     };
@@ -194,12 +194,12 @@ mod tests {
 
     #[test]
     fn note_is_truncated_at_word_boundary() {
-        assert!(shortened("duplicates ".repeat(30)).ends_with(" duplicates …"));
-        assert_eq!(shortened(format!("short; {}", "long ".repeat(60))), "short …");
+        assert!(shorten_line("duplicates ".repeat(30)).ends_with(" duplicates …"));
+        assert_eq!(shorten_line(format!("short; {}", "long ".repeat(60))), "short …");
     }
 
     #[test]
-    fn a_bundle_is_named_after_the_run() {
+    fn archive_is_named_after_run_directory() {
         assert_eq!(
             archive_command("runs/demo/x-7"),
             "bundle: tar czf ./x-7.tar.gz -- runs/demo/x-7"

@@ -60,10 +60,10 @@ pub fn write_annotated(
         }
     }
     for (index, finding) in report.findings.iter().enumerate() {
-        if let Some(script) = crate::statements::script(dir, finding) {
+        if let Some(script) = crate::statements::script_for_finding(dir, finding) {
             let directory = finding_dir(dir, index + 1);
             with_path_context(&directory, fs::create_dir_all(&directory))?;
-            put(&directory.join(STATEMENTS_FILE), script.as_bytes())?;
+            replace_file(&directory.join(STATEMENTS_FILE), script.as_bytes())?;
             names.push(format!("findings/{}/{STATEMENTS_FILE}", index + 1));
         }
     }
@@ -76,10 +76,10 @@ pub fn write_annotated(
         let directory = finding_dir(dir, index + 1);
         write_finding(&directory, finding, &report)?;
         if let Some(Some(trace)) = traces.get(index) {
-            put(&directory.join(TRACE_FILES[0]), trace.to_json().as_bytes())?;
-            put(
+            replace_file(&directory.join(TRACE_FILES[0]), trace.to_json().as_bytes())?;
+            replace_file(
                 &directory.join(TRACE_FILES[1]),
-                svg::sequence::standalone(trace).as_bytes(),
+                svg::sequence::standalone_svg(trace).as_bytes(),
             )?;
         }
     }
@@ -88,7 +88,7 @@ pub fn write_annotated(
         RebuildError::Write(error) => error,
         error => io::Error::other(error),
     })?;
-    put(&dir.join("report.json"), report.to_json().as_bytes())?;
+    replace_file(&dir.join("report.json"), report.to_json().as_bytes())?;
     Ok(names)
 }
 
@@ -124,7 +124,7 @@ pub fn rebuild_annotated(dir: &Path, annotate: Annotate) -> Result<Vec<String>, 
 #[derive(Debug, thiserror::Error)]
 pub enum RebuildError {
     /// `report.json` is missing or cannot be read.
-    #[error("the run directory has no usable report.json; check its history with `tribunal check`: {}", causes(.0))]
+    #[error("the run directory has no usable report.json; check its history with `tribunal check`: {}", format_error_chain(.0))]
     Report(#[from] RecordError),
     /// The history is missing or cannot be read.
     #[error(transparent)]
@@ -138,7 +138,7 @@ pub enum RebuildError {
 }
 
 /// Formats an error and its sources in one line.
-fn causes(error: &RecordError) -> String {
+fn format_error_chain(error: &RecordError) -> String {
     let mut text = error.to_string();
     let mut next = std::error::Error::source(error);
     while let Some(cause) = next {
@@ -158,15 +158,15 @@ fn write_pages(
     traces: &[Option<Sequence>],
     annotate: Annotate,
 ) -> Result<(), RebuildError> {
-    let page = html::page(report, events, traces, Some(dir), annotate);
-    put(&dir.join("report.html"), page.as_bytes())?;
-    put(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
-    put(&dir.join("summary.md"), summary(report).as_bytes())?;
+    let page = html::render_run_page(report, events, traces, Some(dir), annotate);
+    replace_file(&dir.join("report.html"), page.as_bytes())?;
+    replace_file(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
+    replace_file(&dir.join("summary.md"), summary(report).as_bytes())?;
     Ok(())
 }
 
 /// Replaces a file; the error has its name.
-fn put(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     with_path_context(path, replace(path, bytes))
 }
 
@@ -189,12 +189,12 @@ fn finding_dir(dir: &Path, n: usize) -> PathBuf {
 
 fn write_finding(dir: &Path, finding: &Finding, report: &Report) -> io::Result<()> {
     with_path_context(dir, fs::create_dir_all(dir))?;
-    put(&dir.join("finding.json"), finding.to_json().as_bytes())?;
-    put(&dir.join("minimal.jsonl"), &minimal_history(finding)?)?;
+    replace_file(&dir.join("finding.json"), finding.to_json().as_bytes())?;
+    replace_file(&dir.join("minimal.jsonl"), &minimal_history(finding)?)?;
     let drawing = svg::timeline::standalone(finding, &report.faults, &report.leaders);
-    put(&dir.join("timeline.svg"), drawing.as_bytes())?;
+    replace_file(&dir.join("timeline.svg"), drawing.as_bytes())?;
     let script = dir.join("repro.sh");
-    put(&script, repro(report).as_bytes())?;
+    replace_file(&script, repro_script(report).as_bytes())?;
     with_path_context(&script, make_executable(&script))
 }
 
@@ -220,8 +220,8 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
 }
 
 /// Returns a script that repeats the run. It passes `--trust`, because running the script already trusts the directory.
-fn repro(report: &Report) -> String {
-    let program = html::commands::program(report.commands.first().map_or("", String::as_str));
+fn repro_script(report: &Report) -> String {
+    let program = html::commands::program_name(report.commands.first().map_or("", String::as_str));
     format!(
         "#!/bin/sh\n# Repeats this run. Start it from the directory in which the run was started.\n\
          exec {program} rerun \"$(dirname \"$0\")/../..\" --trust \"$@\"\n"
@@ -231,7 +231,7 @@ fn repro(report: &Report) -> String {
 /// Returns the operations of a finding as a history that can be checked again.
 fn minimal_history(finding: &Finding) -> io::Result<Vec<u8>> {
     let mut writer = jsonl::Writer::new(Vec::new())?;
-    for event in events_of(&finding.operations) {
+    for event in operations_to_events(&finding.operations) {
         writer.write(&event)?;
     }
     writer.into_inner()
@@ -239,7 +239,7 @@ fn minimal_history(finding: &Finding) -> io::Result<Vec<u8>> {
 
 /// Returns the operations as events, in order. A process can have only one open operation; where an operation lost its
 /// completion when the finding was minimized, a new process continues, as in a run.
-fn events_of(operations: &[DrawnOperation]) -> Vec<Event> {
+fn operations_to_events(operations: &[DrawnOperation]) -> Vec<Event> {
     let mut in_order: Vec<&DrawnOperation> = operations.iter().collect();
     in_order.sort_by_key(|operation| operation.invoked);
     let mut fresh = operations
@@ -268,13 +268,13 @@ fn events_of(operations: &[DrawnOperation]) -> Vec<Event> {
             function: operation.function.clone(),
             input: operation.input.clone(),
         }));
-        events.extend(completion(operation, process));
+        events.extend(completion_event(operation, process));
     }
     events.sort_by_key(Event::seq);
     events
 }
 
-fn completion(operation: &DrawnOperation, process: ProcessId) -> Option<Event> {
+fn completion_event(operation: &DrawnOperation, process: ProcessId) -> Option<Event> {
     let completion = Completion {
         seq: operation.completed?,
         time_ns: operation.completed_ns.unwrap_or(operation.invoked_ns),

@@ -124,7 +124,7 @@ fn bars_are_to_scale_and_gaps_are_labeled() {
 }
 
 #[test]
-fn faults_within_one_gap_share_a_band() {
+fn faults_in_same_axis_gap_are_drawn_as_one_band() {
     let (report, _) = support::failing();
     let finding = &report.findings[0];
     let idle_ns = finding.operations[0].completed_ns.expect("it completed");
@@ -138,14 +138,14 @@ fn faults_within_one_gap_share_a_band() {
 }
 
 #[test]
-fn several_possible_states_are_listed_in_words() {
+fn possible_states_are_joined_with_or() {
     let mut finding = support::lost_write();
     finding.state_before = serde_json::from_str(r#"{"one of": [25, 70]}"#).expect("a value");
     assert!(timeline_svg(&finding, &[]).contains(">25 or 70<"));
 }
 
 #[test]
-fn labels_that_would_pile_up_get_an_evenly_spaced_axis() {
+fn crowded_labels_switch_axis_to_even_spacing() {
     let short = |n: u64| {
         support::drawn(
             1,
@@ -165,14 +165,14 @@ fn labels_that_would_pile_up_get_an_evenly_spaced_axis() {
 }
 
 #[test]
-fn a_standalone_drawing_carries_its_style() {
+fn standalone_svg_embeds_stylesheet() {
     let (report, _) = support::failing();
     let text = timeline_svg(&report.findings[0], &report.faults);
     assert!(text.starts_with("<?xml") && text.contains("prefers-color-scheme: dark"));
 }
 
 #[test]
-fn the_order_is_numbered_and_each_state_is_shown() {
+fn timeline_numbers_linearization_steps_and_shows_states() {
     let finding = support::lost_write();
     let text = timeline_svg(&finding, &[]);
     let elements = check(&text);

@@ -54,7 +54,7 @@ fn writes_exactly_the_listed_files() {
 }
 
 #[test]
-fn a_passing_run_has_no_findings() {
+fn passing_report_removes_stale_finding_files() {
     let dir = tempfile::tempdir().expect("a directory");
     let (report, events) = support::failing();
     write(dir.path(), &report, &events).expect("writes");

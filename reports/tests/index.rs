@@ -82,7 +82,7 @@ fn concurrent_updates_lose_no_run() {
 }
 
 #[test]
-fn a_row_has_the_name_the_seed_and_the_faults_but_no_absolute_path() {
+fn index_row_shows_name_seed_and_faults_without_absolute_path() {
     let runs = tempfile::tempdir().expect("a directory");
     let (mut report, _) = support::failing();
     report.run.system = "/opt/nodes/echo-node".to_owned();
@@ -94,7 +94,7 @@ fn a_row_has_the_name_the_seed_and_the_faults_but_no_absolute_path() {
 }
 
 #[test]
-fn index_never_overwrites_foreign_page() {
+fn index_never_overwrites_unrelated_index_html() {
     let runs = tempfile::tempdir().expect("a directory");
     let page = runs.path().join("index.html");
     fs::write(&page, "my home page").expect("writes");

@@ -112,7 +112,7 @@ fn header_lists_faults_that_precede_violation() {
 }
 
 #[test]
-fn the_first_of_three_findings_is_open_and_the_others_are_folded() {
+fn only_first_finding_is_expanded() {
     let (_, (report, events)) = runs().swap_remove(1);
     let page = html(&report, &events);
     assert_eq!(page.matches("<details id=\"finding-").count(), 2);
@@ -138,7 +138,7 @@ fn banner_color_matches_outcome() {
 }
 
 #[test]
-fn an_empty_run_has_a_page() {
+fn empty_run_page_shows_error_and_omits_empty_sections() {
     let (report, events) = support::empty();
     let page = html(&report, &events);
     assert!(page.contains("n1 did not become ready within 20 s"));
@@ -148,7 +148,7 @@ fn an_empty_run_has_a_page() {
 }
 
 #[test]
-fn a_passing_page_has_every_operation_in_less_than_a_megabyte() {
+fn page_with_thousands_of_operations_stays_under_one_megabyte() {
     let (report, events) = support::busy(2);
     let page = html(&report, &events);
     let count = events.iter().filter(|event| matches!(event, Event::Invoke(_))).count();
@@ -157,7 +157,7 @@ fn a_passing_page_has_every_operation_in_less_than_a_megabyte() {
 }
 
 #[test]
-fn the_first_command_is_the_one_that_started_the_run() {
+fn page_lists_original_command_first() {
     let (mut report, events) = support::failing();
     report.files.push("run.json".to_owned());
     let mut commands = |recorded: &[&str]| {
@@ -178,7 +178,7 @@ fn the_first_command_is_the_one_that_started_the_run() {
 }
 
 #[test]
-fn lie_flag_is_not_shown_as_defect_and_measurement_has_no_verdict() {
+fn page_labels_lie_flag_and_sensitivity_separately_from_verdict() {
     let (mut report, events) = support::passing();
     report.run.defect = Some("lost-write".to_owned());
     report.commands = vec!["tribunal run --lie lost-write".to_owned()];
@@ -257,7 +257,7 @@ fn a_violated_invariant_shows_the_cluster_state() {
 
 /// Operations that were sent again to a fresh cluster have an order, but no times in the run.
 #[test]
-fn narrowed_finding_keeps_its_detection_time() {
+fn minimized_finding_keeps_detection_time() {
     let (mut report, events) = support::failing();
     let mut finding = support::lost_write();
     finding.time_ns = 20_000_000_000;

@@ -41,7 +41,7 @@ fn interrupted_run_reports_only_interruption() {
 }
 
 #[test]
-fn a_failing_run_ends_in_its_finding_the_next_steps_and_the_verdict() {
+fn failure_output_ends_with_finding_next_steps_and_verdict() {
     let (mut report, _) = support::failing();
     report.findings[0].sentence = "first line\nsecond line\r\u{1b}[2J".to_owned();
     report.verdict.headline = "stale read".to_owned();
@@ -80,7 +80,7 @@ fn the_verdict_is_last_at_every_verbosity() {
 }
 
 #[test]
-fn a_pass_fits_on_one_screen_however_many_properties_it_has() {
+fn passing_output_fits_one_screen_despite_many_properties() {
     let (mut report, _) = support::passing();
     let mut property = report.properties[0].clone();
     property.detail = "word ".repeat(200);
@@ -103,7 +103,7 @@ fn a_pass_fits_on_one_screen_however_many_properties_it_has() {
 }
 
 #[test]
-fn a_sentence_is_printed_once() {
+fn finding_message_is_printed_once() {
     let (mut report, _) = support::failing();
     let sentence = report.findings[0].sentence.clone();
     report.properties[0].detail = sentence.clone();
@@ -116,7 +116,7 @@ fn a_sentence_is_printed_once() {
 
 /// If a run did not pass, its suite must not have only passing cases.
 #[test]
-fn junit_is_never_green_without_a_pass() {
+fn junit_reports_failure_or_error_unless_run_passed() {
     for (outcome, exit_code, sign) in [
         (RunOutcome::Violation, 1, "<failure"),
         (RunOutcome::InsufficientCoverage, 3, "<failure"),

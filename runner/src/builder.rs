@@ -12,10 +12,10 @@ use tribunal_workload::definition::Workload;
 use tribunal_world_process::helper;
 
 use crate::backend::Test;
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::settings::draw_seed;
 use crate::config::{Check, ClientFactory, Fault, Registry, RunConfig};
-use crate::support::threads::on_own_thread;
+use crate::support::threads::run_on_new_thread;
 
 /// The environment variable that sets the seed of tests that have none.
 const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
@@ -27,7 +27,7 @@ const SEED_VARIABLE: &str = "TRIBUNAL_SEED";
 pub struct TestBuilder {
     flags: Vec<OsString>,
     registry: Registry,
-    selection: Selection,
+    selection: CallerOptions,
 }
 
 impl TestBuilder {
@@ -130,7 +130,7 @@ impl TestBuilder {
         let thread = std::thread::current();
         let name = thread.name().filter(|name| *name != "main").map(shell_word);
         let command = format!("{SEED_VARIABLE}={seed} cargo test {}", name.unwrap_or_default());
-        let selection = Selection {
+        let selection = CallerOptions {
             command: Some(command.trim_end().to_owned()),
             ..self.selection.clone()
         };
@@ -163,7 +163,7 @@ impl Test {
     /// # Errors
     /// Returns an error if the run directory cannot be written. Every other failure is in the report.
     pub fn run(&self) -> anyhow::Result<TestResult> {
-        let (report, dir) = on_own_thread(|| self.run_until(&Default::default()))??;
+        let (report, dir) = run_on_new_thread(|| self.run_until_aborted(&Default::default()))??;
         Ok(TestResult { report, dir })
     }
 }

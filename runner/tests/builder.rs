@@ -201,7 +201,7 @@ fn custom_fault_is_injected_undone_and_named_in_finding() {
 }
 
 #[test]
-fn a_fault_without_effect_is_undone_and_is_missing_coverage() {
+fn ineffective_fault_is_undone_and_fails_coverage() {
     let directory = TempDir::new().unwrap();
     let fault = Reset::default();
     let builder = builder(&directory, &Counter::default(), 3.0).check(Closure(unique));
@@ -224,7 +224,7 @@ fn a_check_that_panics_is_a_harness_error() {
 }
 
 #[test]
-fn rejects_incompatible_parts_before_start() {
+fn rejects_incompatible_builder_settings_before_start() {
     let directory = TempDir::new().unwrap();
     let counter = Counter::default();
     let base = || builder(&directory, &counter, 1.0);
@@ -306,7 +306,7 @@ impl Model for Steps {
 }
 
 #[test]
-fn models_are_checks_and_each_has_its_own_property() {
+fn each_model_check_reports_separate_property() {
     let directory = TempDir::new().unwrap();
     let model = |step| {
         ModelCheck::new(Steps(step), |operation| {

@@ -12,8 +12,8 @@ use tribunal_env::{Purpose, Stream, seeded};
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use crate::random::{chance, nanos};
+use crate::host::{Host, HostIncarnation};
+use crate::random::{nanos, random_bool};
 
 /// Probabilities of named fault points.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -68,7 +68,7 @@ impl Default for FaultPoints {
 
 impl FaultPoints {
     /// Sets the probabilities from now on.
-    pub(crate) fn set(&mut self, settings: Buggify) {
+    pub(crate) fn set_probabilities(&mut self, settings: Buggify) {
         self.settings = settings;
         self.enabled.clear();
     }
@@ -81,7 +81,7 @@ impl FaultPoints {
 
 impl Kernel {
     /// Returns true if the point is triggered this time. If the host is to crash here, this does not return.
-    pub(crate) fn buggify(&self, owner: Owner, point: &'static str) -> bool {
+    pub(crate) fn buggify(&self, owner: HostIncarnation, point: &'static str) -> bool {
         self.pass_crash_point(owner, point);
         let now = self.now();
         let mut points = lock(&self.points);
@@ -99,7 +99,7 @@ impl Kernel {
             acts_seldom,
         } = points.settings;
         // Use the stream of the harness (host 0), so that a point is enabled on all nodes or on none.
-        let decide = || chance(&mut seeded(self.seed, 0, label(0)), enabled);
+        let decide = || random_bool(&mut seeded(self.seed, 0, label(0)), enabled);
         if !*points.enabled.entry(point).or_insert_with(decide) {
             return false;
         }
@@ -110,7 +110,7 @@ impl Kernel {
         let before = passed.last.replace(now);
         let is_rare = before.is_none_or(|before| now.saturating_sub(before) >= nanos(RARE_POINT_INTERVAL));
         let probability = if is_rare { acts.max(acts_seldom) } else { acts };
-        let is_acting = chance(&mut passed.stream, probability);
+        let is_acting = random_bool(&mut passed.stream, probability);
         if is_acting {
             *points.acted.entry(point).or_default() += 1;
         }

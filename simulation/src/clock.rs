@@ -49,9 +49,9 @@ impl HostClock {
             return self.base_local.saturating_add(passed);
         }
         // 64 bits suffice for hours, and are much faster; clocks are read all the time.
-        let local = match passed.checked_mul(self.speed()) {
+        let local = match passed.checked_mul(self.speed_ppm()) {
             Some(product) => product / MILLION,
-            None => saturate_to_u64(u128::from(passed) * u128::from(self.speed()) / u128::from(MILLION)),
+            None => saturate_to_u64(u128::from(passed) * u128::from(self.speed_ppm()) / u128::from(MILLION)),
         };
         self.base_local.saturating_add(local)
     }
@@ -63,8 +63,8 @@ impl HostClock {
             return self.base_true.saturating_add(left);
         }
         let passed = match left.checked_mul(MILLION) {
-            Some(product) => product.div_ceil(self.speed()),
-            None => saturate_to_u64((u128::from(left) * u128::from(MILLION)).div_ceil(u128::from(self.speed()))),
+            Some(product) => product.div_ceil(self.speed_ppm()),
+            None => saturate_to_u64((u128::from(left) * u128::from(MILLION)).div_ceil(u128::from(self.speed_ppm()))),
         };
         self.base_true.saturating_add(passed)
     }
@@ -86,16 +86,16 @@ impl HostClock {
     }
 
     /// Moves the monotonic clock forward, as after a suspend.
-    pub(crate) fn leap(&mut self, by: Duration) {
+    pub(crate) fn jump_forward(&mut self, by: Duration) {
         self.base_local = self.base_local.saturating_add(nanos(by));
     }
 
     /// Sets the wall clock forward or, if negative, back.
-    pub(crate) fn set_wall(&mut self, by_nanos: i64) {
+    pub(crate) fn shift_wall_clock(&mut self, by_nanos: i64) {
         self.wall_offset += i128::from(by_nanos);
     }
 
-    fn speed(&self) -> u64 {
+    fn speed_ppm(&self) -> u64 {
         MILLION.saturating_add_signed(i64::from(self.drift_ppm))
     }
 }
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn deadline_maps_to_earliest_true_time() {
+    fn local_deadline_converts_to_earliest_simulation_time() {
         let mut host_clock = HostClock::default();
         for drift in [-300_000, -1, 0, 7, 333_333] {
             host_clock.set_drift(0, drift);
@@ -159,12 +159,12 @@ mod tests {
     }
 
     #[test]
-    fn leap_moves_both_clocks_and_set_wall_only_wall_clock() {
+    fn leap_moves_both_clocks_but_wall_jump_keeps_monotonic_clock() {
         let mut host_clock = HostClock::default();
-        host_clock.leap(Duration::from_secs(5));
+        host_clock.jump_forward(Duration::from_secs(5));
         assert_eq!(host_clock.monotonic(0), MONOTONIC_START + 5 * SECOND);
         assert_eq!(host_clock.wall(0), WALL_START + 5 * SECOND);
-        host_clock.set_wall(-7_000_000_000);
+        host_clock.shift_wall_clock(-7_000_000_000);
         assert_eq!(host_clock.monotonic(0), MONOTONIC_START + 5 * SECOND);
         assert_eq!(host_clock.wall(0), WALL_START - 2 * SECOND);
     }

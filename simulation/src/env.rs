@@ -14,7 +14,7 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::clock::SimClock;
 use crate::disk::SimDisk;
 use crate::executor::Kernel;
-use crate::host::{Host, Owner};
+use crate::host::{Host, HostIncarnation};
 use crate::network::{ResponseFuture, SimStream, SimTransport, StreamFuture};
 use crate::runtime::SimRuntime;
 
@@ -25,14 +25,14 @@ pub struct SimEnv(Arc<EnvInner>);
 /// The shared part, since an environment is cloned into nearly every task.
 struct EnvInner {
     kernel: Arc<Kernel>,
-    owner: Owner,
+    owner: HostIncarnation,
     clock: SimClock,
     disk: SimDisk,
     transport: SimTransport,
 }
 
 impl SimEnv {
-    pub(crate) fn new(kernel: &Arc<Kernel>, owner: Owner) -> Self {
+    pub(crate) fn new(kernel: &Arc<Kernel>, owner: HostIncarnation) -> Self {
         Self(Arc::new(EnvInner {
             kernel: Arc::clone(kernel),
             owner,
@@ -127,11 +127,11 @@ impl Env for SimEnv {
             time_ns: u64::try_from(now.as_nanos()).unwrap_or(u64::MAX),
             evidence,
         };
-        self.0.kernel.record(self.0.owner, stamped);
+        self.0.kernel.record_evidence(self.0.owner, stamped);
     }
 
     async fn settle(&self) -> io::Result<()> {
-        self.0.kernel.settle(self.0.owner);
+        self.0.kernel.flush_evidence(self.0.owner);
         Ok(())
     }
 }

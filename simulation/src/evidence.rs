@@ -11,7 +11,7 @@ use tribunal_history::evidence::{self, Stamped};
 
 use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
+use crate::host::{Host, HostIncarnation};
 use crate::world::World;
 
 /// An event of a node.
@@ -44,7 +44,7 @@ pub(crate) struct EvidenceBuffer {
 
 impl EvidenceBuffer {
     /// Sets whether events are dropped instead of kept.
-    pub(crate) fn forget(&mut self, forgets: bool) {
+    pub(crate) fn set_discard_events(&mut self, forgets: bool) {
         self.forgets = forgets;
     }
 }
@@ -66,7 +66,7 @@ impl Drop for ListenerGuard<'_> {
 }
 
 impl Kernel {
-    pub(crate) fn record(&self, owner: Owner, stamped: Stamped) {
+    pub(crate) fn record_evidence(&self, owner: HostIncarnation, stamped: Stamped) {
         let state = self.state();
         if !state.is_alive(owner) {
             drop(state);
@@ -102,7 +102,7 @@ impl Kernel {
     }
 
     /// Writes a host's evidence to the operating system.
-    pub(crate) fn settle(&self, owner: Owner) {
+    pub(crate) fn flush_evidence(&self, owner: HostIncarnation) {
         let mut records = lock(&self.evidence);
         let is_own = |recorded: &mut Recorded| recorded.place == owner.host;
         let settled: Vec<Recorded> = records.buffered.extract_if(.., is_own).collect();
@@ -110,7 +110,7 @@ impl Kernel {
     }
 
     /// Drops the evidence of a crashed host that was not written to the operating system.
-    pub(crate) fn drop_unflushed_evidence(&self, owner: Owner) {
+    pub(crate) fn drop_unflushed_evidence(&self, owner: HostIncarnation) {
         lock(&self.evidence)
             .buffered
             .retain(|recorded| recorded.place != owner.host);
@@ -142,7 +142,7 @@ impl World {
     pub fn settle(&self, node: NodeId) {
         let kernel = Arc::clone(&self.kernel);
         if let Some(owner) = kernel.live_incarnation(Host::Node(node)) {
-            kernel.settle(owner);
+            kernel.flush_evidence(owner);
         }
     }
 }

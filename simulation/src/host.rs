@@ -95,12 +95,12 @@ impl<T> HostMap<T> {
 
 /// An incarnation of a host: tasks of an earlier one cannot act anymore.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Owner {
+pub(crate) struct HostIncarnation {
     pub host: Host,
     pub incarnation: u32,
 }
 
-impl Owner {
+impl HostIncarnation {
     pub(crate) const HARNESS: Self = Self {
         host: Host::Harness,
         incarnation: 0,

@@ -9,18 +9,18 @@ use rand::Rng as _;
 use rand_chacha::ChaCha8Rng;
 
 /// Returns a number below `bound`, or 0 if that is 0. Uniform up to a bias of `bound` in 2^64.
-pub(crate) fn below(rng: &mut ChaCha8Rng, bound: u64) -> u64 {
-    scale(rng.next_u64(), bound)
+pub(crate) fn random_below(rng: &mut ChaCha8Rng, bound: u64) -> u64 {
+    scale_to_bound(rng.next_u64(), bound)
 }
 
 /// Returns true with this probability; always takes one draw.
-pub(crate) fn chance(rng: &mut ChaCha8Rng, probability: f64) -> bool {
+pub(crate) fn random_bool(rng: &mut ChaCha8Rng, probability: f64) -> bool {
     // 53 bits, all that a float between 0 and 1 holds.
     let unit = (rng.next_u64() >> 11) as f64 / (1_u64 << 53) as f64;
     unit < probability
 }
 
-fn scale(word: u64, bound: u64) -> u64 {
+fn scale_to_bound(word: u64, bound: u64) -> u64 {
     // The product is below bound · 2^64, so its upper half is below the bound.
     ((u128::from(word) * u128::from(bound)) >> 64) as u64
 }
@@ -54,7 +54,7 @@ impl Delay {
 
     /// Returns a duration in nanoseconds; always takes two draws.
     pub(crate) fn draw(&self, rng: &mut ChaCha8Rng) -> u64 {
-        let is_tail = chance(rng, self.tail_chance);
+        let is_tail = random_bool(rng, self.tail_chance);
         let (from, to) = if is_tail {
             (self.max, self.tail_max)
         } else {
@@ -62,7 +62,7 @@ impl Delay {
         };
         let from = nanos(from);
         let to = nanos(to);
-        from.saturating_add(below(rng, to.saturating_sub(from).saturating_add(1)))
+        from.saturating_add(random_below(rng, to.saturating_sub(from).saturating_add(1)))
     }
 }
 
@@ -89,11 +89,11 @@ mod tests {
     #[test]
     fn random_numbers_span_exactly_their_range() {
         let mut rng = rng();
-        let drawn: std::collections::BTreeSet<u64> = (0..200).map(|_| below(&mut rng, 5)).collect();
+        let drawn: std::collections::BTreeSet<u64> = (0..200).map(|_| random_below(&mut rng, 5)).collect();
         assert_eq!(drawn.into_iter().collect::<Vec<_>>(), [0, 1, 2, 3, 4]);
-        assert_eq!(below(&mut rng, 0), 0);
-        assert!(!(0..100).any(|_| chance(&mut rng, 0.0)));
-        assert!((0..100).all(|_| chance(&mut rng, 1.0)));
+        assert_eq!(random_below(&mut rng, 0), 0);
+        assert!(!(0..100).any(|_| random_bool(&mut rng, 0.0)));
+        assert!((0..100).all(|_| random_bool(&mut rng, 1.0)));
     }
 
     #[test]

@@ -38,7 +38,7 @@ impl Simulation {
     /// Creates a simulation of an empty world.
     pub fn new(settings: Settings) -> Self {
         let kernel = Kernel::new(settings.seed, settings.limits, settings.keep_trace);
-        lock(&kernel.evidence).forget(settings.forget_evidence);
+        lock(&kernel.evidence).set_discard_events(settings.forget_evidence);
         Self {
             world: World { kernel },
             _thread: PhantomData,

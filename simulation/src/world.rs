@@ -13,9 +13,9 @@ use crate::clock::HostClock;
 use crate::crash::Crash;
 use crate::env::SimEnv;
 use crate::executor::trace::Kind;
-use crate::executor::{Finding, Kernel, Lifecycle, lock};
-use crate::host::{Host, Owner};
-use crate::runtime::{JoinHandle, sleep_true, spawn_for};
+use crate::executor::{Finding, HostLifecycle, Kernel, lock};
+use crate::host::{Host, HostIncarnation};
+use crate::runtime::{JoinHandle, sleep_in_true_time, spawn_with_owner};
 
 /// The harness's handle to the simulated world; clones refer to the same world.
 ///
@@ -45,14 +45,14 @@ impl World {
 
     /// Waits in true time.
     pub async fn sleep(&self, duration: Duration) {
-        sleep_true(&self.kernel, duration).await;
+        sleep_in_true_time(&self.kernel, duration).await;
     }
 
     /// Adds a running client, and returns its environment.
     pub fn client(&self, client: u32) -> SimEnv {
         let host = Host::Client(client);
-        self.kernel.add_host(host, Lifecycle::running());
-        SimEnv::new(&self.kernel, Owner { host, incarnation: 0 })
+        self.kernel.add_host(host, HostLifecycle::running());
+        SimEnv::new(&self.kernel, HostIncarnation { host, incarnation: 0 })
     }
 
     /// Returns the environment of a running host, in its current incarnation.
@@ -70,7 +70,7 @@ impl World {
         T::Output: Send + 'static,
     {
         match self.kernel.live_incarnation(host) {
-            Some(owner) => spawn_for(&self.kernel, owner, future),
+            Some(owner) => spawn_with_owner(&self.kernel, owner, future),
             None => JoinHandle::killed(),
         }
     }
@@ -84,11 +84,11 @@ impl World {
         F: Future<Output = ()> + Send + 'static,
     {
         let host = Host::Node(node);
-        self.kernel.add_host(host, Lifecycle::not_booted());
+        self.kernel.add_host(host, HostLifecycle::not_booted());
         let kernel = Arc::downgrade(&self.kernel);
         let program = move |incarnation| -> std::pin::Pin<Box<dyn Future<Output = ()> + Send>> {
             match kernel.upgrade() {
-                Some(kernel) => Box::pin(program(SimEnv::new(&kernel, Owner { host, incarnation }))),
+                Some(kernel) => Box::pin(program(SimEnv::new(&kernel, HostIncarnation { host, incarnation }))),
                 None => Box::pin(std::future::ready(())),
             }
         };
@@ -98,7 +98,7 @@ impl World {
     /// Crashes a node now. Does not return if it is called by the node itself, or by a listener to its evidence:
     /// nothing more of that task runs.
     pub fn crash(&self, node: NodeId, crash: Crash) -> bool {
-        self.kernel.end_incarnation_now(Host::Node(node), crash)
+        self.kernel.end_incarnation_or_unwind(Host::Node(node), crash)
     }
 
     /// Crashes a node after `polls` more polls of its tasks: at any await point.
@@ -111,14 +111,14 @@ impl World {
     /// recovery.
     pub fn crash_at(&self, node: NodeId, point: &'static str, passes: u64, crash: Crash) -> bool {
         // A node that was not booted yet may pass the point before this is disarmed.
-        self.kernel.add_host(Host::Node(node), Lifecycle::not_booted());
+        self.kernel.add_host(Host::Node(node), HostLifecycle::not_booted());
         self.kernel
             .schedule_crash_at_point(Host::Node(node), point, passes, crash)
     }
 
     /// Undoes [`World::crash_after_polls`] and [`World::crash_at`]; returns `false` if no crash was scheduled.
     pub fn disarm(&self, node: NodeId) -> bool {
-        self.kernel.disarm(Host::Node(node))
+        self.kernel.cancel_scheduled_crash(Host::Node(node))
     }
 
     /// Starts the program of a node again after its end.
@@ -144,7 +144,7 @@ impl World {
 
     /// Waits until a node is not running.
     pub async fn ended(&self, node: NodeId) {
-        std::future::poll_fn(|context| self.kernel.poll_end(Host::Node(node), context.waker())).await;
+        std::future::poll_fn(|context| self.kernel.poll_host_stopped(Host::Node(node), context.waker())).await;
     }
 
     /// Makes a host's clocks run fast (positive) or slow from now on, in parts per million, at most 900,000.
@@ -155,13 +155,14 @@ impl World {
 
     /// Moves a host's monotonic clock forward, and its wall clock with it. Before anything has run, this is skew.
     pub fn leap(&self, host: Host, by: Duration) -> bool {
-        self.kernel.adjust_clock(host, |host_clock, _| host_clock.leap(by))
+        self.kernel
+            .adjust_clock(host, |host_clock, _| host_clock.jump_forward(by))
     }
 
     /// Sets a host's wall clock forward or, if negative, back, in nanoseconds. The monotonic clock does not change.
     pub fn set_wall(&self, host: Host, by_nanos: i64) -> bool {
         self.kernel
-            .adjust_clock(host, |host_clock, _| host_clock.set_wall(by_nanos))
+            .adjust_clock(host, |host_clock, _| host_clock.shift_wall_clock(by_nanos))
     }
 
     /// Returns how fast (positive) or slow a host's clocks run, in parts per million.
@@ -178,7 +179,7 @@ impl World {
 
     /// Sets the probabilities of named fault points from now on.
     pub fn set_buggify(&self, buggify: Buggify) {
-        lock(&self.kernel.points).set(buggify);
+        lock(&self.kernel.points).set_probabilities(buggify);
     }
 
     /// Returns how often each named fault point was triggered; points that never were are left out.
@@ -203,6 +204,6 @@ impl World {
 
     /// Returns the number of polls.
     pub fn polls(&self) -> u64 {
-        self.kernel.polls()
+        self.kernel.poll_count()
     }
 }

@@ -41,7 +41,7 @@ fn crash_drops_unflushed_evidence() {
 }
 
 #[test]
-fn a_listener_sees_the_durable_disk_at_the_instant_of_the_event() {
+fn listener_sees_durable_disk_state_at_event_time() {
     let mut simulation = Simulation::new(Settings::default());
     let world = simulation.world();
     world.boot(N1, |env| async move {

@@ -5,16 +5,16 @@ use tribunal_runner::run_dir::RunDirError;
 use tribunal_world_process::ssh::SshError;
 
 /// The result of a command.
-pub type Exit = Result<u8, Fatal>;
+pub type CommandResult = Result<u8, FatalError>;
 
-/// An error that ends a command. `?` makes it an error of the harness, and [`usage`] one of the user.
+/// An error that ends a command. `?` makes it an error of the harness, and [`usage_error`] one of the user.
 #[derive(Debug)]
-pub struct Fatal {
+pub struct FatalError {
     error: anyhow::Error,
     code: u8,
 }
 
-impl Fatal {
+impl FatalError {
     /// Prints the error, and returns its exit code.
     pub fn report(self) -> u8 {
         super::print_error(&self.error);
@@ -22,7 +22,7 @@ impl Fatal {
     }
 }
 
-impl<E: Into<anyhow::Error>> From<E> for Fatal {
+impl<E: Into<anyhow::Error>> From<E> for FatalError {
     fn from(error: E) -> Self {
         Self {
             error: error.into(),
@@ -32,7 +32,7 @@ impl<E: Into<anyhow::Error>> From<E> for Fatal {
 }
 
 /// Marks an error as wrong usage or malformed input.
-pub fn usage(error: impl Into<anyhow::Error>) -> Fatal {
+pub fn usage_error(error: impl Into<anyhow::Error>) -> FatalError {
     let error = error.into();
     // Settings are resolved against the SSH hosts, and one that is down is no mistake of the user.
     let code = if error.is::<SshError>() {
@@ -40,13 +40,13 @@ pub fn usage(error: impl Into<anyhow::Error>) -> Fatal {
     } else {
         EXIT_USAGE
     };
-    Fatal { error, code }
+    FatalError { error, code }
 }
 
-/// Like [`usage`], unless the runs directory cannot be written.
-pub fn usage_unless_unwritable(error: anyhow::Error) -> Fatal {
+/// Like [`usage_error`], unless the runs directory cannot be written.
+pub fn usage_error_unless_unwritable(error: anyhow::Error) -> FatalError {
     match error.is::<RunDirError>() {
         true => error.into(),
-        false => usage(error),
+        false => usage_error(error),
     }
 }

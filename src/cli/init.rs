@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, bail};
 use clap::{Args, ValueEnum};
 
-use super::exit::{Exit, usage};
+use super::exit::{CommandResult, usage_error};
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
 use tribunal_world_process::system::shipped::Shipped;
@@ -28,7 +28,7 @@ pub struct InitArgs {
     #[arg(long, value_enum, conflicts_with_all = ["lang", "from", "embedded", "with"])]
     api: Option<declared::Api>,
     /// Copy a shipped system, such as postgres, instead of the toy store; see `tribunal list systems`
-    #[arg(long, value_name = "SYSTEM", value_parser = shipped, conflicts_with_all = ["lang", "with"])]
+    #[arg(long, value_name = "SYSTEM", value_parser = parse_shipped_system, conflicts_with_all = ["lang", "with"])]
     from: Option<Shipped>,
     /// Test the services of a Compose file; --from chooses the client if the product is not recognized
     #[arg(long, value_name = "FILE", conflicts_with_all = ["lang", "with"])]
@@ -40,7 +40,7 @@ pub struct InitArgs {
     embedded: bool,
     /// Also write examples of these parts
     #[arg(long, value_enum, value_delimiter = ',', value_name = "PARTS")]
-    with: Vec<Part>,
+    with: Vec<ExtensionKind>,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -49,14 +49,14 @@ struct UnknownSystem {
     known: Vec<&'static str>,
 }
 
-fn shipped(name: &str) -> Result<Shipped, UnknownSystem> {
+fn parse_shipped_system(name: &str) -> Result<Shipped, UnknownSystem> {
     Shipped::named(name).copied().ok_or_else(|| UnknownSystem {
         known: Shipped::ALL.iter().map(|shipped| shipped.name).collect(),
     })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Part {
+enum ExtensionKind {
     /// A program that prints operations, and a check for them
     Workload,
     /// A program that checks the history of the generated operations (implies `workload`)
@@ -84,7 +84,7 @@ const NAME: &str = "NAME";
 impl Language {
     /// Returns the names and contents of the files. Manifests and Rust sources have another extension here, or they
     /// would be taken for parts of this project.
-    fn files(self) -> &'static [(&'static str, &'static str)] {
+    fn template_files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Python => &[
                 ("store.toml", include_str!("init/python/store.toml")),
@@ -107,7 +107,7 @@ impl Language {
     }
 
     /// Returns the source file of the program `generator`, `check` or `model`, and the command that runs it.
-    fn program(self, name: &str) -> (String, String) {
+    fn source_file_and_command(self, name: &str) -> (String, String) {
         match self {
             Self::Python => (format!("{name}.py"), format!("python3 {name}.py")),
             Self::Go => (format!("{name}/main.go"), format!("bin/{name}")),
@@ -149,7 +149,7 @@ const PROGRAMS: [(&str, &str, [&str; 3]); 3] = [
 
 impl InitArgs {
     /// Returns the names and contents of all files, the system file first.
-    fn files(&self, name: &str) -> Vec<(String, String)> {
+    fn generate_files(&self, name: &str) -> Vec<(String, String)> {
         if let Some(shipped) = self.from {
             let others = shipped.files().map(|(file, text)| (file.to_owned(), text.to_owned()));
             return [("store.toml".to_owned(), shipped.text())]
@@ -158,19 +158,23 @@ impl InitArgs {
                 .collect();
         }
         if let Some(api) = self.api {
-            return api.files(name);
+            return api.template_files(name);
         }
         let lang = self.lang.unwrap_or(Language::Python);
         if self.embedded {
-            return embedded::files(lang, name);
+            return embedded::template_files(lang, name);
         }
-        let toy = lang.files().iter();
+        let toy = lang.template_files().iter();
         let mut files: Vec<_> = toy
             .map(|(file, text)| ((*file).to_owned(), text.replace(NAME, name)))
             .collect();
         for (name, table, sources) in PROGRAMS {
-            if self.with.iter().any(|part| (*part == Part::Model) == (name == "model")) {
-                let (file, command) = lang.program(name);
+            if self
+                .with
+                .iter()
+                .any(|part| (*part == ExtensionKind::Model) == (name == "model"))
+            {
+                let (file, command) = lang.source_file_and_command(name);
                 files[0].1 += &format!("\n{}\n", table.replace("COMMAND", &command));
                 files.push((file, sources[lang as usize].replace(NAME, name)));
             }
@@ -180,29 +184,29 @@ impl InitArgs {
 }
 
 /// Returns the JSON Schema of a system file, and adds the comment with which editors find it in [`SCHEMA_FILE`].
-fn schema_for(system_file: &mut String) -> String {
+fn attach_schema(system_file: &mut String) -> String {
     system_file.insert_str(0, &format!("#:schema ./{SCHEMA_FILE}\n"));
     format!("{:#}\n", tribunal_runner::schema::system())
 }
 
 /// Runs `tribunal init`.
-pub fn run(args: &InitArgs) -> Exit {
+pub fn run(args: &InitArgs) -> CommandResult {
     let paths = match (&args.from_compose, args.name.as_deref()) {
         (Some(file), directory) => {
-            compose::write(file, directory, args.from, args.api, &args.compose).map_err(usage)?
+            compose::write_system_files(file, directory, args.from, args.api, &args.compose).map_err(usage_error)?
         }
         (None, directory) => {
             let directory = directory.expect("clap requires it");
             let name = directory.file_name().unwrap_or_default().to_string_lossy();
-            let mut files = args.files(&name);
-            let schema = schema_for(&mut files[0].1);
+            let mut files = args.generate_files(&name);
+            let schema = attach_schema(&mut files[0].1);
             files.push((SCHEMA_FILE.to_owned(), schema));
             let workflow = match args.embedded {
                 true => include_str!("init/embedded/github-workflow.yml"),
                 false => include_str!("init/github-workflow.yml"),
             };
             files.push(("github-workflow.yml".to_owned(), workflow.replace(NAME, &name)));
-            write(directory, &name, &files).map_err(usage)?;
+            write_project_files(directory, &name, &files).map_err(usage_error)?;
             files.iter().map(|(file, _)| directory.join(file)).collect()
         }
     };
@@ -216,7 +220,7 @@ pub fn run(args: &InitArgs) -> Exit {
     Ok(0)
 }
 
-fn write(folder: &Path, name: &str, files: &[(String, String)]) -> anyhow::Result<()> {
+fn write_project_files(folder: &Path, name: &str, files: &[(String, String)]) -> anyhow::Result<()> {
     // It becomes the name of a package in Rust and of a module in Go.
     let is_plain = name.starts_with(|c: char| c.is_ascii_alphabetic())
         && name.chars().all(|c| c.is_ascii_alphanumeric() || "-_".contains(c));

@@ -40,7 +40,7 @@ use tribunal_world_process::embedded;
 
 use self::campaign::merge;
 use self::console::output;
-use self::exit::{Exit, Fatal, usage};
+use self::exit::{CommandResult, FatalError, usage_error};
 use self::info::{generate, help, list, tips};
 use self::live::{bench, cluster, crash_test, demo, doctor, maelstrom, quorum, rediscover};
 use self::process::{child, network};
@@ -58,7 +58,7 @@ const EXIT_HARNESS: u8 = 4;
 #[command(name = "tribunal", version, arg_required_else_help = false)]
 struct Cli {
     #[command(subcommand)]
-    verb: Option<Verb>,
+    verb: Option<CliCommand>,
     #[command(flatten)]
     output: output::OutputArgs,
 }
@@ -66,7 +66,7 @@ struct Cli {
 // The first line of each description is at most 65 characters, to fit the list of commands. `help.rs` has the groups
 // and the examples.
 #[derive(Debug, Subcommand)]
-enum Verb {
+enum CliCommand {
     /// Test a cluster under faults and write a report
     ///
     /// The verdict is the last line of the output.
@@ -129,7 +129,7 @@ enum Verb {
     Node(Box<node::NodeArgs>),
     /// Restore a data directory from a snapshot
     #[command(subcommand)]
-    Snapshot(snapshot::SnapshotVerb),
+    Snapshot(snapshot::SnapshotCommand),
     /// List runs, systems, workloads, faults and other names
     List(list::ListArgs),
     /// Print the JSON Schema of system files or campaign files
@@ -157,11 +157,11 @@ enum Verb {
 
 /// Runs the command line and returns its exit code.
 pub fn main() -> ExitCode {
-    ExitCode::from(execute().unwrap_or_else(Fatal::report))
+    ExitCode::from(execute().unwrap_or_else(FatalError::report))
 }
 
-fn execute() -> Exit {
-    let words = command_line_arguments().map_err(usage)?;
+fn execute() -> CommandResult {
+    let words = command_line_arguments().map_err(usage_error)?;
     // The agent starts for every command on a node, so it skips the parser.
     if words.get(1).is_some_and(|verb| verb == tribunal_agent::VERB) {
         return Ok(tribunal_agent::main(&words[2..]));
@@ -173,14 +173,14 @@ fn execute() -> Exit {
     output::use_color(color);
     // A node takes etcd's flags, many of which are URLs.
     if words.get(1).is_some_and(|verb| verb != "node") {
-        secrets::reject_misplaced_urls(&words).map_err(usage)?;
+        secrets::reject_misplaced_urls(&words).map_err(usage_error)?;
     }
     let mut command = help::command().color(color);
     let matches = command.try_get_matches_from_mut(&words);
     let (cli, matches) = match matches.and_then(|matches| Ok((Cli::from_arg_matches(&matches)?, matches))) {
         Ok(parsed) => parsed,
         Err(mut error) => {
-            tips::add(&mut error, &command, &words);
+            tips::add_to_error(&mut error, &command, &words);
             // Outside a terminal, a CI service may obey commands in the rejected arguments. `say!` masks them.
             let rendered = error.render().to_string();
             // A rejected argument may also be a URL with a password.
@@ -195,43 +195,43 @@ fn execute() -> Exit {
         }
     };
     cli.output.install();
-    ignored::warn(&ignored::find(&command, &matches));
+    ignored::warn(&ignored::find_ignored_flags(&command, &matches));
     let Some(verb) = cli.verb else {
         let _ = command.print_help();
         return Ok(0);
     };
     match verb {
-        Verb::Run(args) => run::run(*args),
-        Verb::CrashTest(args) => crash_test::run(&args),
-        Verb::Search(args) => campaign::search::run(*args),
-        Verb::Campaign(args) => campaign::run(*args),
-        Verb::Merge(args) => merge::run(args),
-        Verb::Simulate(args) => simulate::run(args),
-        Verb::Replay(args) => replay::run(args),
-        Verb::Rerun(args) => rerun::run(&args),
-        Verb::Shrink(args) => shrink::run(args),
-        Verb::Explore(args) => explore::run(args),
-        Verb::Quorum(args) => quorum::run(&args),
-        Verb::Check(args) => check::run(args),
-        Verb::Report(args) => report::run(args),
-        Verb::Init(args) => init::run(&args),
-        Verb::Doctor(args) => doctor::run(&args),
-        Verb::Demo(args) => demo::run(args),
-        Verb::Maelstrom(args) => maelstrom::run(&args),
-        Verb::Rediscover(args) => rediscover::run(&args),
-        Verb::Cluster(args) => cluster::run(args),
-        Verb::Bench(args) => bench::run(args),
-        Verb::Node(args) => node::run(*args),
-        Verb::Snapshot(verb) => snapshot::run(verb),
-        Verb::List(args) => Ok(list::run(args)),
-        Verb::Completions(args) => generate::completions(&args),
-        Verb::Schema(args) => generate::schema(&args),
-        Verb::Reference(args) => reference::run(&args),
-        Verb::Man => generate::man(),
-        Verb::Seeds(args) => simulate::run_worker(args),
-        Verb::Janitor(args) => Ok(network::run_janitor(&args)),
-        Verb::Network(args) => Ok(network::run(&args)),
-        Verb::Child(args) => Ok(child::run(args)),
+        CliCommand::Run(args) => run::run(*args),
+        CliCommand::CrashTest(args) => crash_test::run(&args),
+        CliCommand::Search(args) => campaign::search::run(*args),
+        CliCommand::Campaign(args) => campaign::run(*args),
+        CliCommand::Merge(args) => merge::run(args),
+        CliCommand::Simulate(args) => simulate::run(args),
+        CliCommand::Replay(args) => replay::run(args),
+        CliCommand::Rerun(args) => rerun::run(&args),
+        CliCommand::Shrink(args) => shrink::run(args),
+        CliCommand::Explore(args) => explore::run(args),
+        CliCommand::Quorum(args) => quorum::run(&args),
+        CliCommand::Check(args) => check::run(args),
+        CliCommand::Report(args) => report::run(args),
+        CliCommand::Init(args) => init::run(&args),
+        CliCommand::Doctor(args) => doctor::run(&args),
+        CliCommand::Demo(args) => demo::run(args),
+        CliCommand::Maelstrom(args) => maelstrom::run(&args),
+        CliCommand::Rediscover(args) => rediscover::run(&args),
+        CliCommand::Cluster(args) => cluster::run(args),
+        CliCommand::Bench(args) => bench::run(args),
+        CliCommand::Node(args) => node::run(*args),
+        CliCommand::Snapshot(verb) => snapshot::run(verb),
+        CliCommand::List(args) => Ok(list::run(args)),
+        CliCommand::Completions(args) => generate::print_completions(&args),
+        CliCommand::Schema(args) => generate::print_schema(&args),
+        CliCommand::Reference(args) => reference::run(&args),
+        CliCommand::Man => generate::print_man_page(),
+        CliCommand::Seeds(args) => simulate::run_worker(args),
+        CliCommand::Janitor(args) => Ok(network::run_janitor(&args)),
+        CliCommand::Network(args) => Ok(network::run(&args)),
+        CliCommand::Child(args) => Ok(child::run(args)),
     }
 }
 
@@ -246,7 +246,7 @@ fn command_line_arguments() -> anyhow::Result<Vec<OsString>> {
     let variables =
         std::env::vars_os().filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()));
     let variables = variables.filter(|(name, _)| name.starts_with("ETCD_")).collect();
-    let translation = node::translator().translate(&texts[2..], &variables)?;
+    let translation = node::etcd_flag_translator().translate(&texts[2..], &variables)?;
     for note in translation.notes {
         say!("{note}");
     }
@@ -282,7 +282,7 @@ fn print_error(error: &anyhow::Error) {
 }
 
 /// Prints a warning that something takes long, if this is a development build.
-fn say_if_slow(what: &str) {
+fn warn_if_debug_build(what: &str) {
     if cfg!(debug_assertions) {
         status!("warning: this is a debug build, so {what} is 10 to 40 times slower; use `cargo run --release --`");
     }
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn cli_definition_passes_clap_assertions() {
         help::command().debug_assert();
     }
 }

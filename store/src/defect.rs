@@ -274,7 +274,7 @@ const SIMULATION: &str = "simulation";
 impl Defect {
     /// Returns true if the defect makes a member forget durable data, or others rely on data that was never durable. A
     /// member that checks its log against its watermark would refuse to start, and the bug would not show.
-    pub(crate) fn hides_losses(self) -> bool {
+    pub(crate) fn hides_data_loss(self) -> bool {
         matches!(
             self,
             Self::AckBeforeSync

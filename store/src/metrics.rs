@@ -18,7 +18,7 @@ use crate::service::{Consensus, ETCD_VERSION};
 /// The reason why creating a metric cannot fail.
 pub(crate) const VALID: &str = "the names, labels and buckets of metrics are valid constants";
 
-type Source = Box<dyn Fn() -> Vec<MetricFamily> + Send + Sync>;
+type MetricSource = Box<dyn Fn() -> Vec<MetricFamily> + Send + Sync>;
 
 /// The metrics of one member.
 #[derive(Default)]
@@ -31,7 +31,7 @@ pub struct Metrics {
     is_basic: AtomicBool,
     grpc: OnceLock<Arc<GrpcMetrics>>,
     /// Metrics of the environment: disk, network and process.
-    sources: Mutex<Vec<Source>>,
+    sources: Mutex<Vec<MetricSource>>,
 }
 
 /// A proposal that is pending. It counts as failed if it is dropped before it has succeeded.
@@ -41,7 +41,7 @@ pub(crate) struct PendingProposal<'a> {
 }
 
 impl PendingProposal<'_> {
-    pub fn succeeded(mut self) {
+    pub fn mark_succeeded(mut self) {
         self.has_succeeded = true;
     }
 }
@@ -121,7 +121,7 @@ impl Metrics {
 }
 
 /// Returns all metrics of a member in Prometheus' text format, version 0.0.4.
-pub(crate) fn text(consensus: &impl Consensus) -> String {
+pub(crate) fn render_prometheus_text(consensus: &impl Consensus) -> String {
     let mut families = state_gauges(consensus);
     families.extend(consensus.metrics().into_iter().flat_map(Metrics::collect));
     families.retain(|family| !family.get_metric().is_empty());
@@ -200,15 +200,15 @@ fn state_gauges(consensus: &impl Consensus) -> Vec<MetricFamily> {
         .const_label("server_id", format!("{:x}", status.member.0)),
     ];
     let gauges = gauges.into_iter().map(|(name, help, value)| gauge(name, help, value));
-    gauges.chain(labels.map(|opts| gauge_with(opts, 1.0))).collect()
+    gauges.chain(labels.map(|opts| gauge_with_opts(opts, 1.0))).collect()
 }
 
 /// Returns a family with one gauge.
 pub(crate) fn gauge(name: &str, help: &str, value: f64) -> MetricFamily {
-    gauge_with(Opts::new(name, help), value)
+    gauge_with_opts(Opts::new(name, help), value)
 }
 
-fn gauge_with(opts: Opts, value: f64) -> MetricFamily {
+fn gauge_with_opts(opts: Opts, value: f64) -> MetricFamily {
     let gauge = Gauge::with_opts(opts).expect(VALID);
     gauge.set(value);
     gauge.collect().remove(0)

@@ -186,7 +186,7 @@ fn rejects_log_older_than_snapshot() {
 
 /// One member applies what the others refuse (a planted defect). It raises the alarm, names the revision, and stops.
 #[test]
-fn a_member_whose_state_differs_raises_the_alarm() {
+fn diverged_member_raises_corrupt_alarm() {
     block_on(async {
         let mut group = Group::of(3, quick());
         group.start_next(0).await;

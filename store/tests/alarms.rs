@@ -33,7 +33,7 @@ async fn alarm(
 }
 
 #[test]
-fn a_raised_alarm_restricts_all_members_until_it_is_ended() {
+fn alarm_restricts_all_members_until_disarmed() {
     TokioRuntime::new(2).block_on(async {
         let mut group = Group::of(3, Options::default());
         group.start_next(0).await;
@@ -136,7 +136,7 @@ async fn assert_full(group: &Group, is_full: bool) {
 }
 
 #[test]
-fn the_quota_alarm_survives_restarts_and_ends_with_a_compaction() {
+fn quota_alarm_survives_restart_and_clears_on_compaction() {
     for from_snapshot in [false, true] {
         in_virtual_time(async {
             let mut group = Group::with(3, small_quota()).await;
@@ -150,7 +150,7 @@ fn the_quota_alarm_survives_restarts_and_ends_with_a_compaction() {
 }
 
 #[test]
-fn a_compaction_does_not_end_an_alarm_that_a_client_raised() {
+fn compaction_does_not_clear_manually_raised_alarm() {
     in_virtual_time(async {
         let mut group = Group::with(3, small_quota()).await;
         for _ in 0..2 {
@@ -170,7 +170,7 @@ fn a_compaction_does_not_end_an_alarm_that_a_client_raised() {
 }
 
 #[test]
-fn the_quota_alarm_enters_the_log_only_when_every_member_can_apply_it() {
+fn quota_alarm_is_replicated_only_once_all_members_support_it() {
     in_virtual_time(async {
         let mut group = Group::of(3, small_quota());
         group.set_old(2, true);

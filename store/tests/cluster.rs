@@ -58,7 +58,7 @@ fn a_write_is_forwarded_at_most_once() {
 
 /// A write through a follower whose leader is gone was never sent, so the next leader gets it, once.
 #[test]
-fn a_write_waits_for_the_successor_of_a_dead_leader() {
+fn write_waits_for_new_leader_after_leader_dies() {
     block_on(async {
         let group = Group::start([].into()).await;
         let leader = group.leader().await;

@@ -96,7 +96,7 @@ fn one_of_two_competing_swaps_fails_unless_defect_is_planted() {
 
 /// The calls of one follower are lost.
 #[test]
-fn unanswered_write_is_indeterminate_and_sent_once_unless_defect_is_planted() {
+fn timed_out_write_is_indeterminate_and_sent_once_without_defect() {
     crate::group::in_virtual_time(async {
         for defect in [
             None,

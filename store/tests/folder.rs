@@ -199,7 +199,7 @@ fn detects_every_combination_of_missing_files() {
 
 /// The member was killed while it built its first snapshot, and everything else is gone.
 #[test]
-fn an_unfinished_snapshot_shows_that_a_folder_was_used() {
+fn rejects_data_directory_with_only_unfinished_snapshot() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..5).await;
@@ -244,7 +244,7 @@ fn version_1_directory_opens_and_gains_loss_detection() {
 /// n3 is away while the others acknowledge; n1 loses its folder, and n2 goes down. Alone, n1 and n3 would be a majority
 /// without the data. n1 refuses, but can be added as a new member.
 #[test]
-fn a_member_that_lost_its_folder_does_not_vote() {
+fn member_with_lost_data_directory_does_not_vote() {
     block_on(async {
         for defect in [None, Some(Defect::FolderNotChecked)] {
             let options = Options {
@@ -364,7 +364,7 @@ fn rejects_directory_of_another_member() {
 
 /// Unknown files and a copy of a segment beside the log do no harm, and are still there afterwards.
 #[test]
-fn a_stray_file_is_left_alone() {
+fn unknown_files_in_data_directory_are_preserved() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..30).await;
@@ -410,7 +410,7 @@ fn member_with_full_disk_survives_handshake_with_new_member() {
 
 /// A copy of a running log may hold batches that a power loss took afterwards, and whose numbers were reused.
 #[test]
-fn rejects_log_with_different_continuation() {
+fn rejects_older_log_copy_with_diverged_tail() {
     block_on(async {
         let mut group = Group::with(1, quick()).await;
         put_all(&group, 0, 0..5).await;

@@ -87,7 +87,7 @@ async fn ask<A: Message + Default>(
 }
 
 #[test]
-fn transactions_of_any_depth_are_applied_or_refused() {
+fn deeply_nested_transactions_are_applied_or_rejected() {
     block_on(async {
         for count in [1, 3] {
             let mut group = Group::with(count, quick()).await;
@@ -144,7 +144,7 @@ async fn append_undecodable(disk: &MemoryDisk) {
 }
 
 #[test]
-fn a_cluster_that_holds_an_entry_without_a_command_starts_again() {
+fn cluster_restarts_despite_log_entry_without_command() {
     block_on(async {
         for count in [1, 3] {
             let mut group = Group::steady(count, quick()).await;
@@ -262,7 +262,7 @@ fn any_call() -> impl proptest::strategy::Strategy<Value = Call> {
 }
 
 #[test]
-fn no_request_stops_a_member() {
+fn random_requests_never_crash_member() {
     block_on(async {
         let mut group = Group::with(
             3,

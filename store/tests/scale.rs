@@ -98,7 +98,7 @@ async fn status(node: &Member) -> pb::StatusResponse {
 }
 
 #[test]
-fn writes_are_committed_in_the_middle_of_large_reads() {
+fn large_reads_do_not_block_writes() {
     block_on(async {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];
@@ -229,7 +229,7 @@ fn the_database_size_shrinks_with_compaction_and_defragmentation() {
 }
 
 #[test]
-fn the_quota_alarm_stops_puts_on_all_members_until_it_ends() {
+fn quota_alarm_blocks_puts_on_all_members_until_cleared() {
     block_on(async {
         let options = Options {
             quota_bytes: 250_000,
@@ -344,7 +344,7 @@ fn a_periodic_progress_notification_has_the_current_revision() {
 }
 
 #[test]
-fn a_progress_request_after_a_compaction_does_not_cancel_an_idle_watch() {
+fn progress_request_after_compaction_keeps_idle_watch_open() {
     block_on(async {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];
@@ -365,7 +365,7 @@ fn a_progress_request_after_a_compaction_does_not_cancel_an_idle_watch() {
 }
 
 #[test]
-fn a_large_revision_is_read_in_slices_and_sent_in_one_response() {
+fn watch_delivers_large_revision_in_one_response() {
     block_on(async {
         let group = Group::steady(1, Options::default()).await;
         let node = &group.nodes[0];

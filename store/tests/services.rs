@@ -270,7 +270,7 @@ fn only_writes_are_proposed_and_only_linearizable_reads_wait() {
 }
 
 #[test]
-fn metadata_names_the_operation_and_the_deadline() {
+fn request_metadata_sets_operation_id_and_deadline() {
     block_on(async {
         let single = Single::default();
         let mut kv = single.kv();
@@ -431,7 +431,7 @@ fn errors_of_consensus_reach_the_client_unchanged() {
 }
 
 #[test]
-fn a_client_can_demand_a_leader() {
+fn require_leader_request_fails_without_leader() {
     block_on(async {
         let single = Single::default();
         let request = || {

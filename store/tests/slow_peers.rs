@@ -48,7 +48,7 @@ fn members_that_cannot_commit_are_unhealthy() {
 }
 
 #[test]
-fn earlier_versions_receive_whole_entries() {
+fn old_version_peers_receive_unsplit_entries() {
     in_virtual_time(async {
         let group = Group::with(3, Options::default()).await;
         (0..3).for_each(|place| group.set_old(place, true));

@@ -73,7 +73,7 @@ fn members_restart_from_their_snapshots() {
 
 /// A snapshot that is being built does not cover a later put, so a defragmentation needs another one.
 #[test]
-fn a_defragmentation_succeeds_while_an_older_snapshot_is_built() {
+fn defragment_succeeds_during_snapshot_build() {
     block_on(async {
         let group = Group::with(1, Options::default()).await;
         let leader = group.leader().await;

@@ -190,7 +190,7 @@ const KINDS: [Kind; 10] = [
 ];
 
 #[tokio::test]
-async fn every_answer_to_every_user_is_etcds() {
+async fn auth_responses_match_etcd_for_every_user() {
     let Some(etcd) = Etcd::start() else { return };
     let state = Single::default();
     let users = UserSettings {

@@ -204,7 +204,7 @@ fn torn_batch_is_dropped_entirely() {
 
 /// A process dies while it writes the first batch of a new segment, and the next one before it writes anything.
 #[test]
-fn a_new_segment_without_a_batch_leaves_the_watermark_as_it_was() {
+fn empty_new_segment_does_not_advance_watermark() {
     block_on(async {
         async fn open(disk: &MemoryDisk) -> (MemoryEnv, Wal<MemoryEnv>, LogImage) {
             let env = MemoryEnv::on(disk.after(|_, _| {}));
@@ -323,7 +323,7 @@ fn truncated_file_is_an_error_except_at_log_end() {
 }
 
 #[test]
-fn requests_that_wait_together_share_one_sync() {
+fn concurrent_appends_share_one_sync() {
     // One thread, so that the scheduler cannot let the writer keep up.
     tokio_test::block_on(async {
         let env = MemoryEnv::default();
@@ -428,7 +428,7 @@ fn failed_sync_stops_log_permanently() {
 
 /// Callbacks are called in the order of the requests, whatever their batches.
 #[test]
-fn callbacks_come_in_order() {
+fn callbacks_run_in_request_order() {
     block_on(async {
         let env = MemoryEnv::default();
         let (wal, _) = Wal::open(&env, settings(300)).await.expect("opens");

@@ -88,7 +88,7 @@ fn wait_for_leader(directory: &Path, former: &str) -> String {
 }
 
 #[test]
-fn commands_work_without_a_nemesis_and_with_authentication() {
+fn control_commands_work_without_nemesis_and_with_auth() {
     let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path();
     let cluster = Cluster::start(directory, &[]).expect("it starts");
@@ -107,7 +107,7 @@ fn commands_work_without_a_nemesis_and_with_authentication() {
 }
 
 #[test]
-fn a_second_cluster_hides_the_first_only_while_it_runs() {
+fn control_commands_target_newest_running_cluster() {
     let directory = tempfile::tempdir().expect("a directory");
     let directory = directory.path();
     let mut first = Cluster::start(directory, &["-n", "1"]).expect("it starts");

@@ -109,32 +109,32 @@ fn check_table_if_possible(host: Host) {
 }
 
 #[test]
-fn local_processes() {
+fn support_table_holds_for_local_processes() {
     check_table_if_possible(Host::Local);
 }
 
 #[test]
-fn images() {
+fn support_table_holds_for_images() {
     check_table_if_possible(Host::Image);
 }
 
 #[test]
-fn compose_services() {
+fn support_table_holds_for_compose_services() {
     check_table_if_possible(Host::Compose);
 }
 
 #[test]
-fn ssh_hosts() {
+fn support_table_holds_for_ssh_hosts() {
     check_table_if_possible(Host::Ssh);
 }
 
 #[test]
-fn running_servers() {
+fn support_table_holds_for_already_running_servers() {
     check_table_if_possible(Host::Running);
 }
 
 #[test]
-fn table_has_every_command_that_takes_a_system() {
+fn support_table_lists_every_command_with_system_flag() {
     let workspace = Workspace::new();
     let reference = include_str!("../../docs/reference/commands.md");
     let all = reference.lines().filter_map(|line| line.strip_prefix("## tribunal "));

@@ -22,12 +22,12 @@ fn scenario(engine: &str, name: &str) {
 }
 
 #[test]
-fn under_docker_the_toy_passes_and_its_bug_is_found() {
+fn under_docker_correct_store_passes_and_buggy_store_fails() {
     scenario("docker", "verdicts");
 }
 
 #[test]
-fn under_podman_the_toy_passes_and_its_bug_is_found() {
+fn under_podman_correct_store_passes_and_buggy_store_fails() {
     scenario("podman", "verdicts");
 }
 
@@ -44,13 +44,13 @@ fn under_podman_the_users_files_do_not_change() {
 
 #[test]
 #[ignore = "full tier: starts several projects"]
-fn under_docker_no_multicast_and_no_proxy_crosses_a_partition() {
+fn under_docker_partition_blocks_multicast_and_proxies() {
     scenario("docker", "no_way_around");
 }
 
 #[test]
 #[ignore = "full tier: a second engine"]
-fn under_podman_no_multicast_and_no_proxy_crosses_a_partition() {
+fn under_podman_partition_blocks_multicast_and_proxies() {
     scenario("podman", "no_way_around");
 }
 
@@ -60,19 +60,19 @@ fn under_docker_declared_client_passes() {
 }
 
 #[test]
-fn under_docker_the_whole_project_is_started() {
+fn under_docker_all_compose_services_are_started() {
     scenario("docker", "whole_project");
 }
 
 #[test]
 #[ignore = "full tier: starts several projects"]
-fn under_docker_a_failure_of_the_engine_is_a_harness_error() {
+fn under_docker_engine_failure_is_harness_error() {
     scenario("docker", "engine_failures");
 }
 
 #[test]
 #[ignore = "full tier: starts a cluster for each fault"]
-fn under_docker_nothing_is_left_after_a_kill_during_each_fault() {
+fn under_docker_killed_run_cleans_up_during_any_fault() {
     scenario("docker", "killed");
 }
 
@@ -83,6 +83,6 @@ fn under_docker_the_next_run_or_doctor_removes_abandoned_containers() {
 }
 
 #[test]
-fn under_docker_mistakes_are_reported_before_anything_starts() {
+fn under_docker_invalid_config_is_rejected_before_start() {
     scenario("docker", "rejected");
 }

@@ -79,7 +79,7 @@ impl Run {
 const UNCHANGED: (&str, &str) = ("", "");
 
 #[test]
-fn a_sequence_takes_over_a_node_and_runs_named_faults() {
+fn sequence_runs_nested_and_custom_faults() {
     let Some(run) = Run::new("--nemesis nested --time-limit 20s", UNCHANGED) else {
         return;
     };
@@ -99,7 +99,7 @@ fn a_sequence_takes_over_a_node_and_runs_named_faults() {
 }
 
 #[test]
-fn a_named_fault_can_reveal_a_loss_or_fail_its_proof() {
+fn custom_fault_reveals_data_loss_or_is_reported_ineffective() {
     let flags = "--nemesis forget,harmless --exclude n1 --nemesis-interval 2s --time-limit 10s";
     let Some(run) = Run::new(flags, UNCHANGED) else { return };
     assert!(!run.report.findings.is_empty(), "{}", run.output);
@@ -109,7 +109,7 @@ fn a_named_fault_can_reveal_a_loss_or_fail_its_proof() {
 }
 
 #[test]
-fn members_change_through_commands_and_a_lossy_removal_is_found() {
+fn membership_commands_reveal_data_loss_on_removal() {
     let lossy = (
         "\"rmdir members/{name}\"",
         "\"sh -c 'rmdir members/{name} elements/*'\"",
@@ -130,7 +130,7 @@ fn members_change_through_commands_and_a_lossy_removal_is_found() {
 }
 
 #[test]
-fn rediscover_reads_a_file_and_rejects_a_fix_that_does_not_work() {
+fn rediscover_fails_if_fixed_version_still_has_bug() {
     let Some(directory) = copy(UNCHANGED) else { return };
     let bugs = "[[runs]]\nsystem = \"store.toml\"\nnemesis = \"forget\"\nconcurrency = 3\nrate = 20\n\
                 time-limit = \"8s\"\nbug = { issue = 1, url = \"u\", effect = \"e\", fixed = \"store.toml\" }\n";

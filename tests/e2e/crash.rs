@@ -100,7 +100,7 @@ fn every_class_of_bug_is_found_and_explained() {
 }
 
 #[test]
-fn a_log_passes_only_if_it_syncs() {
+fn log_store_passes_only_with_synced_writes() {
     let Some(directory) = stores() else { return };
     fs::write(directory.path().join("log.toml"), include_str!("crash/log.toml")).expect("written");
     fs::write(directory.path().join("log.py"), include_str!("crash/log.py")).expect("written");
@@ -112,7 +112,7 @@ fn a_log_passes_only_if_it_syncs() {
 /// The states of `ext4` are among those of `posix`, as a test of the model shows.
 #[test]
 #[ignore = "full tier: a crash test for each store"]
-fn the_corrected_stores_pass() {
+fn stores_pass_with_bugs_disabled() {
     let Some(directory) = stores() else { return };
     // Without their bugs, the other stores are the same as one of these.
     let distinct = "truncate-large commit-in-header commit-in-log log-deleted-early mmap-without-sync sync-retry \
@@ -139,7 +139,7 @@ fn a_long_first_start_does_not_hide_a_missing_sync() {
 }
 
 #[test]
-fn loss_that_does_not_repeat_is_a_finding() {
+fn reports_intermittent_data_loss() {
     let Some(directory) = stores() else { return };
     assert_found(
         &directory,
@@ -184,7 +184,7 @@ fn a_finding_keeps_its_files_and_can_be_repeated() {
 
 #[test]
 #[ignore = "full tier: a crash test for each store"]
-fn a_flood_a_hang_a_bad_response_and_a_failed_integrity_check_are_findings() {
+fn reports_output_flood_hang_bad_response_and_integrity_failure() {
     let Some(directory) = stores() else { return };
     assert_found(&directory, "stores.toml:store=flood", "the node floods its output");
     assert_found(&directory, "stores.toml:store=babble", "does not follow the protocol");
@@ -200,7 +200,7 @@ fn a_flood_a_hang_a_bad_response_and_a_failed_integrity_check_are_findings() {
 }
 
 #[test]
-fn a_rust_test_and_a_campaign_can_run_a_crash_test() {
+fn crash_test_runs_from_rust_api_and_campaign() {
     let Some(directory) = stores() else { return };
     let system = "stores.toml:store=dir-after-rename";
     tribunal_runner::use_tribunal_program(support::program());
@@ -220,7 +220,7 @@ fn a_rust_test_and_a_campaign_can_run_a_crash_test() {
 }
 
 #[test]
-fn the_embedded_toy_passes_until_a_sync_is_removed() {
+fn embedded_template_fails_only_without_directory_sync() {
     let Some(directory) = stores() else { return };
     assert_eq!(tribunal(&directory, "init toy --embedded").0, 0);
     assert_passes(&directory, "--system toy/store.toml");
@@ -269,7 +269,7 @@ fn eventual_consistency_does_not_excuse_a_lost_write() {
 }
 
 #[test]
-fn node_with_a_setup_and_routed_clients_starts() {
+fn crash_test_supports_setup_command_and_leader_routing() {
     let Some(directory) = stores() else { return };
     let file = fs::read_to_string(directory.path().join("stores.toml")).expect("read");
     let file = format!("setup = 'true'\nleader = 'echo n1'\n{file}route = 'leader'\n");
@@ -279,7 +279,7 @@ fn node_with_a_setup_and_routed_clients_starts() {
 }
 
 #[test]
-fn call_that_the_disk_rejects_is_not_blamed_on_the_store() {
+fn unsupported_syscall_is_not_reported_as_store_bug() {
     let Some(directory) = stores() else { return };
     let (code, output) = tribunal(&directory, "crash-test --system stores.toml:store=unnamed-file");
     assert!(code == 3 && output.contains("O_TMPFILE"), "{output}");
@@ -293,7 +293,7 @@ fn call_that_the_disk_rejects_is_not_blamed_on_the_store() {
 }
 
 #[test]
-fn state_outside_the_data_directory_is_not_blamed_on_a_crash() {
+fn state_outside_data_directory_exits_3() {
     let Some(directory) = stores() else { return };
     let line = "crash-test --system stores.toml:store=log-elsewhere --seed 1 --time-limit 2m";
     let (code, output) = tribunal(&directory, line);
@@ -301,7 +301,7 @@ fn state_outside_the_data_directory_is_not_blamed_on_a_crash() {
 }
 
 #[test]
-fn live_run_names_the_call_that_the_disk_rejects() {
+fn run_reports_syscall_unsupported_by_volatile_disk() {
     let Some(directory) = stores() else { return };
     assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);
     let path = directory.path().join("toy/server.py");
@@ -321,7 +321,7 @@ fn live_run_names_the_call_that_the_disk_rejects() {
 }
 
 #[test]
-fn server_toy_passes_until_large_values_are_not_synced() {
+fn server_template_fails_only_if_large_values_are_unsynced() {
     let Some(directory) = stores() else { return };
     assert_eq!(tribunal(&directory, "init toy --lang python").0, 0);
     assert_passes(&directory, "--system toy/store.toml");

@@ -50,7 +50,7 @@ fn effective(result: &TestResult) -> Vec<&FaultSummary> {
 }
 
 #[test]
-fn a_fault_that_cuts_the_links_of_the_leader_deposes_it() {
+fn custom_fault_isolating_leader_causes_failover() {
     let builder = Test::builder().fault(MuteLeader).set("nemesis-interval", "6s");
     let result = run(builder.time_limit(Duration::from_secs(14)));
     result.assert_passed();

@@ -75,17 +75,17 @@ fn passes_correct_store_and_fails_broken_one(api: &str) {
 }
 
 #[test]
-fn http_passes_correct_store_and_fails_broken_one() {
+fn http_client_passes_correct_store_and_fails_broken_one() {
     passes_correct_store_and_fails_broken_one("http");
 }
 
 #[test]
-fn resp_passes_correct_store_and_fails_broken_one() {
+fn resp_client_passes_correct_store_and_fails_broken_one() {
     passes_correct_store_and_fails_broken_one("resp");
 }
 
 #[test]
-fn line_passes_correct_store_and_fails_broken_one() {
+fn line_client_passes_correct_store_and_fails_broken_one() {
     passes_correct_store_and_fails_broken_one("line");
 }
 
@@ -135,7 +135,7 @@ fn tls_verifies_the_name_of_the_server() {
 }
 
 #[test]
-fn doctor_shows_exchanges_and_notices_data_outside_the_data_directory() {
+fn doctor_shows_requests_and_detects_state_outside_data_directory() {
     let Some(toy) = Toy::new("http") else { return };
     toy.edit("store.toml", "count = 3", "count = 1");
     toy.edit("store.toml", " {data}", " .");
@@ -204,7 +204,7 @@ fn crash_finding_has_the_stack_trace() {
 }
 
 #[test]
-fn failed_recovery_finding_has_the_client_error_and_the_recurring_line() {
+fn recovery_failure_shows_client_error_and_repeated_log_line() {
     let Some(toy) = Toy::new("line") else { return };
     let stuck = "with lock:\n        print('got a request', flush=True)\n        \
                  if database.total_changes > 3: return print('cannot append', flush=True) or 'ERR stuck'";

@@ -51,7 +51,7 @@ fn replace(directory: &TempDir, file: &str, from: &str, to: &str) {
 const SHORT: &str = "run --system store.toml --nemesis none --time-limit 1s --min-ok 1 --concurrency 1";
 
 #[test]
-fn a_stream_with_fencing_tokens_passes_and_its_bug_is_found() {
+fn fenced_stream_example_passes_and_its_bug_is_found() {
     if !is_installed("python3") {
         return;
     }
@@ -76,7 +76,7 @@ fn a_stream_with_fencing_tokens_passes_and_its_bug_is_found() {
 }
 
 #[test]
-fn a_check_that_misbehaves_is_a_harness_error_and_decides_nothing() {
+fn broken_custom_check_is_harness_error() {
     if !is_installed("python3") {
         return;
     }
@@ -119,7 +119,7 @@ fn a_check_that_misbehaves_is_a_harness_error_and_decides_nothing() {
 }
 
 #[test]
-fn a_generator_is_read_only_as_far_as_needed_and_its_mistakes_are_harness_errors() {
+fn custom_generator_is_read_lazily_and_failures_are_harness_errors() {
     if !is_installed("python3") {
         return;
     }
@@ -199,24 +199,24 @@ fn init_writes_parts_that_work(language: &str, needs: &str) {
 }
 
 #[test]
-fn init_writes_parts_that_work_in_python() {
+fn generated_extensions_work_in_python() {
     init_writes_parts_that_work("python", "python3");
 }
 
 #[test]
 #[ignore = "full tier: compiles the template"]
-fn init_writes_parts_that_work_in_go() {
+fn generated_extensions_work_in_go() {
     init_writes_parts_that_work("go", "go");
 }
 
 #[test]
 #[ignore = "full tier: compiles the template"]
-fn init_writes_parts_that_work_in_rust() {
+fn generated_extensions_work_in_rust() {
     init_writes_parts_that_work("rust", "cargo");
 }
 
 #[test]
-fn doctor_names_the_part_that_is_broken() {
+fn doctor_identifies_broken_extension() {
     if !is_installed("python3") {
         return;
     }

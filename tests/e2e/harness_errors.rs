@@ -68,7 +68,7 @@ fn kill_process(pid: u32) {
 }
 
 #[test]
-fn a_lost_device_on_the_private_network_ends_the_run() {
+fn deleted_device_on_the_private_network_is_harness_error() {
     if !has_private_network() {
         return;
     }
@@ -95,7 +95,7 @@ fn a_lost_device_on_the_private_network_ends_the_run() {
 }
 
 #[test]
-fn a_node_with_a_bad_disk_server_ends_the_run() {
+fn killed_disk_server_is_harness_error() {
     if let Err(reason) = try_own_disks(Path::new(program())) {
         return skip(reason);
     }
@@ -108,7 +108,7 @@ fn a_node_with_a_bad_disk_server_ends_the_run() {
 }
 
 #[test]
-fn an_agent_that_dies_ends_the_run() {
+fn killed_agent_is_harness_error() {
     assert_harness_error(
         "--nemesis none",
         "__agent serve",
@@ -118,6 +118,6 @@ fn an_agent_that_dies_ends_the_run() {
 }
 
 #[test]
-fn a_keeper_that_dies_ends_the_run() {
+fn killed_keeper_process_is_harness_error() {
     assert_harness_error("--nemesis none", "__agent keep", kill_process, "keeper process failed");
 }

@@ -64,7 +64,7 @@ fn run(bug: &str, flags: &str, code: i32) -> Option<(TempDir, Report)> {
 }
 
 #[test]
-fn the_correct_toy_passes() {
+fn correct_store_image_passes() {
     let clock = if cfg!(target_arch = "x86_64") {
         ",clock-jump"
     } else {
@@ -99,7 +99,7 @@ fn an_entry_point_does_not_change_the_users_files() {
 }
 
 #[test]
-fn a_local_node_with_read_only_does_not_change_the_users_files() {
+fn read_only_local_node_cannot_modify_user_files() {
     scenario("read_only_project");
 }
 

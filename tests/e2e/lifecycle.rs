@@ -58,7 +58,7 @@ impl Store {
 }
 
 #[test]
-fn each_step_runs_once_and_faults_spare_a_role() {
+fn lifecycle_commands_run_once_and_faults_skip_exempt_role() {
     let Some(store) = Store::new(&[]) else { return };
     let (code, output) = store.run("", "--nemesis kill --time-limit 8s");
     // The toy never changes its leader, which may count as insufficient coverage.
@@ -78,7 +78,7 @@ fn each_step_runs_once_and_faults_spare_a_role() {
 }
 
 #[test]
-fn an_option_selects_a_defect_that_routed_clients_find() {
+fn leader_routed_clients_find_defect_enabled_by_option() {
     let Some(store) = Store::new(&[]) else { return };
     let (code, output) = store.run(":mode=forgetful", "--nemesis kill --time-limit 30s --fail-fast");
     assert_eq!(code, Some(1), "{output}");
@@ -86,7 +86,7 @@ fn an_option_selects_a_defect_that_routed_clients_find() {
 }
 
 #[test]
-fn clients_find_the_leader_without_a_command_for_it() {
+fn clients_find_leader_without_leader_command() {
     let Some(store) = Store::new(&[("leader = \"@client\"\n", "")]) else {
         return;
     };

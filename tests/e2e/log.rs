@@ -57,12 +57,12 @@ fn finds_an_offset_with_two_messages() {
 }
 
 #[test]
-fn finds_a_group_that_skips_messages() {
+fn finds_consumer_group_that_skips_messages() {
     finds("group-skips", Some(AnomalyClass::SessionGuarantee));
 }
 
 #[test]
-fn doctor_tests_the_functions_of_a_log() {
+fn doctor_checks_log_workload() {
     for (bug, is_correct) in [("none", true), ("loses", false)] {
         let Some(output) = tribunal(&["doctor", &format!("{SYSTEM}:bug={bug}"), "--op-timeout=30s"]) else {
             return;

@@ -103,7 +103,7 @@ const MISTAKES: [(&str, &[AnomalyClass]); 10] = [
 ];
 
 #[test]
-fn correct_nodes_pass_and_buggy_ones_fail_under_pauses_and_partitions() {
+fn only_buggy_nodes_fail_under_pauses_and_partitions() {
     const FLAGS: &str = "--nemesis pause,partition";
     for few in MISTAKES.chunks(5) {
         std::thread::scope(|scope| {
@@ -159,7 +159,7 @@ fn a_killed_node_is_initialized_again_and_loses_its_memory() {
 }
 
 #[test]
-fn a_run_directory_is_checked_against_the_models_of_its_run() {
+fn recheck_uses_consistency_models_of_original_run() {
     // The buggy node loses updates, which read committed allows.
     let (code, report) = example(
         "txn-rw-register",
@@ -326,7 +326,7 @@ fn node_misbehavior_is_contained_and_reported() {
 }
 
 #[test]
-fn nothing_outlives_an_interrupted_test() {
+fn interrupted_test_leaves_no_processes() {
     let folder = tempfile::tempdir().expect("a folder");
     let pid = folder.path().join("pid");
     let node = script(

@@ -172,20 +172,20 @@ fn assert_template_agrees(files: &[(&str, &str)], build: &[&str], model: &str) {
 }
 
 #[test]
-fn the_library_model_agrees_with_every_order() {
+fn library_model_matches_brute_force() {
     let check = register_check();
     assert_agrees_with_every_order(|events| check.check(&History::new(events, &Options::default())).outcome());
 }
 
 #[test]
-fn the_python_model_agrees_with_every_order() {
+fn python_model_matches_brute_force() {
     let files = [("model.py", include_str!("../../src/cli/init/python/model.py"))];
     assert_template_agrees(&files, &["python3", "--version"], "./model.py");
 }
 
 #[test]
 #[ignore = "full tier: compiles the template"]
-fn the_go_model_agrees_with_every_order() {
+fn go_model_matches_brute_force() {
     let files = [
         ("go.mod", include_str!("../../src/cli/init/go/go.mod.txt")),
         ("model/main.go", include_str!("../../src/cli/init/go/model/main.go")),
@@ -195,7 +195,7 @@ fn the_go_model_agrees_with_every_order() {
 
 #[test]
 #[ignore = "full tier: compiles the template"]
-fn the_rust_model_agrees_with_every_order() {
+fn rust_model_matches_brute_force() {
     let files = [
         ("Cargo.toml", include_str!("../../src/cli/init/rust/Cargo.toml.txt")),
         ("src/bin/model.rs", include_str!("../../src/cli/init/rust/model.rs.txt")),

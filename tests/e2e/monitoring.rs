@@ -125,7 +125,7 @@ impl Member {
 }
 
 #[test]
-fn the_log_and_the_metrics_show_what_happens_to_a_cluster() {
+fn logs_and_metrics_report_cluster_events() {
     let directory = tempfile::tempdir().expect("a directory");
     let [first, second, third] = [1, 2, 3].map(|number| Member::start(directory.path(), 0, number));
     let put = |value: &str| first.request("POST", "/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#));

@@ -90,7 +90,7 @@ fn run_datagram_toy(bug: &str, flags: &str) -> (i32, String) {
 }
 
 #[test]
-fn a_partition_finds_the_bug_of_a_toy_that_uses_udp_and_host_names() {
+fn partition_finds_bug_in_store_using_udp_and_hostnames() {
     if !has_private_network() {
         return;
     }
@@ -111,7 +111,7 @@ runpy.run_path("datagrams.py", run_name="__main__")
 "#;
 
 #[test]
-fn a_partition_names_the_unix_sockets_that_lead_around_it() {
+fn partition_reports_unix_sockets_that_bypass_it() {
     if !has_private_network() {
         return;
     }
@@ -146,7 +146,7 @@ fn a_partition_names_the_unix_sockets_that_lead_around_it() {
 }
 
 #[test]
-fn the_bundled_store_passes_and_its_run_is_repeated_on_the_same_network() {
+fn rerun_keeps_recorded_network_mode() {
     if !has_private_network() {
         return;
     }
@@ -160,7 +160,7 @@ fn the_bundled_store_passes_and_its_run_is_repeated_on_the_same_network() {
 }
 
 #[test]
-fn without_the_tun_device_auto_falls_back_and_private_names_the_remedy() {
+fn without_tun_auto_mode_falls_back_and_private_mode_suggests_fix() {
     if !has_private_network() {
         return;
     }

@@ -87,21 +87,21 @@ fn passes_from_the_start(lang: &str) {
 }
 
 #[test]
-fn a_toy_in_python_passes_without_editing_a_file() {
+fn python_template_passes_unmodified() {
     if is_installed("python3") {
         passes_from_the_start("python");
     }
 }
 
 #[test]
-fn a_toy_in_go_passes_without_editing_a_file() {
+fn go_template_passes_unmodified() {
     if is_installed("go") {
         passes_from_the_start("go");
     }
 }
 
 #[test]
-fn a_toy_in_rust_passes_without_editing_a_file() {
+fn rust_template_passes_unmodified() {
     if is_installed("cargo") {
         passes_from_the_start("rust");
     }
@@ -204,7 +204,7 @@ fn doctor_names_each_planted_mistake() {
 
 /// Invalid output of a client does no harm, and is reported with its beginning.
 #[test]
-fn a_client_that_breaks_the_protocol_is_named() {
+fn reports_client_protocol_violations() {
     if !is_installed("python3") {
         return;
     }
@@ -288,7 +288,7 @@ fn report_shows_leaders_and_replica_agreement() {
 /// passes. The toy store keeps its data in one file, on the node that this seed damages.
 #[test]
 #[ignore = "full tier: a run for each kind of damage"]
-fn a_store_must_notice_damaged_files_and_may_refuse_them() {
+fn store_passes_only_if_it_detects_corrupt_files() {
     if !is_installed("python3") {
         return;
     }

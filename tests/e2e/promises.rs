@@ -92,7 +92,7 @@ const SET: &str = "client.functions.set = ['add', 'read']\n";
 const IDS: &str = "client.functions.unique-ids = ['generate']\n";
 
 #[test]
-fn a_kill_on_the_real_disk_keeps_stores_to_mapped_memory() {
+fn kill_on_real_disk_preserves_mmap_writes() {
     let Some(store) = Store::on_fuse("mapped", SET) else {
         return;
     };
@@ -116,7 +116,7 @@ fn commands_see_the_sockets_and_files_on_the_volatile_disk() {
 
 #[cfg(target_arch = "x86_64")]
 #[test]
-fn no_sleep_ends_early_on_a_slow_clock() {
+fn clock_drift_never_ends_sleep_early() {
     let Some(store) = Store::new("sleeps", 2, IDS) else {
         return;
     };
@@ -126,7 +126,7 @@ fn no_sleep_ends_early_on_a_slow_clock() {
 }
 
 #[test]
-fn the_assertions_of_every_process_of_another_user_are_collected() {
+fn collects_assertions_from_all_processes_of_another_user() {
     if !crate::support::has_root_for("changing the user") {
         return;
     }
@@ -149,7 +149,7 @@ fn the_assertions_of_every_process_of_another_user_are_collected() {
 }
 
 #[test]
-fn a_fault_on_the_leader_is_held_until_the_failover() {
+fn leader_fault_lasts_until_failover() {
     let keys = format!("{IDS}client.route = 'leader'\nleader = 'cat leader'");
     let Some(store) = Store::new("elects", 2, &keys) else {
         return;
@@ -160,7 +160,7 @@ fn a_fault_on_the_leader_is_held_until_the_failover() {
 }
 
 #[test]
-fn a_queue_may_redeliver_and_find_nothing() {
+fn queue_may_redeliver_or_return_empty() {
     for functions in ["'dequeue'", "'receive', 'ack'"] {
         if let Some(store) = Store::new(
             "correct",
@@ -182,7 +182,7 @@ fn indeterminate_receives_do_not_hide_a_lost_message() {
 }
 
 #[test]
-fn an_eventually_consistent_store_may_be_stale_but_must_lose_nothing() {
+fn eventual_consistency_allows_stale_reads_but_not_lost_writes() {
     let keys = format!(
         "{SET}client.functions.counter = ['add', 'read']\nclient.read_share = 0.3\n\
          guarantees = {{ set = 'eventual', counter = 'eventual' }}"

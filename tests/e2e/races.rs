@@ -27,7 +27,7 @@ fn has_fault(report: &Report, proof: &str) -> bool {
 }
 
 #[test]
-fn racing_compare_and_sets_have_two_winners() {
+fn finds_non_atomic_cas_race() {
     let Some(dir) = copy_store("") else { return };
     // With so many keys, the workload's own clients hardly ever meet on the first one.
     let report = run(
@@ -47,7 +47,7 @@ fn racing_compare_and_sets_have_two_winners() {
 }
 
 #[test]
-fn read_waits_at_a_paused_leader() {
+fn finds_stale_read_queued_at_paused_leader() {
     let pause = r#"sequence.pause-leader.steps = [{ fault = "pause", target = "leader", for = "3s" }]"#;
     let Some(dir) = copy_store(pause) else { return };
 
@@ -66,7 +66,7 @@ fn read_waits_at_a_paused_leader() {
 }
 
 #[test]
-fn snapshot_overtakes_a_stalled_sync() {
+fn stalled_sync_reveals_snapshot_ordering_bug() {
     let more = "nemesis.triggers = ['tour', 'stall before sync snapshot.taken']";
     let Some(dir) = copy_store(more) else { return };
     let report = run(
@@ -79,7 +79,7 @@ fn snapshot_overtakes_a_stalled_sync() {
 }
 
 #[test]
-fn final_restart_shows_a_wrong_file_behind_correct_memory() {
+fn final_restart_reveals_incomplete_snapshot_file() {
     let Some(dir) = copy_store("") else { return };
     let options = "bug=snapshot-file-lacks-keys,snapshot_every=4";
     let flags = "--nemesis none --keys 200 --rate 40 --time-limit 3s --op-timeout 5s";
@@ -110,7 +110,7 @@ fn correct_store_survives_stalls_and_the_final_restart() {
 
 #[test]
 #[ignore = "full tier: waits for the bound of a slow link twice"]
-fn fixed_deadline_stops_writes_on_slow_links() {
+fn slow_links_reveal_fixed_append_deadline_defect() {
     let dir = tempfile::tempdir().expect("a directory");
     tribunal(dir.path(), 0, "run --bandwidth 64KiB --seed 1");
 

@@ -177,7 +177,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 #[test]
-fn a_program_is_started_only_if_the_command_line_names_it() {
+fn recorded_program_runs_only_if_given_on_command_line() {
     let place = UntrustedDirectory::new();
     let program = format!("etcd:{}", place.own("etcd"));
     place.change(

@@ -37,7 +37,7 @@ fn failing(workload: &str, more: &[&str]) -> Vec<u64> {
 }
 
 #[test]
-fn simulated_requests_find_each_planted_bug_and_nothing_else() {
+fn simulated_requests_find_planted_bugs_without_false_alarms() {
     let none: Vec<u64> = Vec::new();
     assert_eq!(
         failing("requests", &["--seeds=1..4"]),
@@ -51,7 +51,7 @@ fn simulated_requests_find_each_planted_bug_and_nothing_else() {
 }
 
 #[test]
-fn simulated_watches_and_locks_find_planted_bugs_and_nothing_else() {
+fn simulated_watches_and_locks_find_bugs_without_false_alarms() {
     let none: Vec<u64> = Vec::new();
     for workload in ["watch", "kubernetes", "lock", "lease"] {
         assert_eq!(

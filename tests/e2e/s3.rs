@@ -117,7 +117,7 @@ fn assert_no_secret(path: &Path) {
 }
 
 #[test]
-fn a_correct_bucket_passes_and_is_left_as_it_was() {
+fn correct_bucket_passes_and_is_cleaned_up() {
     for (mode, workload) in [("versioned", "register"), ("unlisted-versions", "listing")] {
         let Some(bucket) = Bucket::start(mode) else { return };
         let report = bucket.run("", &format!("-w {workload}"), 0);
@@ -128,7 +128,7 @@ fn a_correct_bucket_passes_and_is_left_as_it_was() {
 }
 
 #[test]
-fn ignored_conditions_are_a_violation_unless_they_are_turned_off() {
+fn ignored_preconditions_are_violation_unless_disabled() {
     let Some(bucket) = Bucket::start("ignores-conditions") else {
         return;
     };
@@ -139,7 +139,7 @@ fn ignored_conditions_are_a_violation_unless_they_are_turned_off() {
 }
 
 #[test]
-fn wrong_result_of_condition_is_violation() {
+fn wrong_conditional_request_result_is_violation() {
     for (mode, property) in [
         ("never-matches", "conditions"),
         ("tombstones", "conditions"),
@@ -187,7 +187,7 @@ fn an_interrupted_run_removes_its_objects() {
 }
 
 #[test]
-fn a_wrong_key_or_a_missing_permission_is_reported_before_the_run() {
+fn bad_credentials_or_permissions_are_reported_before_run() {
     for (mode, login, expected) in [
         ("correct", "OTHERzq7f3:x@", "403 InvalidAccessKeyId"),
         ("read-only", "", "403 AccessDenied"),

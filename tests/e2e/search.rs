@@ -11,7 +11,7 @@ use crate::reference_store::{copy_store, tribunal};
 use crate::support::program;
 
 #[test]
-fn flags_and_claims_restrict_search_space() {
+fn flags_and_tolerated_faults_restrict_search_space() {
     let Some(dir) = copy_store("search.tolerates.power_failures = false") else {
         return;
     };
@@ -44,7 +44,7 @@ fn flags_and_claims_restrict_search_space() {
 }
 
 #[test]
-fn store_that_must_keep_a_node_running_gets_no_restart_of_all() {
+fn excluding_kill_all_disables_full_cluster_restarts() {
     let Some(dir) = copy_store("nemesis.exclude = ['kill:all']") else {
         return;
     };
@@ -108,7 +108,7 @@ fn a_failure_is_reported_once_and_survives_a_merge() {
 
 #[test]
 #[ignore = "full tier: two searches"]
-fn resumed_search_reduces_its_earlier_failure_and_keeps_the_states_of_its_baseline() {
+fn resumed_search_shrinks_failure_and_keeps_baseline_crash_states() {
     let Some(dir) = copy_store("") else { return };
     let states = r#"{"format":"tribunal-search-entry","version":3,"entry":{"crash-states":{"Workload sync log":2}}}"#;
     fs::create_dir(dir.path().join("earlier")).expect("created");
@@ -130,7 +130,7 @@ fn resumed_search_reduces_its_earlier_failure_and_keeps_the_states_of_its_baseli
 
 #[test]
 #[ignore = "full tier: waits for several bursts of load"]
-fn the_flags_that_a_search_draws_shape_the_run() {
+fn search_generated_flags_take_effect_in_run() {
     let dir = tempfile::tempdir().expect("a directory");
     let run = "run --nodes 1 --nemesis none --time-limit 5s --op-timeout 10s --min-ok 20 --seed 1 --no-sensitivity";
     let shape = "--load bursts --read-share 0.2 --delete-share 0.5 --name shaped";
@@ -156,7 +156,7 @@ fn the_flags_that_a_search_draws_shape_the_run() {
 }
 
 #[test]
-fn only_etcd_and_the_bundled_store_are_resized_without_being_asked() {
+fn search_varies_node_count_only_for_etcd_and_bundled_store() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = "name = 'sql'\nclient.api = 'postgres'\nnode = { count = 1, command = 'sleep 9' }";
     fs::write(dir.path().join("sql.toml"), file).expect("written");
@@ -168,7 +168,7 @@ fn only_etcd_and_the_bundled_store_are_resized_without_being_asked() {
 
 #[test]
 #[ignore = "full tier: waits for a slow maintenance command"]
-fn a_trigger_hits_a_node_during_its_maintenance() {
+fn trigger_kills_node_during_maintenance_command() {
     let Some(dir) = copy_store("") else { return };
     // The command keeps running after the snapshot, so that the trigger fires before it ends.
     let admin = format!(

@@ -229,7 +229,7 @@ async fn a_cut_is_indeterminate_only_during_the_commit(server: &Server) {
 
 #[tokio::test]
 #[ignore = "full tier: runs every isolation level"]
-async fn postgresql_keeps_its_promises_and_its_errors_are_classified() {
+async fn postgresql_isolation_levels_hold_and_errors_are_classified() {
     let Some(server) = Server::start(Product::Postgres) else {
         return;
     };
@@ -264,7 +264,7 @@ async fn postgresql_keeps_its_promises_and_its_errors_are_classified() {
 
 #[tokio::test]
 #[ignore = "full tier: runs every isolation level"]
-async fn mariadb_keeps_its_promises_and_its_errors_are_classified() {
+async fn mariadb_isolation_levels_hold_and_errors_are_classified() {
     let Some(server) = Server::start(Product::Mariadb) else {
         return;
     };
@@ -347,7 +347,7 @@ fn postgresql_password_is_neither_printed_nor_stored() {
 
 #[test]
 #[ignore = "full tier: runs every workload, and a cluster with a fault"]
-fn every_workload_passes_on_postgresql_and_the_shipped_system_survives_a_kill() {
+fn every_workload_passes_on_postgresql_and_it_survives_kill() {
     let Some(server) = Server::start(Product::Postgres) else {
         return;
     };

@@ -26,12 +26,12 @@ fn scenario(words: &str) {
 }
 
 #[test]
-fn the_toy_passes_and_its_bug_is_found() {
+fn correct_store_passes_and_buggy_store_fails() {
     scenario("passes_and_finds_the_bug");
 }
 
 #[test]
-fn a_user_without_privileges_gets_the_faults_that_need_none() {
+fn unprivileged_user_can_inject_unprivileged_faults() {
     scenario("works_without_privileges");
 }
 
@@ -46,7 +46,7 @@ fn the_users_files_do_not_change() {
 }
 
 #[test]
-fn a_host_with_a_noexec_home_and_forwardings_keeps_its_data() {
+fn supports_host_with_noexec_home_and_port_forwarding() {
     scenario("uses_other_directories");
 }
 
@@ -58,13 +58,13 @@ fn bad_hosts_are_reported_before_anything_starts() {
 /// One fault of each mechanism; `.ci/evidence/ssh-hosts` does this for every fault.
 #[test]
 #[ignore = "full tier: starts a cluster for each fault"]
-fn a_killed_tribunal_leaves_nothing() {
+fn hosts_are_cleaned_up_after_tribunal_is_killed() {
     scenario("leaves_nothing_when_killed kill pause slow-process isolate slow-sync clock-jump");
 }
 
 #[test]
 #[ignore = "full tier: waits for the lease of the agent"]
-fn a_silent_loss_of_the_connection_leaves_nothing() {
+fn hosts_are_cleaned_up_after_silent_connection_loss() {
     scenario("leaves_nothing_after_a_silent_loss");
 }
 

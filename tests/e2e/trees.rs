@@ -246,7 +246,7 @@ async fn an_embedded_runner_pauses_and_kills_through_setpriv() {
 
 /// The test itself plays a server that the node's command had another service start.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_keeps_responding_was_neither_paused_nor_killed() {
+async fn kill_and_pause_are_unconfirmed_while_node_responds() {
     let folder = Folder::new("ready = 'true'\n[node]\ncommand = 'sleep 600'\n");
     let cluster = folder.start(NetworkMode::Proxy, program().as_ref()).await;
     let mut target = cluster.target();
@@ -270,7 +270,7 @@ async fn a_node_that_keeps_responding_was_neither_paused_nor_killed() {
 
 /// The commands of this pause do nothing, and exit with 0.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pause_by_commands_has_no_effect_while_the_node_responds() {
+async fn custom_pause_is_unconfirmed_while_node_responds() {
     let folder = Folder::new(
         "[node]\ncommand = 'python3 -S tree.py {folder} {name} {client}'\n[fault.pause]\nstart = 'true'\nstop = 'true'\n",
     );
@@ -286,7 +286,7 @@ async fn a_pause_by_commands_has_no_effect_while_the_node_responds() {
 
 /// The node, its client and a fault's command each leave a daemon, and the node has shared memory of both kinds.
 #[test]
-fn nothing_outlives_a_killed_tribunal() {
+fn killed_tribunal_leaves_no_processes_or_shared_memory() {
     let has_namespaces = Command::new("unshare").args(["-rpf", "--mount-proc", "true"]).status();
     // An ordinary user's nodes have no namespaces if the system has fault commands.
     let has_namespaces = has_namespaces.is_ok_and(|status| status.success())

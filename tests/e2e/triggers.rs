@@ -155,7 +155,7 @@ fn side_by_side(seeds: &[u64], run: impl Fn(u64) -> Run + Sync) -> Vec<(u64, Run
 
 #[test]
 #[ignore = "full tier: starts 21 clusters"]
-fn crash_points_find_a_window_that_random_kills_miss() {
+fn crash_points_find_bug_that_random_kills_miss() {
     /// An undisturbed search kills the toy more often than this in 30 s.
     const KILLS_MIN: usize = 10;
     const AIMED: [&str; 2] = ["--nemesis=none", "--trigger=crash-points"];
@@ -203,7 +203,7 @@ fn crash_points_find_a_window_that_random_kills_miss() {
 }
 
 #[test]
-fn a_finding_repeats_from_its_run_and_shrinks_to_its_trigger() {
+fn triggered_finding_reproduces_and_shrinks_to_one_trigger() {
     let Some(toy) = toy("early-delete", "") else { return };
     let triggers = [
         "--trigger=kill once for 100ms after delete log",
@@ -247,7 +247,7 @@ fn a_run_whose_only_trigger_never_fires_is_not_a_pass() {
 }
 
 #[test]
-fn on_a_real_disk_a_trigger_loses_no_unsynced_write() {
+fn triggered_kill_keeps_unsynced_writes_on_real_disk() {
     let Some(toy) = toy("none", "") else { return };
     let server = toy.path().join("server.py");
     let careless = fs::read_to_string(&server)
@@ -266,7 +266,7 @@ fn on_a_real_disk_a_trigger_loses_no_unsynced_write() {
 }
 
 #[test]
-fn a_step_of_a_sequence_waits_for_its_event() {
+fn sequence_step_waits_for_trigger_event() {
     let sequence = "[sequence.aimed]\nrest = '1h'\nsteps = [\
         { fault = 'kill', when = 'after delete log', target = 'triggered', for = '100ms' }, { fault = 'pause', for = '1s' }]\n";
     let Some(toy) = toy("early-delete", sequence) else {
@@ -279,7 +279,7 @@ fn a_step_of_a_sequence_waits_for_its_event() {
 }
 
 #[test]
-fn a_restart_and_a_log_line_interrupt_a_recovery() {
+fn restart_and_log_triggers_fire_during_recovery() {
     let Some(toy) = toy("none", "") else { return };
     let check = |name: &str, event: &str, expected: &str| {
         let triggers = [
@@ -302,7 +302,7 @@ fn a_restart_and_a_log_line_interrupt_a_recovery() {
 }
 
 #[test]
-fn a_second_node_crashes_while_the_first_one_recovers() {
+fn trigger_kills_second_node_during_recovery_of_first() {
     let Some(directory) = toy("none", "") else { return };
     let triggers = [
         "--trigger=kill once for 500ms after sync *.wal",

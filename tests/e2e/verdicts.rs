@@ -87,7 +87,7 @@ fn has_fuse() -> bool {
 }
 
 #[test]
-fn without_fuse_a_volatile_disk_fails_a_campaign_and_doctor_unless_that_is_accepted() {
+fn missing_fuse_fails_campaign_and_doctor_unless_allowed() {
     let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
     let Some(store) = Store::new("correct", 1, "node.disk = 'volatile'\ntimeouts.recovery = '60s'", step) else {
         return;
@@ -133,7 +133,7 @@ fn without_fuse_a_volatile_disk_fails_a_campaign_and_doctor_unless_that_is_accep
 }
 
 #[test]
-fn a_power_failure_before_the_first_acknowledged_write_tests_nothing() {
+fn power_failure_before_first_acknowledged_write_fails_coverage() {
     let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
     let Some(store) = Store::new("hangs-at-first", 1, "node.disk = 'volatile'", step).filter(|_| has_fuse()) else {
         return;
@@ -160,7 +160,7 @@ fn doctor_does_not_pass_if_its_cluster_cannot_start() {
 }
 
 #[test]
-fn doctor_waits_for_a_restart_as_long_as_the_system_file_allows() {
+fn doctor_honors_configured_recovery_timeout() {
     let Some(store) = Store::new("slow-restart", 1, "timeouts.recovery = '60s'", "") else {
         return;
     };
@@ -204,7 +204,7 @@ fn a_failing_setup_shows_its_error_while_it_is_retried() {
 }
 
 #[test]
-fn a_node_that_cannot_restart_is_the_headline_and_ends_a_run_that_fails_fast() {
+fn restart_failure_is_headline_and_stops_fail_fast_run() {
     let step = "fault = 'kill', target = 'all', at = '0s', for = '100ms'";
     let Some(store) = Store::new("cannot-reopen", 1, "", step) else {
         return;
@@ -218,7 +218,7 @@ fn a_node_that_cannot_restart_is_the_headline_and_ends_a_run_that_fails_fast() {
 }
 
 #[test]
-fn a_node_that_gets_no_cpu_makes_a_failed_recovery_inconclusive() {
+fn cpu_starvation_makes_failed_recovery_inconclusive() {
     let Some(store) = Store::new("starved", 1, "", "") else {
         return;
     };
@@ -229,7 +229,7 @@ fn a_node_that_gets_no_cpu_makes_a_failed_recovery_inconclusive() {
 }
 
 #[test]
-fn a_store_that_cannot_fail_over_exceeds_the_longest_allowed_outage() {
+fn store_without_failover_exceeds_max_outage() {
     let step = "fault = 'pause', target = 'n1', at = '0s', for = '8s'";
     let Some(store) = Store::new("correct", 3, "timeouts = { outage = '1s', recovery = '60s' }", step) else {
         return;

@@ -29,7 +29,7 @@ fn property(dir: &Path, code: i32, flags: &str, id: &str) -> Property {
 }
 
 #[test]
-fn follower_that_does_nothing_fails_only_if_failover_is_promised() {
+fn broken_follower_fails_run_only_if_failover_is_required() {
     let Some(dir) = copy_store("sequence.nap.steps = [{ fault = 'pause', target = 'n3', for = '300ms' }]") else {
         return;
     };
@@ -82,7 +82,7 @@ fn files_outside_the_data_directory_leave_power_failures_untested() {
 }
 
 #[test]
-fn open_file_outside_the_data_directory_is_named() {
+fn reports_open_file_outside_data_directory() {
     if let Err(reason) = try_own_disks(Path::new(program())) {
         return skip(reason);
     }
@@ -109,7 +109,7 @@ fn fail_fast_still_makes_the_final_reads() {
 }
 
 #[test]
-fn search_needs_the_triggers_and_options_that_the_user_has_named() {
+fn search_exits_3_if_configured_triggers_or_options_are_untested() {
     let Some(dir) = copy_store("nemesis.triggers = ['kill on log NEVER']") else {
         return;
     };
@@ -152,7 +152,7 @@ fn accepted_failure_does_not_end_a_test() {
 }
 
 #[test]
-fn old_results_do_not_pass_a_store_that_no_longer_starts() {
+fn cached_results_are_not_reused_after_store_changes() {
     let Some(dir) = copy_store("") else { return };
     let dir = dir.path();
     let file = "[[runs]]\nsystem = 'store.toml'\nnodes = 1\nnemesis = 'none'\ntime-limit = '1s'\nmin-ok = 1\n";
@@ -193,7 +193,7 @@ fn check_does_not_pass_a_history_of_only_writes() {
 }
 
 #[test]
-fn check_names_what_the_clients_of_a_file_leave_untested() {
+fn check_reports_coverage_gaps_from_client_layout() {
     let dir = tempfile::tempdir().expect("a directory");
     let save = |name: &str, client: fn(usize) -> usize| {
         let rows = (0..30).map(|row| {
@@ -214,7 +214,7 @@ fn check_names_what_the_clients_of_a_file_leave_untested() {
 }
 
 #[test]
-fn check_for_an_unsupported_workload_prevents_a_pass() {
+fn custom_check_that_never_runs_prevents_pass() {
     let Some(dir) = copy_store("check.audit = { command = 'false', workloads = ['bank'] }") else {
         return;
     };

@@ -188,7 +188,7 @@ fn a_client_may_block_for_as_long_as_a_partition_lasts() {
 }
 
 #[test]
-fn a_store_that_rejects_every_write_is_not_tested() {
+fn store_rejecting_all_writes_fails_coverage() {
     let Some(toy) = Toy::new("bank", "read-only", None) else {
         return;
     };

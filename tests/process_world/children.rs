@@ -81,7 +81,7 @@ fn a_child_has_a_process_group_of_its_own() {
 }
 
 #[test]
-fn a_program_that_cannot_be_executed_says_so_in_its_log() {
+fn exec_failure_is_written_to_child_log() {
     let directory = tempfile::tempdir().expect("a directory");
     let spawner = Spawner::new(tribunal()).expect("a thread");
     let not_executable = directory.path().join("text");
@@ -98,7 +98,7 @@ fn a_program_that_cannot_be_executed_says_so_in_its_log() {
 }
 
 #[test]
-fn output_and_errors_are_appended_to_the_log_and_settings_of_etcd_do_not_leak_in() {
+fn child_output_is_appended_to_log_and_etcd_env_is_cleared() {
     let directory = tempfile::tempdir().expect("a directory");
     let spawner = Spawner::new(tribunal()).expect("a thread");
     for life in ["one", "two"] {
@@ -113,7 +113,7 @@ fn output_and_errors_are_appended_to_the_log_and_settings_of_etcd_do_not_leak_in
 }
 
 #[test]
-fn a_log_that_cannot_be_opened_is_an_error_with_its_path() {
+fn log_open_error_includes_path() {
     let directory = tempfile::tempdir().expect("a directory");
     let spawner = Spawner::new(tribunal()).expect("a thread");
     let error = spawner

@@ -201,7 +201,7 @@ fn clean_exit_loses_no_writes() {
 }
 
 #[test]
-fn sync_and_write_errors_begin_and_end() {
+fn sync_and_write_errors_can_be_injected_and_cleared() {
     let Some(shell) = Program::shell() else { return };
     shell.set(|faults| faults.sync_errors_percent = 100);
     shell.fails("echo x > a && sync a", "Input/output error");
@@ -220,7 +220,7 @@ fn sync_and_write_errors_begin_and_end() {
 }
 
 #[test]
-fn slow_syncs_begin_and_end() {
+fn slow_syncs_can_be_injected_and_cleared() {
     let Some(shell) = Program::shell() else { return };
     shell.set(|faults| faults.sync_ms = Some((300, 300)));
     let began = Instant::now();
@@ -241,7 +241,7 @@ fn slow_syncs_begin_and_end() {
 }
 
 #[test]
-fn unreadable_sectors_begin_and_end() {
+fn unreadable_sectors_can_be_injected_and_cleared() {
     let Some(shell) = Program::shell() else { return };
     fs::write(shell.backing_path("a"), "x\n").expect("written");
     shell.set(|faults| faults.unreadable_sectors = 4);
@@ -277,7 +277,7 @@ fn a_full_disk_rejects_only_what_needs_space() {
 }
 
 #[test]
-fn every_way_to_sync_survives_a_kill_and_no_other_write_does() {
+fn only_synced_writes_survive_kill_with_every_sync_method() {
     let Some(mut shell) = Program::shell() else { return };
     shell.succeeds(
         r#"python3 -c "
@@ -312,7 +312,7 @@ fn a_requested_sync_makes_everything_durable() {
 }
 
 #[test]
-fn another_user_owns_what_it_creates_and_nothing_else() {
+fn enforces_file_ownership_for_another_user() {
     let Some(shell) = Program::shell() else { return };
     if !crate::support::has_root_for("changing the user") {
         return;
@@ -335,7 +335,7 @@ fn another_user_owns_what_it_creates_and_nothing_else() {
 }
 
 #[test]
-fn a_trap_holds_the_nth_matching_operation_until_it_is_removed() {
+fn trap_blocks_nth_matching_operation_until_removed() {
     let Some(shell) = Program::shell() else { return };
     let command = "for f in 1.log other 2.log 3.log; do echo x > $f; sync $f; done";
     let (_, result) = shell.trap(("before sync", "*.log", 2), command);
@@ -365,7 +365,7 @@ fn a_power_failure_after_a_write_tears_it() {
 }
 
 #[test]
-fn a_requested_power_failure_keeps_a_truncation_and_lists_what_it_loses() {
+fn power_failure_keeps_truncation_and_reports_lost_writes() {
     let Some(mut shell) = Program::shell() else { return };
     shell.succeeds("echo old > a && sync a && echo new > a");
     shell.control().request_power_failure().expect("written");
@@ -377,7 +377,7 @@ fn a_requested_power_failure_keeps_a_truncation_and_lists_what_it_loses() {
 }
 
 #[test]
-fn a_power_failure_reverts_the_name_changes_since_the_last_sync() {
+fn power_failure_reverts_unsynced_directory_changes() {
     for (sync, expected) in [
         ("", [Some("old\n"), Some("new\n"), Some("gone\n"), None]),
         ("sync .;", [Some("new\n"), None, None, Some("")]),
@@ -414,7 +414,7 @@ fn volatile_disk_works_for_an_ordinary_user() {
         mkdir -m 1777 tmp
         export TRIBUNAL_BIN="$0/tribunal" TMPDIR="$0/tmp" PATH=/usr/local/bin:/usr/bin:/bin
         exec setpriv --reuid 65534 --regid 65534 --clear-groups ./tests process_world::disks:: \
-            --skip another_user_owns --skip ordinary_user
+            --skip another_user --skip ordinary_user
     "#;
     let output = Command::new("unshare")
         .args(["--mount", "sh", "-c", script])
@@ -430,7 +430,7 @@ fn volatile_disk_works_for_an_ordinary_user() {
 
 /// A program cannot distinguish the disk from others: the same script runs there and in a plain folder.
 #[test]
-fn a_program_sees_a_usual_file_system() {
+fn volatile_disk_behaves_like_regular_file_system() {
     let script = "
         set -e
         mkdir -m 750 -p d/e; printf 'hello world' > d/f; printf HE | dd of=d/f conv=notrunc status=none

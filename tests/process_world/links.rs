@@ -178,7 +178,7 @@ fn partition_leaves_other_links_unaffected() {
 }
 
 #[test]
-fn a_bridge_and_a_ring_hold_bytes_between_nodes_that_are_not_neighbours() {
+fn bridge_and_ring_block_traffic_between_non_neighbors() {
     let five = [1, 2, 3, 4, 5].map(NodeId);
     let bridge = pairs(&Fault::Bridge { select: select(N2) }, &[N2], &five[..3]);
     for cut in [bridge, pairs(&Fault::Ring { select: Select::All }, &five, &five)] {
@@ -296,7 +296,7 @@ fn blocked_sender_gets_backpressure() {
 }
 
 #[test]
-fn a_dial_to_a_node_that_is_down_is_reset() {
+fn connection_to_down_node_is_reset() {
     let net = Net::new(Some(N1));
     net.dial_is_reset(N2);
 }
@@ -416,7 +416,7 @@ fn a_slow_link_loses_nothing() {
 /// However often links are cut and healed, the bytes received on a connection are a prefix of those sent. Half of the
 /// connections send 8 MiB and end, the others send until they are reset.
 #[test]
-fn no_byte_is_ever_missing_from_a_stream() {
+fn repeated_partitions_never_leave_gaps_in_stream() {
     let net = Net::new(Some(N1));
     let listener = net.listen(N2);
     let connections = 20;

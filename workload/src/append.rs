@@ -76,7 +76,7 @@ pub struct Append {
 
 /// A step of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Step<'a> {
+enum TxnStep<'a> {
     Append(&'a str, i64),
     Read(&'a str),
 }
@@ -112,7 +112,7 @@ impl Append {
     /// Makes a transaction of these steps; the first one's key becomes the operation's key.
     fn txn(&self, steps: &[Value]) -> Op {
         let input = Value::List(steps.to_vec());
-        let keys = keys_of(&input);
+        let keys = distinct_keys(&input);
         // A single key is read with a plain range request, which most clients use.
         let call = match keys.as_slice() {
             [key] => Call::Range(etcd::get(self.wire_key(key))),
@@ -130,8 +130,8 @@ impl Append {
     /// Puts the lists that result from `states`, on the condition that the keys have not changed since.
     fn conditional_put(&self, input: &Value, keys: &[&str], states: &BTreeMap<&str, KeyState>) -> Call {
         let mut lists: BTreeMap<&str, String> = BTreeMap::new();
-        for step in steps_of(input) {
-            if let Step::Append(key, element) = step {
+        for step in parse_steps(input) {
+            if let TxnStep::Append(key, element) = step {
                 let list = lists
                     .entry(key)
                     .or_insert_with(|| states.get(key).map_or_else(String::new, |state| state.value.clone()));
@@ -180,7 +180,7 @@ impl Append {
     }
 
     fn parse_key_state(&self, key: &str, kvs: &[mvccpb::KeyValue]) -> Result<KeyState, BadReply> {
-        let kv = etcd::single(&self.settings.prefix, key, kvs)?;
+        let kv = etcd::expect_single_key(&self.settings.prefix, key, kvs)?;
         Ok(kv.map_or_else(KeyState::default, |kv| KeyState {
             value: String::from_utf8_lossy(&kv.value).into_owned(),
             mod_revision: kv.mod_revision,
@@ -203,9 +203,9 @@ impl Generator for Append {
         for _ in 0..count {
             let key = self.random_key(rng);
             if rng.random_bool(0.5) {
-                steps.push(append(&key, self.values.fresh()));
+                steps.push(append_step(&key, self.values.next_value()));
             } else {
-                steps.push(read(&key));
+                steps.push(read_step(&key));
             }
         }
         self.made += 1;
@@ -213,35 +213,41 @@ impl Generator for Append {
     }
 
     fn read(&self, key: &str) -> Op {
-        self.txn(&[read(key)])
+        self.txn(&[read_step(key)])
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let element = self.values.fresh();
-        self.txn(&[append(key, element)])
+        let element = self.values.next_value();
+        self.txn(&[append_step(key, element)])
     }
 
     /// Only for transactions that just read; [`Generator::proceed`] handles all.
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let keys = keys_of(&op.input);
-        Ok(output(&op.input, &self.parse_key_states(&keys, response)?))
+        let keys = distinct_keys(&op.input);
+        Ok(steps_with_read_results(
+            &op.input,
+            &self.parse_key_states(&keys, response)?,
+        ))
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        let keys = keys_of(&op.input);
+        let keys = distinct_keys(&op.input);
         let Some((last, before)) = responses.split_last() else {
             return Err(BadReply("no response".to_owned()));
         };
-        let appends = steps_of(&op.input).any(|step| matches!(step, Step::Append(..)));
+        let appends = parse_steps(&op.input).any(|step| matches!(step, TxnStep::Append(..)));
         // The previous response has the lists to which the transaction appended.
         if let (Some(read), Response::Txn(txn)) = (before.last(), last)
             && txn.succeeded
         {
-            return Ok(Next::Done(output(&op.input, &self.parse_key_states(&keys, read)?)));
+            return Ok(Next::Done(steps_with_read_results(
+                &op.input,
+                &self.parse_key_states(&keys, read)?,
+            )));
         }
         let states = self.parse_key_states(&keys, last)?;
         if !appends {
-            return Ok(Next::Done(output(&op.input, &states)));
+            return Ok(Next::Done(steps_with_read_results(&op.input, &states)));
         }
         if before.len() as u64 >= u64::from(self.settings.attempts_max.get()) {
             return Ok(Next::Failed(Cause {
@@ -262,20 +268,20 @@ impl Generator for Append {
     }
 
     fn touched(&self, op: &Op) -> Vec<String> {
-        keys_of(&op.input).into_iter().map(str::to_owned).collect()
+        distinct_keys(&op.input).into_iter().map(str::to_owned).collect()
     }
 }
 
-fn append(key: &str, element: i64) -> Value {
+fn append_step(key: &str, element: i64) -> Value {
     Value::List(vec!["append".into(), key.into(), element.into()])
 }
 
-fn read(key: &str) -> Value {
+fn read_step(key: &str) -> Value {
     Value::List(vec!["r".into(), key.into(), Value::Null])
 }
 
 /// Returns the steps of an input that this generator made.
-fn steps_of(input: &Value) -> impl Iterator<Item = Step<'_>> {
+fn parse_steps(input: &Value) -> impl Iterator<Item = TxnStep<'_>> {
     let steps = match input {
         Value::List(steps) => steps.as_slice(),
         _ => &[],
@@ -286,17 +292,17 @@ fn steps_of(input: &Value) -> impl Iterator<Item = Step<'_>> {
             return None;
         };
         Some(match element {
-            Value::Int(element) => Step::Append(key, *element),
-            _ => Step::Read(key),
+            Value::Int(element) => TxnStep::Append(key, *element),
+            _ => TxnStep::Read(key),
         })
     })
 }
 
 /// Returns the keys of an input, each once, in the order of their first use.
-fn keys_of(input: &Value) -> Vec<&str> {
+fn distinct_keys(input: &Value) -> Vec<&str> {
     let mut keys: Vec<&str> = Vec::new();
-    for step in steps_of(input) {
-        let (Step::Append(key, _) | Step::Read(key)) = step;
+    for step in parse_steps(input) {
+        let (TxnStep::Append(key, _) | TxnStep::Read(key)) = step;
         if !keys.contains(&key) {
             keys.push(key);
         }
@@ -305,17 +311,17 @@ fn keys_of(input: &Value) -> Vec<&str> {
 }
 
 /// Returns the steps of an input with the results of its reads, applied to the given state of the keys.
-fn output(input: &Value, states: &BTreeMap<&str, KeyState>) -> Value {
+fn steps_with_read_results(input: &Value, states: &BTreeMap<&str, KeyState>) -> Value {
     let mut lists: BTreeMap<&str, Vec<Value>> = states
         .iter()
         .map(|(key, state)| (*key, parse_elements(&state.value)))
         .collect();
-    let steps = steps_of(input).map(|step| match step {
-        Step::Append(key, element) => {
+    let steps = parse_steps(input).map(|step| match step {
+        TxnStep::Append(key, element) => {
             lists.entry(key).or_default().push(element.into());
-            append(key, element)
+            append_step(key, element)
         }
-        Step::Read(key) => {
+        TxnStep::Read(key) => {
             let list = lists.get(key).cloned().unwrap_or_default();
             Value::List(vec!["r".into(), key.into(), Value::List(list)])
         }
@@ -386,7 +392,7 @@ mod tests {
     /// Returns a transaction that appends to k1, reads it, and reads k2.
     fn op() -> (Append, Op) {
         let generator = generator();
-        let op = generator.txn(&[append("k1", 9), read("k1"), read("k2")]);
+        let op = generator.txn(&[append_step("k1", 9), read_step("k1"), read_step("k2")]);
         (generator, op)
     }
 
@@ -421,7 +427,7 @@ mod tests {
         assert_eq!(
             done,
             Ok(Next::Done(Value::List(vec![
-                append("k1", 9),
+                append_step("k1", 9),
                 step("k1", list(&[3, 5, 9])),
                 step("k2", list(&[])),
             ])))
@@ -488,8 +494,8 @@ mod tests {
             let mut generator = Append::new(AppendSettings::default(), ClientIndex { index, count: 2 });
             for _ in 0..200 {
                 let op = generator.next(&mut rng);
-                for step in steps_of(&op.input) {
-                    if let Step::Append(_, element) = step {
+                for step in parse_steps(&op.input) {
+                    if let TxnStep::Append(_, element) = step {
                         assert!(elements.insert(element), "{element} twice");
                     }
                 }

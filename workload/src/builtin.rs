@@ -40,7 +40,7 @@ impl definition::Workload for Workload {
                     settings.mix.swaps = 0;
                 }
                 if is_contended {
-                    return Box::new(ContentionGenerator::of(Register::new(settings, context.lane), context));
+                    return Box::new(ContentionGenerator::new(Register::new(settings, context.lane), context));
                 }
                 Self::generator(*self, &settings, context.lane)
             }
@@ -53,7 +53,7 @@ impl definition::Workload for Workload {
                 let messages = Messages::new(*self, settings, context.lane).with_read_share(context.read_share);
                 let messages = messages.with_rotation(context.key_rotation.clone());
                 if is_contended {
-                    return Box::new(ContentionGenerator::of(messages, context));
+                    return Box::new(ContentionGenerator::new(messages, context));
                 }
                 Box::new(messages)
             }

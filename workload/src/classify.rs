@@ -65,7 +65,7 @@ pub fn of_message(body: Body) -> Result<Response, Failure> {
 }
 
 /// Returns the cause for a definite error, which means that the operation had no effect.
-pub(crate) fn refused(code: ErrorCode, text: &str) -> Cause {
+pub(crate) fn definite_error_cause(code: ErrorCode, text: &str) -> Cause {
     let class = match code {
         ErrorCode::NODE_NOT_FOUND => CauseCode::NotConnected,
         ErrorCode::TEMPORARILY_UNAVAILABLE => CauseCode::Overloaded,
@@ -416,7 +416,7 @@ mod tests {
 
     /// No code outside the table makes a definite failure, nor does a known message with another code.
     #[test]
-    fn only_etcds_own_pairs_of_code_and_text_are_definite() {
+    fn only_known_etcd_code_and_message_pairs_are_definite() {
         let texts = MALFORMED
             .into_iter()
             .chain(UNREADABLE_REVISION)

@@ -46,7 +46,7 @@ const TRANSIENT_KEY: &str = "transient";
 const TRANSIENT_SHARE: f64 = 0.25;
 
 /// A generator of operations on registers.
-pub(crate) trait Registers: Generator {
+pub(crate) trait RegisterOps: Generator {
     /// Makes a compare-and-set that expects the value that this client saw last, or a write if that is not possible.
     fn update(&mut self, key: &str) -> Op;
 
@@ -122,8 +122,8 @@ pub(crate) struct ContentionGenerator<G> {
     excess_reads: f64,
 }
 
-impl<G: Registers> ContentionGenerator<G> {
-    pub(crate) fn of(registers: G, context: &GeneratorContext) -> Self {
+impl<G: RegisterOps> ContentionGenerator<G> {
+    pub(crate) fn new(registers: G, context: &GeneratorContext) -> Self {
         Self {
             registers,
             keys: context.settings.keys.get().into(),
@@ -171,7 +171,7 @@ impl<G: Registers> ContentionGenerator<G> {
     }
 }
 
-impl<G: Registers> Generator for ContentionGenerator<G> {
+impl<G: RegisterOps> Generator for ContentionGenerator<G> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let may_be_transient = self.pending.is_empty() && !self.has_timed_out && self.registers.can_create_and_remove();
         if may_be_transient && rng.random_bool(TRANSIENT_SHARE) {
@@ -271,7 +271,7 @@ mod tests {
         let mut context = GeneratorContext::new(Protocol::Etcd, lane, RegisterSettings::default());
         context.settings.keys = keys.try_into().expect("not zero");
         context.allows_stale_reads = has_write_once_keys;
-        let mut generator = ContentionGenerator::of(registers, &context);
+        let mut generator = ContentionGenerator::new(registers, &context);
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let next = |_| {
             let op = generator.next(&mut rng);

@@ -63,7 +63,7 @@ impl Draw<'_> {
 
     /// Returns a positive number that no other call returns, on any client of the run.
     pub fn unique(&mut self) -> i64 {
-        self.values.fresh()
+        self.values.next_value()
     }
 }
 
@@ -108,7 +108,7 @@ impl Request {
     fn into_op(self) -> Op {
         Op {
             function: self.function,
-            input: fields(&self.body).unwrap_or_else(|error| panic!("request {}: {error}", self.function)),
+            input: payload_fields(&self.body).unwrap_or_else(|error| panic!("request {}: {error}", self.function)),
             key: String::new(),
             access: self.access,
             call: Call::Message(self.body),
@@ -117,7 +117,7 @@ impl Request {
 }
 
 /// Returns the fields of a message without those of the protocol.
-fn fields(body: &Body) -> Result<Value, BadReply> {
+fn payload_fields(body: &Body) -> Result<Value, BadReply> {
     let mut fields = body.0.clone();
     fields.retain(|name, _| !["type", "msg_id", "in_reply_to"].contains(&name.as_str()));
     from_value(Json::Object(fields)).map_err(|error| BadReply(format!("its fields cannot be recorded: {error}")))
@@ -184,11 +184,11 @@ impl<W: MessageWorkload> Generator for MessageGenerator<W> {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        fields(rpc::success(op, response)?)
+        payload_fields(rpc::expect_ok_body(op, response)?)
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        rpc::proceed(self, op, responses, |_| None)
+        rpc::complete_single_request(self, op, responses, |_| None)
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {

@@ -323,7 +323,7 @@ pub async fn final_reads<E: Env, C: Client, R: Recorder>(
                 if generator.is_read_out(key) {
                     read.insert(key.clone());
                     // A long run can leave more keys than one client reads within the bound.
-                    session.renew(bound);
+                    session.reset_deadline(bound);
                     break;
                 }
                 session

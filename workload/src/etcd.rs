@@ -60,7 +60,11 @@ pub(crate) fn txn(
 }
 
 /// Returns the result of reading the single key `key` below `prefix`; `None` if the key is absent.
-pub(crate) fn single<'a>(prefix: &str, key: &str, kvs: &'a [KeyValue]) -> Result<Option<&'a KeyValue>, BadReply> {
+pub(crate) fn expect_single_key<'a>(
+    prefix: &str,
+    key: &str,
+    kvs: &'a [KeyValue],
+) -> Result<Option<&'a KeyValue>, BadReply> {
     match kvs {
         [] => Ok(None),
         [kv] if kv.key.strip_prefix(prefix.as_bytes()) == Some(key.as_bytes()) => Ok(Some(kv)),
@@ -76,7 +80,7 @@ pub(crate) fn single<'a>(prefix: &str, key: &str, kvs: &'a [KeyValue]) -> Result
 }
 
 /// Returns whether a request may change the store.
-pub(crate) fn access(call: &Call) -> Access {
+pub(crate) fn call_access(call: &Call) -> Access {
     match call {
         Call::Range(_) => Access::Read,
         Call::Txn(request) if is_read_only(request) => Access::Read,

@@ -11,7 +11,7 @@ use tribunal_proto::etcdserverpb as pb;
 use crate::append::{Append, AppendSettings};
 use crate::classify::Access;
 use crate::client::{Call, Response, Service, ServiceResponse};
-use crate::etcd::access;
+use crate::etcd::call_access;
 use crate::kubernetes::Kubernetes;
 use crate::lease::Leases;
 use crate::lock::Locks;
@@ -43,7 +43,7 @@ impl Op {
             function,
             input,
             key: key.into(),
-            access: access(&call),
+            access: call_access(&call),
             call,
         }
     }
@@ -54,7 +54,7 @@ impl Op {
     }
 
     /// Makes an operation that sends a [`service`](Generator::service) request. Its call is never sent.
-    pub(crate) fn of_service(function: &'static str, input: Value, access: Access) -> Self {
+    pub(crate) fn for_service(function: &'static str, input: Value, access: Access) -> Self {
         Self {
             function,
             input,
@@ -197,7 +197,7 @@ impl UniqueValues {
     }
 
     /// Returns the next value.
-    pub(crate) fn fresh(&mut self) -> i64 {
+    pub(crate) fn next_value(&mut self) -> i64 {
         let value = 1 + i64::from(self.lane.index) + self.used * i64::from(self.lane.count);
         self.used += 1;
         value

@@ -26,10 +26,10 @@ use crate::etcd;
 use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
 use crate::requests::recorded::{self as requests, function};
-use crate::requests::{END, list, op};
+use crate::requests::{END, list_keys_call, op_from_call};
 use crate::watch::final_watch::{FINAL_WATCH, FinalWatch};
 use crate::watch::recorded::{Plan, WATCH};
-use crate::watch::{self, delete, last_revision, responses};
+use crate::watch::{self, delete_request, last_revision, recorded_responses};
 
 /// The time that a client watches before it continues, in milliseconds.
 const WATCH_DURATION_MS: std::ops::Range<u64> = 50..500;
@@ -62,7 +62,7 @@ impl Kubernetes {
     }
 
     fn put(&mut self, key: &str) -> pb::PutRequest {
-        etcd::put(key.to_owned(), self.values.fresh().to_string())
+        etcd::put(key.to_owned(), self.values.next_value().to_string())
     }
 
     /// Changes a key if it is unchanged since the client last saw it, and reads it otherwise.
@@ -70,7 +70,7 @@ impl Kubernetes {
         let known = self.view.get(key).copied().unwrap_or(0);
         let is_as_seen = etcd::compare(key.to_owned(), CompareResult::Equal, TargetUnion::ModRevision(known));
         let change = if deletes && known > 0 {
-            Request::RequestDeleteRange(delete(Bytes::copy_from_slice(key.as_bytes()), Bytes::new()))
+            Request::RequestDeleteRange(delete_request(Bytes::copy_from_slice(key.as_bytes()), Bytes::new()))
         } else {
             Request::RequestPut(self.put(key))
         };
@@ -81,7 +81,7 @@ impl Kubernetes {
     /// Updates the view with the events of a watch.
     fn observe_watch(&mut self, responses: &[Value]) {
         for response in responses {
-            if response.get("canceled").is_some() || requests::number(response, "compacted") > 0 {
+            if response.get("canceled").is_some() || requests::number_field(response, "compacted") > 0 {
                 self.revision = None;
                 return;
             }
@@ -120,7 +120,7 @@ impl Generator for Kubernetes {
         let what = rng.random_range(0..100);
         let listens = rng.random_range(WATCH_DURATION_MS);
         let Some(revision) = self.revision else {
-            return op(String::new(), list());
+            return op_from_call(String::new(), list_keys_call());
         };
         let call = match what {
             0..30 => {
@@ -137,29 +137,29 @@ impl Generator for Kubernetes {
                     cancels: false,
                     listens: Duration::from_millis(listens),
                 };
-                return Op::of_service(WATCH, plan.input(), Access::Read);
+                return Op::for_service(WATCH, plan.input(), Access::Read);
             }
             30..32 => {
                 let input = requests::compaction((revision - REVISIONS_KEPT).max(1), false);
-                return Op::of_service(function::COMPACT, input, Access::Write);
+                return Op::for_service(function::COMPACT, input, Access::Write);
             }
             // Lists again occasionally, like a process that restarts.
-            32..40 => list(),
+            32..40 => list_keys_call(),
             _ => self.conditional_update(&key, what < 60),
         };
-        op(String::new(), call)
+        op_from_call(String::new(), call)
     }
 
     fn read(&self, key: &str) -> Op {
         if key == FINAL_WATCH {
-            return self.final_watch.op();
+            return self.final_watch.next_op();
         }
-        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
+        op_from_call(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
         let request = self.put(key);
-        op(key.to_owned(), Call::Put(request))
+        op_from_call(key.to_owned(), Call::Put(request))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -167,11 +167,11 @@ impl Generator for Kubernetes {
     }
 
     fn service(&self, op: &Op) -> Option<Service> {
-        watch::service(op)
+        watch::service_request(op)
     }
 
     fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
-        watch::served(op, answer)
+        watch::parse_service_response(op, answer)
     }
 
     fn is_read_out(&self, key: &str) -> bool {
@@ -187,7 +187,7 @@ impl Generator for Kubernetes {
         self.final_watch.observe(op, completion);
         let Completion::Ok(reply) = completion else { return };
         match &op.call {
-            _ if op.function == WATCH => self.observe_watch(responses(&reply.output)),
+            _ if op.function == WATCH => self.observe_watch(recorded_responses(&reply.output)),
             Call::Range(request) if op.function == function::RANGE && !request.range_end.is_empty() => {
                 let Some(Value::List(kvs)) = reply.output.get("kvs") else {
                     return;
@@ -215,7 +215,7 @@ mod tests {
     use crate::recorder::Reply;
 
     #[test]
-    fn a_client_lists_then_watches_and_lists_again_after_a_compaction() {
+    fn client_lists_watches_and_relists_after_compaction() {
         let mut generator = Kubernetes::new(NonZeroU32::MIN, ClientIndex { index: 0, count: 1 });
         let stream = Stream {
             purpose: Purpose::Workload,
@@ -237,7 +237,7 @@ mod tests {
         };
         let listed = Value::map([("kvs", Value::List(vec![kv]))]);
         assert_eq!(hear(&list, listed), (Some(9), Some(4)));
-        let watch = Op::of_service(WATCH, Plan::default().input(), Access::Read);
+        let watch = Op::for_service(WATCH, Plan::default().input(), Access::Read);
         let deleted = Value::map([("delete", Value::List(vec!["k0".into(), 12.into()]))]);
         let response = Value::map([("events", Value::List(vec![deleted]))]);
         let output_of = |response| Value::map([("responses", Value::List(vec![response]))]);

@@ -82,12 +82,12 @@ impl Leases {
     fn next_lease_op(&mut self) -> Option<Op> {
         let mut held = self.held.pop_front()?;
         let op = if !held.is_attached {
-            attach(held.lease, &held.key)
+            attach_op(held.lease, &held.key)
         } else if held.looks {
             read_leased_key(held.lease, &held.key)
         } else {
             held.left = held.left.saturating_sub(1);
-            renew(held.lease)
+            renew_op(held.lease)
         };
         held.looks = held.is_attached && !held.looks;
         if held.left > 0 {
@@ -97,8 +97,8 @@ impl Leases {
         self.retired += 1;
         if self.retired % REVOKED_EVERY == 2 {
             self.revoking = [
-                revoke(held.lease),
-                renew(held.lease),
+                revoke_op(held.lease),
+                renew_op(held.lease),
                 read_leased_key(held.lease, &held.key),
             ]
             .into();
@@ -107,7 +107,7 @@ impl Leases {
         Some(op)
     }
 
-    fn forget(&mut self, lease: i64) {
+    fn forget_lease(&mut self, lease: i64) {
         self.held.retain(|held| held.lease != lease);
         self.left.retain(|held| held.lease != lease);
     }
@@ -123,14 +123,14 @@ impl Generator for Leases {
         }
         if self.held.len() < LEASES_HELD {
             self.renewals = renewals;
-            return grant();
+            return grant_op();
         }
         if looks_back && let Some(held) = self.left.pop_front() {
             let op = read_leased_key(held.lease, &held.key);
             self.left.push_back(held);
             return op;
         }
-        self.next_lease_op().unwrap_or_else(grant)
+        self.next_lease_op().unwrap_or_else(grant_op)
     }
 
     /// The name of a lease's key contains the lease id.
@@ -171,7 +171,7 @@ impl Generator for Leases {
 
     fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", ServiceResponse::LeaseGrant(response)) => granted(response),
+            ("grant", ServiceResponse::LeaseGrant(response)) => grant_output(response),
             ("renew", ServiceResponse::LeaseKeepAlive(renewed)) => Ok(Value::map([("ttl", renewed.ttl.max(0).into())])),
             ("revoke", ServiceResponse::LeaseRevoke(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
@@ -188,7 +188,7 @@ impl Generator for Leases {
         let Completion::Ok(reply) = completion else {
             // The key may or may not exist, so its absence would prove nothing.
             if let (Call::Put(_), Some(lease)) = (&op.call, lease) {
-                self.forget(lease);
+                self.forget_lease(lease);
             }
             return;
         };
@@ -210,9 +210,9 @@ impl Generator for Leases {
                 attached.for_each(|held| held.is_attached = true);
             }
             ("renew", Some(lease), renewed) if renewed.get("ttl").and_then(Value::as_int) == Some(0) => {
-                self.forget(lease)
+                self.forget_lease(lease)
             }
-            ("look", Some(lease), Value::Bool(false)) => self.forget(lease),
+            ("look", Some(lease), Value::Bool(false)) => self.forget_lease(lease),
             _ => {}
         }
     }
@@ -222,14 +222,14 @@ impl Generator for Leases {
     }
 }
 
-/// The request that [`grant`] sends.
+/// The request that [`grant_op`] sends.
 pub(crate) const GRANT: Service = Service::LeaseGrant(pb::LeaseGrantRequest {
     ttl: TTL_SECONDS,
     id: 0,
 });
 
-/// Returns the output of a [`grant`].
-pub(crate) fn granted(grant: &pb::LeaseGrantResponse) -> Result<Value, BadReply> {
+/// Returns the output of a [`grant_op`].
+pub(crate) fn grant_output(grant: &pb::LeaseGrantResponse) -> Result<Value, BadReply> {
     if !grant.error.is_empty() {
         return Err(BadReply(grant.error.clone()));
     }
@@ -237,11 +237,11 @@ pub(crate) fn granted(grant: &pb::LeaseGrantResponse) -> Result<Value, BadReply>
 }
 
 /// Makes the operation that requests a lease.
-pub(crate) fn grant() -> Op {
-    Op::of_service("grant", Value::map([("ttl", TTL_SECONDS.into())]), Access::Write)
+pub(crate) fn grant_op() -> Op {
+    Op::for_service("grant", Value::map([("ttl", TTL_SECONDS.into())]), Access::Write)
 }
 
-fn attach(lease: i64, key: &str) -> Op {
+fn attach_op(lease: i64, key: &str) -> Op {
     let put = pb::PutRequest {
         lease,
         ..etcd::put(key.to_owned(), "")
@@ -250,12 +250,12 @@ fn attach(lease: i64, key: &str) -> Op {
 }
 
 /// Renewing counts as a write, since a renewal without a response may still extend the lease.
-fn renew(lease: i64) -> Op {
-    Op::of_service("renew", Value::map([("lease", lease.into())]), Access::Write)
+fn renew_op(lease: i64) -> Op {
+    Op::for_service("renew", Value::map([("lease", lease.into())]), Access::Write)
 }
 
-fn revoke(lease: i64) -> Op {
-    Op::of_service("revoke", Value::map([("lease", lease.into())]), Access::Write)
+fn revoke_op(lease: i64) -> Op {
+    Op::for_service("revoke", Value::map([("lease", lease.into())]), Access::Write)
 }
 
 fn read_leased_key(lease: i64, key: &str) -> Op {
@@ -335,7 +335,7 @@ mod tests {
     fn client_forgets_ended_lease() {
         let mut generator = Leases::new();
         let mut next = 0;
-        let op = grant();
+        let op = grant_op();
         let completion = mock_response(&op, &mut next);
         generator.observe(&op, &completion);
         assert_eq!(generator.held.len(), 1);
@@ -343,7 +343,7 @@ mod tests {
             output: Value::map([("ttl", 0.into())]),
             ..Reply::default()
         };
-        generator.observe(&renew(1), &Completion::Ok(gone));
+        generator.observe(&renew_op(1), &Completion::Ok(gone));
         assert!(generator.held.is_empty());
     }
 }

@@ -63,7 +63,7 @@ impl<C> FaultyClient<C> {
         }
     }
 
-    fn is_due(&mut self) -> bool {
+    fn should_inject(&mut self) -> bool {
         self.chances += 1;
         self.chances.is_multiple_of(INJECTION_INTERVAL)
     }
@@ -80,7 +80,7 @@ impl<C> FaultyClient<C> {
             *older = std::mem::replace(newer, truth.clone());
         }
         let lie = older.clone();
-        match !has_same_data(&lie, &truth) && self.is_due() {
+        match !has_same_data(&lie, &truth) && self.should_inject() {
             true => lie,
             false => truth,
         }
@@ -115,7 +115,7 @@ fn read_cache_key(call: &Call) -> Option<String> {
 }
 
 /// Returns the acknowledgement of a write, if it would reveal nothing of the state.
-fn acknowledgement(call: &Call) -> Option<Response> {
+fn fake_acknowledgement(call: &Call) -> Option<Response> {
     match call {
         Call::Put(_) => Some(Response::Put(pb::PutResponse::default())),
         Call::Message(body) => match body.kind()? {
@@ -147,8 +147,8 @@ impl<C: Client> Client for FaultyClient<C> {
     async fn call(&mut self, call: Call, within: Duration) -> Result<Response, Failure> {
         match self.lie {
             None => self.client.call(call, within).await,
-            Some(Lie::LostWrite) => match acknowledgement(&call) {
-                Some(lie) if self.is_due() => Ok(lie),
+            Some(Lie::LostWrite) => match fake_acknowledgement(&call) {
+                Some(lie) if self.should_inject() => Ok(lie),
                 _ => self.client.call(call, within).await,
             },
             Some(Lie::StaleRead) => {
@@ -215,12 +215,12 @@ mod tests {
         assert!(
             ["write", "add", "enqueue"]
                 .iter()
-                .all(|kind| acknowledgement(&message(kind)).is_some())
+                .all(|kind| fake_acknowledgement(&message(kind)).is_some())
         );
         assert!(
             ["read", "cas", "dequeue"]
                 .iter()
-                .all(|kind| acknowledgement(&message(kind)).is_none())
+                .all(|kind| fake_acknowledgement(&message(kind)).is_none())
         );
         assert!("stale-reads".parse::<Lie>().is_err());
     }

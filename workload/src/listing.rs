@@ -15,7 +15,7 @@ use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
-use crate::messages::{Function, reads, writes};
+use crate::messages::{Function, read_function, write_function};
 use crate::recorder::Completion;
 use crate::rpc;
 
@@ -31,7 +31,11 @@ impl Listing {
     pub const NAME: &str = "listing";
 
     /// The functions of its clients.
-    pub const FUNCTIONS: &[Function] = &[writes("add", 1), writes("remove", 1), reads("list", 1)];
+    pub const FUNCTIONS: &[Function] = &[
+        write_function("add", 1),
+        write_function("remove", 1),
+        read_function("list", 1),
+    ];
 }
 
 impl Workload for Listing {
@@ -80,7 +84,7 @@ struct ListingGenerator {
     has_changed: bool,
 }
 
-fn operation(function: &'static str, access: Access, element: Option<i64>) -> Op {
+fn build_op(function: &'static str, access: Access, element: Option<i64>) -> Op {
     let body = Body::of_type(function);
     Op {
         function,
@@ -97,7 +101,7 @@ impl Generator for ListingGenerator {
         if self.has_changed {
             self.read("")
         } else if index < self.elements.len() {
-            operation("remove", Access::Write, Some(self.elements.swap_remove(index)))
+            build_op("remove", Access::Write, Some(self.elements.swap_remove(index)))
         } else {
             self.write("")
         }
@@ -108,26 +112,26 @@ impl Generator for ListingGenerator {
     }
 
     fn read(&self, _: &str) -> Op {
-        operation("list", Access::Read, None)
+        build_op("list", Access::Read, None)
     }
 
     fn write(&mut self, _: &str) -> Op {
-        operation("add", Access::Write, Some(self.values.fresh()))
+        build_op("add", Access::Write, Some(self.values.next_value()))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let body = rpc::success(op, response)?;
+        let body = rpc::expect_ok_body(op, response)?;
         if op.access == Access::Write {
             return Ok(Value::Null);
         }
-        match rpc::field(op, body, "value")? {
+        match rpc::required_field(op, body, "value")? {
             list @ Value::List(_) => Ok(list),
             other => Err(BadReply(format!("list_ok must have a list as `value`, not {other}"))),
         }
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        rpc::proceed(self, op, responses, |_| None)
+        rpc::complete_single_request(self, op, responses, |_| None)
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {

@@ -26,9 +26,9 @@ use crate::classify::Access;
 use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
 use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues};
-use crate::lease::{GRANT, grant, granted};
+use crate::lease::{GRANT, grant_op, grant_output};
 use crate::recorder::Completion;
-use crate::requests::recorded::{bytes, text};
+use crate::requests::recorded::{bytes_field, encode_text};
 
 /// Number of clients that share a lock: enough to contend, few enough that most acquire it before they give up.
 const CLIENTS_PER_LOCK: u32 = 4;
@@ -41,7 +41,7 @@ const DELAY_MAX: u32 = 64;
 
 /// The next step of a client.
 #[derive(Clone, Debug, PartialEq)]
-enum Step {
+enum LockStep {
     Grant,
     Lock {
         lease: i64,
@@ -66,7 +66,7 @@ pub struct Locks {
     values: UniqueValues,
     /// Number of locks in the run.
     locks: u32,
-    step: Step,
+    step: LockStep,
     /// The number of the lock, and whether changes compare the lock's key.
     number: u32,
     compares: bool,
@@ -79,7 +79,7 @@ impl Locks {
         Self {
             values: UniqueValues::new(lane),
             locks: (lane.count / CLIENTS_PER_LOCK).max(1),
-            step: Step::Grant,
+            step: LockStep::Grant,
             number: 0,
             compares: true,
             delay: 0,
@@ -92,7 +92,7 @@ impl Locks {
     }
 
     fn write_under_lock(&mut self, lock: &str, seen: Value) -> Op {
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let key = self.protected_key();
         let put = etcd::put(key.clone(), value.to_string());
         let mut input = vec![
@@ -119,31 +119,31 @@ impl Generator for Locks {
         let is_slow = rng.random_bool(SLOW_HOLDER_SHARE);
         let delay = rng.random_range(0..DELAY_MAX);
         match self.step.clone() {
-            Step::Grant => {
+            LockStep::Grant => {
                 self.number = number;
                 self.compares = compares;
                 self.delay = if is_slow { delay } else { 0 };
-                grant()
+                grant_op()
             }
-            Step::Lock { lease } => {
+            LockStep::Lock { lease } => {
                 let name = format!("lock-{}", self.number);
                 let input = Value::map([("name", name.into()), ("lease", lease.into())]);
-                Op::of_service("lock", input, Access::Write)
+                Op::for_service("lock", input, Access::Write)
             }
-            Step::Look { .. } => read_key("look", &self.protected_key()),
-            Step::Delay { lock, seen, left: 0 } => {
+            LockStep::Look { .. } => read_key("look", &self.protected_key()),
+            LockStep::Delay { lock, seen, left: 0 } => {
                 let op = self.write_under_lock(&lock, seen);
-                self.step = Step::Unlock { lock };
+                self.step = LockStep::Unlock { lock };
                 op
             }
-            Step::Delay { lock, seen, left } => {
+            LockStep::Delay { lock, seen, left } => {
                 let left = left - 1;
-                self.step = Step::Delay { lock, seen, left };
+                self.step = LockStep::Delay { lock, seen, left };
                 read_key("read", "k0")
             }
-            Step::Unlock { lock } => {
-                self.step = Step::Grant;
-                Op::of_service("unlock", Value::map([("key", lock.into())]), Access::Write)
+            LockStep::Unlock { lock } => {
+                self.step = LockStep::Grant;
+                Op::for_service("unlock", Value::map([("key", lock.into())]), Access::Write)
             }
         }
     }
@@ -176,11 +176,11 @@ impl Generator for Locks {
         match op.function {
             "grant" => Some(GRANT),
             "lock" => Some(Service::Lock(v3lockpb::LockRequest {
-                name: bytes(&op.input, "name"),
+                name: bytes_field(&op.input, "name"),
                 lease: op.input.get("lease").and_then(Value::as_int)?,
             })),
             "unlock" => Some(Service::Unlock(v3lockpb::UnlockRequest {
-                key: bytes(&op.input, "key"),
+                key: bytes_field(&op.input, "key"),
             })),
             _ => None,
         }
@@ -188,8 +188,8 @@ impl Generator for Locks {
 
     fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
         match (op.function, answer) {
-            ("grant", ServiceResponse::LeaseGrant(response)) => granted(response),
-            ("lock", ServiceResponse::Lock(locked)) => Ok(Value::map([("key", text(&locked.key))])),
+            ("grant", ServiceResponse::LeaseGrant(response)) => grant_output(response),
+            ("lock", ServiceResponse::Lock(locked)) => Ok(Value::map([("key", encode_text(&locked.key))])),
             ("unlock", ServiceResponse::Unlock(_)) => Ok(Value::Null),
             _ => Err(BadReply::wrong_kind()),
         }
@@ -205,11 +205,11 @@ impl Generator for Locks {
             // The client may hold the lock, so it releases it; otherwise no other client would get it before the lease
             // ends. A change that is still in flight compares the key of a lock that is never acquired again.
             self.step = match (op.function, self.step.clone()) {
-                ("lock", Step::Lock { lease }) => Step::Unlock {
+                ("lock", LockStep::Lock { lease }) => LockStep::Unlock {
                     lock: format!("lock-{}/{lease:x}", self.number),
                 },
-                ("look", Step::Look { lock }) => Step::Unlock { lock },
-                ("grant", _) => Step::Grant,
+                ("look", LockStep::Look { lock }) => LockStep::Unlock { lock },
+                ("grant", _) => LockStep::Grant,
                 (_, step) => step,
             };
             return;
@@ -219,19 +219,19 @@ impl Generator for Locks {
             ("grant", _) => output
                 .get("lease")
                 .and_then(Value::as_int)
-                .map(|lease| Step::Lock { lease }),
+                .map(|lease| LockStep::Lock { lease }),
             ("lock", _) => output
                 .get("key")
                 .and_then(Value::as_text)
-                .map(|key| Step::Look { lock: key.to_owned() }),
-            ("look", Step::Look { lock }) => Some(Step::Delay {
+                .map(|key| LockStep::Look { lock: key.to_owned() }),
+            ("look", LockStep::Look { lock }) => Some(LockStep::Delay {
                 lock,
                 seen: output.clone(),
                 left: self.delay,
             }),
             _ => return,
         };
-        self.step = next.unwrap_or(Step::Grant);
+        self.step = next.unwrap_or(LockStep::Grant);
     }
 
     fn keys(&self) -> Vec<String> {

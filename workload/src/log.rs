@@ -20,8 +20,8 @@ use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues, key_name};
-use crate::maelstrom::kafka::{offsets, polled};
-use crate::messages::{Function, reads, writes};
+use crate::maelstrom::kafka::{parse_offsets, parse_polled_messages};
+use crate::messages::{Function, read_function, write_function};
 use crate::recorder::Completion;
 use crate::rpc;
 
@@ -43,7 +43,11 @@ impl Log {
     pub const NAME: &str = "log";
 
     /// The functions of its clients. A `consume` moves the group's position, so it counts as a write.
-    pub const FUNCTIONS: &[Function] = &[writes("send", 50), reads("poll", 35), writes("consume", 15).optional()];
+    pub const FUNCTIONS: &[Function] = &[
+        write_function("send", 50),
+        read_function("poll", 35),
+        write_function("consume", 15).optional(),
+    ];
 }
 
 impl Workload for Log {
@@ -116,23 +120,23 @@ impl LogGenerator {
     fn poll(&self, key: &str, from: i64) -> Op {
         let input = Value::map([("offsets", Value::Map([(key, Value::Int(from))].into_iter().collect()))]);
         let body = Body::of_type("poll").with("offsets", json!({ self.wire_key(key): from }));
-        operation("poll", Access::Read, key, input, body)
+        build_op("poll", Access::Read, key, input, body)
     }
 
     fn consume(&self) -> Op {
         let keys: Vec<String> = self.keys().iter().map(|key| self.wire_key(key)).collect();
         let body = Body::of_type("consume").with("keys", keys);
-        operation("consume", Access::Write, "", Value::Null, body)
+        build_op("consume", Access::Write, "", Value::Null, body)
     }
 
     /// Returns the messages in a response, with the keys as in the history.
-    fn messages(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
+    fn parse_messages(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
         let requested = if op.key.is_empty() {
             self.keys()
         } else {
             vec![op.key.clone()]
         };
-        let messages = polled(op, body)?;
+        let messages = parse_polled_messages(op, body)?;
         let renamed = messages.iter().map(|(key, pairs)| {
             let own = key.strip_prefix(&self.prefix);
             let own = own.filter(|own| requested.iter().any(|key| key == own));
@@ -148,7 +152,7 @@ impl LogGenerator {
     }
 }
 
-fn operation(function: &'static str, access: Access, key: &str, input: Value, body: Body) -> Op {
+fn build_op(function: &'static str, access: Access, key: &str, input: Value, body: Body) -> Op {
     Op {
         function,
         input,
@@ -163,7 +167,7 @@ impl Generator for LogGenerator {
         let is_read = self.read_share.map(|share| rng.random_bool(share));
         let mut functions = self.functions.clone();
         functions.retain(|function| is_read.is_none_or(|is_read| is_read == (function.name != "send")));
-        let function = Function::draw(&functions, rng);
+        let function = Function::choose_weighted(&functions, rng);
         let key = key_name(rng.random_range(0..self.keys));
         let rewind = i64::from(rng.random_bool(REWIND_SHARE)) * rng.random_range(1..=REWIND_MAX);
         match function {
@@ -178,18 +182,18 @@ impl Generator for LogGenerator {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let message = self.values.fresh();
+        let message = self.values.next_value();
         let input = Value::map([("key", key.into()), ("message", message.into())]);
         let body = Body::of_type("send").with("key", self.wire_key(key));
-        operation("send", Access::Write, key, input, body.with("msg", message))
+        build_op("send", Access::Write, key, input, body.with("msg", message))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        let body = rpc::success(op, response)?;
+        let body = rpc::expect_ok_body(op, response)?;
         if op.function != "send" {
-            return Ok(Value::map([("messages", self.messages(op, body)?)]));
+            return Ok(Value::map([("messages", self.parse_messages(op, body)?)]));
         }
-        match rpc::field(op, body, "offset")? {
+        match rpc::required_field(op, body, "offset")? {
             offset @ Value::Int(0..) => Ok(Value::map([("offset", offset)])),
             other => Err(BadReply(format!(
                 "send_ok must have an integer from 0 as `offset`, not {other}"
@@ -198,14 +202,18 @@ impl Generator for LogGenerator {
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        rpc::proceed(self, op, responses, |_| None)
+        rpc::complete_single_request(self, op, responses, |_| None)
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
         let (Completion::Ok(reply), "poll") = (completion, op.function) else {
             return;
         };
-        let last = || offsets(reply.output.get("messages")?.get(&op.key)?)?.into_iter().max();
+        let last = || {
+            parse_offsets(reply.output.get("messages")?.get(&op.key)?)?
+                .into_iter()
+                .max()
+        };
         let last = last().filter(|last| *last >= self.position(&op.key));
         self.has_advanced = last.is_some();
         let next = last.map(|last| (op.key.clone(), last.saturating_add(1)));

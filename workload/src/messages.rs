@@ -32,7 +32,7 @@ use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
-use crate::contended::Registers;
+use crate::contended::RegisterOps;
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::ranges::{self, Statement, StepKind};
 use crate::recorder::Completion;
@@ -61,7 +61,7 @@ impl Function {
     }
 
     /// Returns the name of one of the functions, drawn by their weights.
-    pub(crate) fn draw(functions: &[Self], rng: &mut ChaCha8Rng) -> Option<&'static str> {
+    pub(crate) fn choose_weighted(functions: &[Self], rng: &mut ChaCha8Rng) -> Option<&'static str> {
         let total: u32 = functions.iter().map(|function| function.weight).sum();
         let mut draw = rng.random_range(0..total.max(1));
         let drawn = functions.iter().find(|function| {
@@ -73,7 +73,7 @@ impl Function {
     }
 }
 
-pub(crate) const fn reads(name: &'static str, weight: u32) -> Function {
+pub(crate) const fn read_function(name: &'static str, weight: u32) -> Function {
     Function {
         name,
         access: Access::Read,
@@ -82,34 +82,34 @@ pub(crate) const fn reads(name: &'static str, weight: u32) -> Function {
     }
 }
 
-pub(crate) const fn writes(name: &'static str, weight: u32) -> Function {
+pub(crate) const fn write_function(name: &'static str, weight: u32) -> Function {
     Function {
         access: Access::Write,
-        ..reads(name, weight)
+        ..read_function(name, weight)
     }
 }
 
 /// Reads of a whole set are long, so they are rare.
-const SET: [Function; 2] = [reads("read", 3), writes("add", 97)];
+const SET: [Function; 2] = [read_function("read", 3), write_function("add", 97)];
 /// Only [`ContentionGenerator`](crate::contended::ContentionGenerator) sends `create` and `remove`.
 const REGISTER: [Function; 5] = [
-    reads("read", 50),
-    writes("write", 30),
-    writes("cas", 20).optional(),
-    writes("create", 0).optional(),
-    writes("remove", 0).optional(),
+    read_function("read", 50),
+    write_function("write", 30),
+    write_function("cas", 20).optional(),
+    write_function("create", 0).optional(),
+    write_function("remove", 0).optional(),
 ];
-const COUNTER: [Function; 2] = [reads("read", 50), writes("add", 50)];
+const COUNTER: [Function; 2] = [read_function("read", 50), write_function("add", 50)];
 const QUEUE: [Function; 4] = [
-    writes("enqueue", 60),
-    writes("dequeue", 40),
+    write_function("enqueue", 60),
+    write_function("dequeue", 40),
     // These two replace `dequeue`. An `ack` follows each `receive` of a value, so it is never drawn.
-    reads("receive", 40).optional(),
-    writes("ack", 0).optional(),
+    read_function("receive", 40).optional(),
+    write_function("ack", 0).optional(),
 ];
-const UNIQUE_IDS: [Function; 1] = [writes("generate", 1)];
-pub(crate) const APPEND: [Function; 1] = [writes("txn", 1)];
-const BANK: [Function; 2] = [reads("read", 50), writes("transfer", 50)];
+const UNIQUE_IDS: [Function; 1] = [write_function("generate", 1)];
+pub(crate) const APPEND: [Function; 1] = [write_function("txn", 1)];
+const BANK: [Function; 2] = [read_function("read", 50), write_function("transfer", 50)];
 
 impl Workload {
     /// Returns the functions that a client must have, in Maelstrom's messages; empty if the workload cannot be run with
@@ -222,21 +222,25 @@ impl Messages {
     }
 
     /// Returns the request that takes a value from the queue.
-    fn take_request(&self) -> &'static str {
+    fn dequeue_function_name(&self) -> &'static str {
         if self.supports("receive") { "receive" } else { "dequeue" }
     }
 
     /// Makes the next operation of a queue's consumer.
     fn consume(&self) -> Op {
         let Some(value) = &self.received else {
-            return self.single_object_op(self.take_request(), Value::Null, Body::of_type(self.take_request()));
+            return self.single_object_op(
+                self.dequeue_function_name(),
+                Value::Null,
+                Body::of_type(self.dequeue_function_name()),
+            );
         };
         let body = Body::of_type("ack").with("value", json!(value));
         self.single_object_op("ack", Value::map([("value", value.clone())]), body)
     }
 
     /// Makes the transactions of `append` write registers instead.
-    pub(crate) fn on_registers(mut self) -> Self {
+    pub(crate) fn with_register_writes(mut self) -> Self {
         self.has_registers = true;
         self
     }
@@ -252,7 +256,7 @@ impl Messages {
         let among = if rng.random_bool(0.5) { keys.div_ceil(5) } else { keys };
         let slot = rng.random_range(0..among);
         if let Some(rotation) = &self.rotation {
-            return key_name(rotation.key(slot, keys));
+            return key_name(rotation.current_key(slot, keys));
         }
         key_name(self.lists.get(&slot).unwrap_or(&slot))
     }
@@ -307,10 +311,10 @@ impl Messages {
 
     /// Makes an operation on the single object of the workload.
     fn single_object_op(&self, function: &'static str, input: Value, body: Body) -> Op {
-        self.op(function, self.workload.name(), input, body)
+        self.build_op(function, self.workload.name(), input, body)
     }
 
-    fn op(&self, function: &'static str, key: &str, input: Value, body: Body) -> Op {
+    fn build_op(&self, function: &'static str, key: &str, input: Value, body: Body) -> Op {
         let known = self.workload.functions().iter().find(|known| known.name == function);
         Op {
             function,
@@ -323,10 +327,10 @@ impl Messages {
 
     /// Makes a compare-and-set that expects this value.
     pub fn swap(&mut self, key: &str, expect: i64) -> Op {
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let input = Value::map([("key", key.into()), ("expect", expect.into()), ("value", value.into())]);
         let body = Body::of_type("cas").with("key", self.wire_key(key));
-        self.op("cas", key, input, body.with("from", expect).with("to", value))
+        self.build_op("cas", key, input, body.with("from", expect).with("to", value))
     }
 
     fn transfer(&self, from: u32, to: u32, amount: i64) -> Op {
@@ -353,13 +357,13 @@ impl Messages {
             input.push(Value::List(vec![function.into(), key.as_str().into(), value]));
         }
         let key = steps.first().map_or("", |(key, _)| key);
-        self.op("txn", key, Value::List(input), Body::of_type("txn").with("txn", sent))
+        self.build_op("txn", key, Value::List(input), Body::of_type("txn").with("txn", sent))
     }
 
     fn random_step(&mut self, rng: &mut ChaCha8Rng) -> (String, StepKind) {
         let key = self.random_key(rng);
         match rng.random_bool(1.0 - self.read_share.unwrap_or(0.5)) {
-            true => (key, StepKind::Write(self.values.fresh())),
+            true => (key, StepKind::Write(self.values.next_value())),
             false => (key, StepKind::Read),
         }
     }
@@ -377,7 +381,7 @@ impl Messages {
                 Statement::ReadRange => steps.extend(keys.iter().map(|key| (key.clone(), StepKind::RangeRead))),
                 Statement::WriteInRange => {
                     let key = keys[rng.random_range(0..keys.len())].clone();
-                    steps.push((key, StepKind::Write(self.values.fresh())));
+                    steps.push((key, StepKind::Write(self.values.next_value())));
                 }
                 Statement::Other => steps.push(self.random_step(rng)),
             }
@@ -424,8 +428,8 @@ impl Messages {
     }
 
     /// Returns the output in a successful response.
-    fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        let field = |name| rpc::field(op, body, name);
+    fn parse_output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
+        let field = |name| rpc::required_field(op, body, name);
         match (self.workload, op.function) {
             (Workload::Queue, "drain") => match field("value")? {
                 Value::Null => Ok(Value::List(Vec::new())),
@@ -449,21 +453,21 @@ fn total_balance(accounts: &Value) -> i64 {
     }
 }
 
-impl Registers for Messages {
+impl RegisterOps for Messages {
     fn can_create_and_remove(&self) -> bool {
         self.supports("create") && self.supports("remove")
     }
 
     fn create(&mut self, key: &str) -> Op {
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let input = Value::map([("key", key.into()), ("expect", Value::Null), ("value", value.into())]);
         let body = Body::of_type("create").with("key", self.wire_key(key));
-        self.op("cas", key, input, body.with("value", value))
+        self.build_op("cas", key, input, body.with("value", value))
     }
 
     fn remove(&mut self, key: &str) -> Op {
         let body = Body::of_type("remove").with("key", self.wire_key(key));
-        self.op("remove", key, Value::map([("key", key.into())]), body)
+        self.build_op("remove", key, Value::map([("key", key.into())]), body)
     }
 
     fn remove_if(&mut self, key: &str, is_stale: bool) -> Op {
@@ -473,7 +477,7 @@ impl Registers for Messages {
         };
         let input = Value::map([("key", key.into()), ("expect", expect.into())]);
         let body = Body::of_type("remove-if").with("key", self.wire_key(key));
-        self.op("remove", key, input, body.with("from", expect))
+        self.build_op("remove", key, input, body.with("from", expect))
     }
 
     fn update(&mut self, key: &str) -> Op {
@@ -495,7 +499,7 @@ impl Generator for Messages {
             self.supports(function.name) && is_read.is_none_or(|is_read| is_read == reads)
         };
         let there: Vec<Function> = self.workload.functions().iter().filter(is_there).copied().collect();
-        let drawn = Function::draw(&there, rng);
+        let drawn = Function::choose_weighted(&there, rng);
         let key = self.random_key(rng);
         match (self.workload, drawn.unwrap_or("read")) {
             (Workload::Append, _) => self.random_txn(rng),
@@ -520,14 +524,14 @@ impl Generator for Messages {
         match self.workload {
             Workload::Register => {
                 let body = Body::of_type("read").with("key", self.wire_key(key));
-                self.op("read", key, Value::map([("key", key.into())]), body)
+                self.build_op("read", key, Value::map([("key", key.into())]), body)
             }
             Workload::Append => self.txn(&[(key.to_owned(), StepKind::Read)]),
             // The last dequeue found nothing. A drain confirms that the queue is empty, so that missing elements are
             // lost.
             Workload::Queue if self.is_empty && !self.defers_drain => {
-                let input = Value::map([("via", self.take_request().into())]);
-                self.single_object_op("drain", input, Body::of_type(self.take_request()))
+                let input = Value::map([("via", self.dequeue_function_name().into())]);
+                self.single_object_op("drain", input, Body::of_type(self.dequeue_function_name()))
             }
             Workload::Queue => self.consume(),
             Workload::UniqueIds => self.single_object_op("generate", Value::Null, Body::of_type("generate")),
@@ -536,13 +540,13 @@ impl Generator for Messages {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let input = Value::map([("value", value.into())]);
         match self.workload {
             Workload::Register => {
                 let input = Value::map([("key", key.into()), ("value", value.into())]);
                 let body = Body::of_type("write").with("key", self.wire_key(key));
-                self.op("write", key, input, body.with("value", value))
+                self.build_op("write", key, input, body.with("value", value))
             }
             Workload::Append => self.txn(&[(key.to_owned(), StepKind::Write(value))]),
             Workload::Counter => {
@@ -557,12 +561,12 @@ impl Generator for Messages {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        self.output(op, rpc::success(op, response)?)
+        self.parse_output(op, rpc::expect_ok_body(op, response)?)
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
         let is_absent = |code| code == ErrorCode::KEY_DOES_NOT_EXIST && op.function == "read";
-        rpc::proceed(self, op, responses, |code| is_absent(code).then_some(Value::Null))
+        rpc::complete_single_request(self, op, responses, |code| is_absent(code).then_some(Value::Null))
     }
 
     fn touched(&self, op: &Op) -> Vec<String> {

@@ -35,7 +35,7 @@ use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::mvccpb;
 
 use crate::client::{Call, Response};
-use crate::contended::Registers;
+use crate::contended::RegisterOps;
 use crate::etcd;
 use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
@@ -134,17 +134,17 @@ impl Register {
         key_name(generation * keys + rng.random_range(0..keys))
     }
 
-    fn swap(&mut self, rng: &mut ChaCha8Rng) -> Op {
+    fn random_cas(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let any = self.random_key(rng);
         let on_last = rng.random_range(0..100) < SWAPS_ON_LAST_KEY_PERCENT;
         let key = self.last_key.clone().filter(|_| on_last).unwrap_or(any);
-        self.swap_key(key)
+        self.cas_on_key(key)
     }
 
     /// Makes a compare-and-set that expects the state that this client saw last.
-    fn swap_key(&mut self, key: String) -> Op {
+    fn cas_on_key(&mut self, key: String) -> Op {
         let expect = self.seen.get(&key).copied().flatten();
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let wire = self.wire_key(&key);
         let expected = match expect {
             Some(expect) => TargetUnion::Value(self.encode(expect)),
@@ -207,8 +207,8 @@ impl Register {
     }
 
     /// Returns the value of `op`'s key in `kvs`, the result of reading it.
-    fn value_of(&self, op: &Op, kvs: &[mvccpb::KeyValue]) -> Result<Value, BadReply> {
-        let kv = etcd::single(&self.settings.prefix, &op.key, kvs)?;
+    fn parse_read_value(&self, op: &Op, kvs: &[mvccpb::KeyValue]) -> Result<Value, BadReply> {
+        let kv = etcd::expect_single_key(&self.settings.prefix, &op.key, kvs)?;
         Ok(kv.map_or(Value::Null, |kv| self.decode(&kv.value)))
     }
 }
@@ -220,11 +220,11 @@ fn is_blank(bytes: &[u8]) -> bool {
         .all(|chunk| chunk.iter().fold(0, |other, byte| other | (byte ^ b' ')) == 0)
 }
 
-impl Registers for Register {
+impl RegisterOps for Register {
     fn update(&mut self, key: &str) -> Op {
         match self.settings.mix.swaps {
             0 => self.write(key),
-            _ => self.swap_key(key.to_owned()),
+            _ => self.cas_on_key(key.to_owned()),
         }
     }
 
@@ -258,7 +258,7 @@ impl Generator for Register {
         } else if draw >= total - u64::from(deletes) {
             self.delete(&self.random_key(rng))
         } else {
-            self.swap(rng)
+            self.random_cas(rng)
         };
         self.made += 1;
         op
@@ -269,7 +269,7 @@ impl Generator for Register {
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let value = self.values.fresh();
+        let value = self.values.next_value();
         let input = Value::map([("key", key.into()), ("value", value.into())]);
         let put = etcd::put(self.wire_key(key), self.encode(value));
         Op::new("write", key, input, Call::Put(put))
@@ -278,7 +278,7 @@ impl Generator for Register {
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         use pb::response_op::Response as Part;
         match (op.function, response) {
-            ("read", Response::Range(response)) => self.value_of(op, &response.kvs),
+            ("read", Response::Range(response)) => self.parse_read_value(op, &response.kvs),
             ("write", Response::Put(_)) => Ok(Value::Null),
             ("delete", Response::DeleteRange(response)) => match response.deleted {
                 0 | 1 => Ok(Value::map([("deleted", (response.deleted == 1).into())])),
@@ -295,7 +295,7 @@ impl Generator for Register {
                     (true, Part::ResponsePut(_)) => Ok(Value::map([("swapped", true.into())])),
                     (false, Part::ResponseRange(range)) => Ok(Value::map([
                         ("swapped", false.into()),
-                        ("actual", self.value_of(op, &range.kvs)?),
+                        ("actual", self.parse_read_value(op, &range.kvs)?),
                     ])),
                     (succeeded, _) => Err(BadReply(format!(
                         "a txn with succeeded = {succeeded} returned the result of the other branch"
@@ -406,7 +406,7 @@ mod tests {
             ..RegisterSettings::default()
         });
         register.observe(&register.read("k0"), &ok(seen));
-        let op = register.swap(&mut rng(1));
+        let op = register.random_cas(&mut rng(1));
         (register, op)
     }
 

@@ -27,27 +27,27 @@ impl KeyRotation {
     /// Returns the number of acknowledged writes in all ranges, if the run has ranges.
     pub(crate) fn range_writes(&self) -> Option<u64> {
         self.has_ranges
-            .then(|| self.writes().get(&RANGE_SLOT).copied().unwrap_or(0))
+            .then(|| self.lock_write_counts().get(&RANGE_SLOT).copied().unwrap_or(0))
     }
 
     /// Counts an acknowledged write in a range.
     pub(crate) fn count_range_write(&self) {
-        *self.writes().entry(RANGE_SLOT).or_default() += 1;
+        *self.lock_write_counts().entry(RANGE_SLOT).or_default() += 1;
     }
 
     /// Returns the number of acknowledged writes of each slot.
-    fn writes(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
+    fn lock_write_counts(&self) -> MutexGuard<'_, BTreeMap<u64, u64>> {
         self.writes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the number of the current key of a slot.
-    pub(crate) fn key(&self, slot: u64, slots: u64) -> u64 {
-        slot + self.writes().get(&slot).unwrap_or(&0) / WRITES_PER_KEY * slots
+    pub(crate) fn current_key(&self, slot: u64, slots: u64) -> u64 {
+        slot + self.lock_write_counts().get(&slot).unwrap_or(&0) / WRITES_PER_KEY * slots
     }
 
     /// Counts an acknowledged write. Failed ones do not count, so an outage adds no keys to the final reads.
     pub(crate) fn count_write(&self, key: u64, slots: u64) {
-        *self.writes().entry(key % slots).or_default() += 1;
+        *self.lock_write_counts().entry(key % slots).or_default() += 1;
     }
 }
 
@@ -56,13 +56,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_full_key_is_replaced_for_every_client() {
+    fn key_at_write_limit_rotates_for_all_clients() {
         let one = KeyRotation::default();
         let other = one.clone();
         for _ in 0..WRITES_PER_KEY {
-            assert_eq!(other.key(3, 10), 3);
+            assert_eq!(other.current_key(3, 10), 3);
             one.count_write(3, 10);
         }
-        assert_eq!((other.key(3, 10), other.key(4, 10)), (13, 4));
+        assert_eq!((other.current_key(3, 10), other.current_key(4, 10)), (13, 4));
     }
 }

@@ -49,6 +49,6 @@ impl definition::Workload for RwRegister {
         };
         let rotation = context.key_rotation.as_ref().unwrap_or(&self.rotation).clone();
         let messages = Messages::new(Workload::Append, settings, context.lane).with_read_share(context.read_share);
-        Box::new(messages.with_rotation(Some(rotation)).on_registers())
+        Box::new(messages.with_rotation(Some(rotation)).with_register_writes())
     }
 }

@@ -148,7 +148,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     }
 
     /// Makes the session last for `limit` from now.
-    pub(crate) fn renew(&mut self, limit: Duration) {
+    pub(crate) fn reset_deadline(&mut self, limit: Duration) {
         self.until = self.now().saturating_add(limit);
     }
 
@@ -213,8 +213,8 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             let answer = E::Runtime::timeout(within + GRACE, self.worker.client.serve(service, within)).await;
             return match answer.unwrap_or(Err(Failure::Deadline)) {
                 Ok(answer) => match generator.served(op, &answer) {
-                    Ok(output) => Completion::Ok(reply(output, answer.header())),
-                    Err(bad) => bad_reply(&bad),
+                    Ok(output) => Completion::Ok(reply_with_header(output, answer.header())),
+                    Err(bad) => bad_reply_completion(&bad),
                 },
                 Err(failure) => classify(op.access, &failure),
             };
@@ -232,11 +232,11 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             }
             match generator.proceed(op, &responses) {
                 Ok(Next::Done(output)) => {
-                    return Completion::Ok(reply(output, responses.last().and_then(Response::header)));
+                    return Completion::Ok(reply_with_header(output, responses.last().and_then(Response::header)));
                 }
                 Ok(Next::Ask(next, effect)) => (call, access) = (next, effect),
                 Ok(Next::Failed(cause)) => return Completion::Fail(cause),
-                Err(bad) => return bad_reply(&bad),
+                Err(bad) => return bad_reply_completion(&bad),
             }
         }
     }
@@ -274,7 +274,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     }
 }
 
-fn bad_reply(bad: &BadReply) -> Completion {
+fn bad_reply_completion(bad: &BadReply) -> Completion {
     Completion::Info(Cause {
         code: CauseCode::BadReply,
         text: bad.to_string(),
@@ -282,7 +282,7 @@ fn bad_reply(bad: &BadReply) -> Completion {
 }
 
 /// Adds the header's fields to `output`; zeros mean that etcd did not set them.
-fn reply(output: Value, header: Option<&ResponseHeader>) -> Reply {
+fn reply_with_header(output: Value, header: Option<&ResponseHeader>) -> Reply {
     Reply {
         output,
         revision: header

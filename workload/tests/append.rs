@@ -213,7 +213,7 @@ fn single_client_reads_its_own_appends() {
 }
 
 #[test]
-fn a_put_without_an_answer_is_indeterminate_and_a_read_is_not() {
+fn timeout_is_indeterminate_only_for_appends() {
     for (input, completion) in run_workload(Habit::Silent) {
         match completion {
             Completion::Ok(_) => assert!(!appends(&input)),

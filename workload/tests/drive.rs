@@ -348,7 +348,7 @@ fn seed_determines_history() {
 }
 
 #[test]
-fn an_indeterminate_operation_retires_its_process_and_a_failed_read_does_not() {
+fn only_indeterminate_operation_retires_process() {
     let (report, operations) = run_work(2, &[(1_000, Habit::Silent)], 20, None);
     let mut processes = BTreeSet::new();
     let mut previous: Option<&Operation> = None;
@@ -396,7 +396,7 @@ fn worker_pauses_while_node_is_down_then_resumes() {
 }
 
 #[test]
-fn a_client_that_forgets_its_deadline_does_not_hang_the_run() {
+fn worker_times_out_client_that_ignores_deadline() {
     let (report, operations) = run_work(4, &[(0, Habit::SilentForEver)], 5, None);
     assert!(report.counts.total() >= 3, "{:?}", report.counts);
     let codes: BTreeSet<CauseCode> = operations
@@ -443,7 +443,7 @@ fn in_flight_operation_is_awaited_at_time_limit() {
 }
 
 #[test]
-fn the_stop_flag_ends_the_work_at_once() {
+fn stop_flag_stops_worker_immediately() {
     let (_, operations) = run_work(8, &[], 3600, Some(2_010));
     let last = operations.last().expect("operations");
     assert!(last.invoked_ns <= 2_010_000_000, "invoked at {} ns", last.invoked_ns);

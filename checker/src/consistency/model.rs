@@ -23,7 +23,7 @@ pub enum ConsistencyModel {
 }
 
 /// The properties of a model that is not basic.
-struct Details {
+struct ExtendedModelInfo {
     model: ConsistencyModel,
     /// The name, followed by its aliases.
     names: &'static [&'static str],
@@ -32,36 +32,36 @@ struct Details {
     nearest: Consistency,
 }
 
-static MORE: [Details; 5] = [
-    Details {
+static MORE: [ExtendedModelInfo; 5] = [
+    ExtendedModelInfo {
         model: ConsistencyModel::ReadAtomic,
         names: &["read-atomic", "atomic-read"],
         title: "Read atomic",
         summary: "transactions: read committed, and each sees all or none of another transaction's writes",
         nearest: Consistency::ReadCommitted,
     },
-    Details {
+    ExtendedModelInfo {
         model: ConsistencyModel::StrongSessionReadAtomic,
         names: &["strong-session-read-atomic"],
         title: "Strong session read atomic",
         summary: "read atomic, and each transaction sees its client's earlier transactions",
         nearest: Consistency::ReadCommitted,
     },
-    Details {
+    ExtendedModelInfo {
         model: ConsistencyModel::Causal,
         names: &["causal", "causal-cerone"],
         title: "Causally consistent",
         summary: "transactions: each sees everything that causally precedes it",
         nearest: Consistency::ReadCommitted,
     },
-    Details {
+    ExtendedModelInfo {
         model: ConsistencyModel::RepeatableRead,
         names: &["repeatable-read", "pl-2.99"],
         title: "Repeatable read",
         summary: "transactions: serializable except for predicates; for PostgreSQL's level, use snapshot-isolation",
         nearest: Consistency::Serializable,
     },
-    Details {
+    ExtendedModelInfo {
         model: ConsistencyModel::CounterBounds,
         names: &["counter-bounds"],
         title: "Counter reads within their bounds",
@@ -150,7 +150,7 @@ impl ConsistencyModel {
         Some([Self::named(weaker)?, Self::named(stronger)?])
     }
 
-    fn details(self) -> Option<&'static Details> {
+    fn extended_info(self) -> Option<&'static ExtendedModelInfo> {
         MORE.iter().find(|details| details.model == self)
     }
 
@@ -164,25 +164,25 @@ impl ConsistencyModel {
 
     /// Returns the strongest basic model that this one implies.
     pub fn nearest(self) -> Consistency {
-        let nearest = self.details().map(|details| details.nearest);
+        let nearest = self.extended_info().map(|details| details.nearest);
         nearest.or(self.basic()).expect("every other model has details")
     }
 
     /// Returns the name in flags and files, which is also the id of the property.
     pub fn name(self) -> &'static str {
-        self.details()
+        self.extended_info()
             .map_or_else(|| self.nearest().name(), |details| details.names[0])
     }
 
     /// Returns the title of the property in reports.
     pub fn title(self) -> &'static str {
-        self.details()
+        self.extended_info()
             .map_or_else(|| self.nearest().title(), |details| details.title)
     }
 
     /// Returns a one-line summary.
     pub fn summary(self) -> &'static str {
-        self.details()
+        self.extended_info()
             .map_or_else(|| self.nearest().summary(), |details| details.summary)
     }
 

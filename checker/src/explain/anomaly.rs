@@ -32,7 +32,7 @@ impl Anomaly {
     }
 
     /// Sets the key that it concerns.
-    pub fn on(self, key: Option<impl ToString>) -> Self {
+    pub fn with_key(self, key: Option<impl ToString>) -> Self {
         let key = key.map(|key| key.to_string());
         Self { key, ..self }
     }
@@ -49,7 +49,7 @@ impl Anomaly {
     }
 
     /// Returns the finding, with the faults and leaders of its time. Its operations were chosen from `from` in all.
-    pub fn finding(
+    pub fn into_finding(
         self,
         property: &str,
         events: &[Event],

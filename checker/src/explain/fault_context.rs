@@ -190,7 +190,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn leadership_never_moves_to_the_same_node() {
+    fn reelection_is_not_described_as_leadership_move() {
         let describe = |term: &str, nodes: &[u8]| {
             let response = format!(r#"{{"type":"ok","seq":0,"time_ns":0,"process":0,"output":null{term}}}"#);
             let leaders = nodes.iter().zip(1_u64..).map(|(node, term)| {

@@ -12,12 +12,12 @@ use crate::spec::{Class, Erased, Spec};
 
 /// The operations of a counterexample and the values that they made.
 #[derive(Debug)]
-pub struct Lineage<'a> {
+pub struct ValueLineage<'a> {
     entries: &'a [Entry],
     initial: Value,
 }
 
-impl<'a> Lineage<'a> {
+impl<'a> ValueLineage<'a> {
     /// Creates the lineage of these operations.
     pub fn new(entries: &'a [Entry]) -> Self {
         Self {
@@ -59,13 +59,13 @@ impl<'a> Lineage<'a> {
         let makers = self.writers_of(value);
         match makers.as_slice() {
             [] => *value == self.initial,
-            [maker] if *value != self.initial => maker.precedes(newer) || self.was_seen(value, newer),
+            [maker] if *value != self.initial => maker.precedes(newer) || self.was_seen_no_later_than(value, newer),
             several => several.iter().all(|maker| maker.precedes(newer)),
         }
     }
 
     /// Returns true if `value`, made once, or a value derived from it was made or observed by `newer` or before it.
-    fn was_seen(&self, value: &Value, newer: &Entry) -> bool {
+    fn was_seen_no_later_than(&self, value: &Value, newer: &Entry) -> bool {
         let shows = |shown: Option<&Value>| shown.is_some_and(|shown| self.ancestors(shown).contains(value));
         self.entries
             .iter()
@@ -80,7 +80,7 @@ impl<'a> Lineage<'a> {
     }
 
     /// Returns the earliest end and the latest beginning among the operations that show a value of `run`.
-    pub fn zone(&self, run: &[Value]) -> Option<Zone<'a>> {
+    pub fn held_interval(&self, run: &[Value]) -> Option<HeldInterval<'a>> {
         let shows = |entry: &&Entry| {
             let class = entry.class();
             let makes = class.made().is_some_and(|made| run.contains(made));
@@ -98,13 +98,13 @@ impl<'a> Lineage<'a> {
             .filter(|entry| entry.is_required())
             .min_by_key(|entry| entry.end)?;
         let late = of_run().max_by_key(|entry| entry.call)?;
-        Some(Zone { early, late })
+        Some(HeldInterval { early, late })
     }
 }
 
 /// The time in which a run of values was certainly held: from the end of `early` to the beginning of `late`.
 #[derive(Debug)]
-pub struct Zone<'a> {
+pub struct HeldInterval<'a> {
     /// The operation that ended first.
     pub early: &'a Entry,
     /// The operation that began last.

@@ -46,7 +46,7 @@ pub struct Case<'a, S: Recorded> {
 /// Returns the finding for a case.
 pub fn finding<S: Recorded>(case: &Case<'_, S>) -> Finding {
     let entries: Vec<Entry> = case.partition.entries.iter().map(|entry| erase(entry)).collect();
-    explain(&ErasedCase {
+    explain_counterexample(&ErasedCase {
         events: case.events,
         operations: case.operations,
         partition: &Partition {
@@ -74,24 +74,24 @@ pub(crate) struct ErasedCase<'a> {
 
 impl<'a> ErasedCase<'a> {
     /// Returns the recorded operation of an entry.
-    fn recorded(&self, entry: &Entry) -> &'a Operation {
+    fn recorded_operation(&self, entry: &Entry) -> &'a Operation {
         &self.operations[entry.id]
     }
 
     /// Finds a definite failure on the object that began before `observer` ended and satisfies `is_it`.
     fn find_failed_operation(&self, observer: &Entry, is_it: impl Fn(&Entry) -> bool) -> Option<Entry> {
-        let mut failures = self.reader.failures(self.operations, self.partition);
+        let mut failures = self.reader.failed_entries(self.operations, self.partition);
         failures.find(|failure| Some(failure.call) < observer.end && is_it(failure))
     }
 
     /// Returns the key for use in a sentence.
-    fn key(&self) -> String {
+    fn describe_key(&self) -> String {
         let key = self.partition.key.as_deref().filter(|key| !key.is_empty());
         key.map_or_else(|| "the object".to_owned(), fields::key_in_sentence)
     }
 
     /// Returns the initial value of the object.
-    fn initial(&self) -> Value {
+    fn initial_value(&self) -> Value {
         initial::<Erased>(&self.partition.entries).value()
     }
 }
@@ -109,8 +109,8 @@ const WALK_MAX: usize = 1 << 16;
 const WALK_OPERATIONS_MAX: usize = 16;
 
 /// Returns the finding for a counterexample.
-pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
-    let story = patterns::classify(case);
+pub(crate) fn explain_counterexample(case: &ErasedCase<'_>) -> Finding {
+    let story = patterns::classify_anomaly(case);
     let mut ids: Vec<usize> = case.minimal.entries.iter().map(|entry| entry.id).collect();
     if let AnomalyPattern::Phantom { failed, .. } = story {
         // A definite failure is left out of every search, so it is no part of the proof, but it is the point here.
@@ -118,13 +118,16 @@ pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
     }
     sort_by_number(&mut ids, |&id| case.operations[id].invoked.0);
     let (longest_legal, blocked) = longest_order_and_rejections(case, &story, &ids);
-    let drawn: Vec<_> = ids.iter().map(|&id| draw(case.reader, &case.operations[id])).collect();
+    let drawn: Vec<_> = ids
+        .iter()
+        .map(|&id| to_drawn_operation(case.reader, &case.operations[id]))
+        .collect();
     let time_ns = case
         .minimal
         .entries
         .iter()
         .filter(|entry| entry.is_required())
-        .filter_map(|entry| case.recorded(entry).completed_ns)
+        .filter_map(|entry| case.recorded_operation(entry).completed_ns)
         .max()
         .unwrap_or_default();
     let begun_ns = drawn
@@ -136,12 +139,12 @@ pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
         property: "linearizable".to_owned(),
         class: story.class(case),
         key: case.partition.key.clone(),
-        sentence: sentence::sentence(case, &story, &blocked, &ids),
+        sentence: sentence::describe_anomaly(case, &story, &blocked, &ids),
         context: context(
             case.events,
             begun_ns,
-            story.since_ns(case).unwrap_or(begun_ns),
-            story.moment_ns(case).unwrap_or(time_ns),
+            story.fault_window_start_ns(case).unwrap_or(begun_ns),
+            story.violation_time_ns(case).unwrap_or(time_ns),
         ),
         operations: drawn,
         state_before: prior_value::state_before(case, &ids),
@@ -158,7 +161,7 @@ pub(crate) fn explain(case: &ErasedCase<'_>) -> Finding {
 }
 
 /// Converts an operation for a finding.
-pub(crate) fn draw(reader: &dyn Reader, operation: &Operation) -> DrawnOperation {
+pub(crate) fn to_drawn_operation(reader: &dyn Reader, operation: &Operation) -> DrawnOperation {
     labelled(operation, reader.label(operation))
 }
 
@@ -233,12 +236,12 @@ fn longest_order_and_rejections(
             let first = left.iter().find(|other| other.precedes(entry));
             let why = match (first, &entry.ret) {
                 (Some(first), _) => {
-                    let first = case.reader.label(case.recorded(first));
+                    let first = case.reader.label(case.recorded_operation(first));
                     format!("it started after {first} completed, so it cannot come before that operation")
                 }
                 (None, Some(ret)) => story
-                    .refusal(entry.id, &state.value())
-                    .or_else(|| possible_values(start, entries, entry))
+                    .rejection_reason(entry.id, &state.value())
+                    .or_else(|| describe_possible_values(start, entries, entry))
                     .or_else(|| case.reader.refusal(last_due(entry), &entry.op, ret))
                     .or_else(|| case.reader.refusal(&state, &entry.op, ret))?,
                 (None, None) => return None,
@@ -254,7 +257,7 @@ fn longest_order_and_rejections(
 }
 
 /// Lists the values that the object can hold at a read that does not fit, if that depends on indeterminate operations.
-fn possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> {
+fn describe_possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> Option<String> {
     const VALUES_MAX: usize = 6;
     let seen = read.class().observed().cloned()?;
     let others: Vec<&Entry> = entries.iter().filter(|entry| entry.id != read.id).collect();
@@ -292,7 +295,7 @@ fn possible_values(start: &Erased, entries: &[Entry], read: &Entry) -> Option<St
 }
 
 /// Names the client of an operation: `client 3 on n2`.
-pub(crate) fn client(operation: &Operation) -> String {
+pub(crate) fn describe_client(operation: &Operation) -> String {
     format!("client {}{}", operation.process, operation.node.on())
 }
 
@@ -338,7 +341,7 @@ impl AnomalyPattern {
     }
 
     /// Returns why operation `id` does not fit in `state`, if the story knows it better than the specification.
-    fn refusal(&self, id: usize, state: &Value) -> Option<String> {
+    fn rejection_reason(&self, id: usize, state: &Value) -> Option<String> {
         match self {
             Self::Missing { observer, token, .. } if *observer == id && state.as_text()?.contains(token.as_str()) => {
                 Some(format!("{token:?} is missing"))
@@ -348,7 +351,7 @@ impl AnomalyPattern {
     }
 
     /// Returns the time at which the operation that does not fit began.
-    fn moment_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
+    fn violation_time_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
         let id = match self {
             Self::Phantom { observer, .. }
             | Self::Replaced { observer, .. }
@@ -366,7 +369,7 @@ impl AnomalyPattern {
     }
 
     /// Returns the time from which a fault may have played a part: when the lost or missed operation began, if known.
-    fn since_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
+    fn fault_window_start_ns(&self, case: &ErasedCase<'_>) -> Option<u64> {
         let id = match self {
             Self::Replaced { newer, .. } => *newer,
             Self::Missing { shown_by, .. } => *shown_by,

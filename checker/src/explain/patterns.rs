@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use tribunal_history::Value;
 
-use super::lineage::{Lineage, Zone};
+use super::lineage::{HeldInterval, ValueLineage};
 use super::{ErasedCase, WALK_MAX, WALK_OPERATIONS_MAX, collections, strings, written_or_observed_value};
 use crate::linearizability::brute;
 use crate::linearizability::elements::{self, Missing};
@@ -121,7 +121,7 @@ pub struct ContradictingValue {
 const OPERATIONS_MAX: usize = 64;
 
 /// Returns the narrowest story that fits, and prefers one that needs no second operation.
-pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
+pub fn classify_anomaly(case: &ErasedCase<'_>) -> AnomalyPattern {
     // An opaque operation hides the value that it makes, so only strings can be traced to their origin.
     let is_opaque = |entry: &&Entry| entry.class().hides_values();
     if case.minimal.entries.len() > OPERATIONS_MAX {
@@ -130,13 +130,13 @@ pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
     if let Some(missing) = elements::missing(&case.partition.entries) {
         return AnomalyPattern::Lacks(missing);
     }
-    if let Some(story) = collections::classify(case) {
+    if let Some(story) = collections::classify_collection_anomaly(case) {
         return story;
     }
     if case.partition.entries.iter().any(is_opaque) {
-        return strings::classify(case).unwrap_or(AnomalyPattern::Other);
+        return strings::classify_string_anomaly(case).unwrap_or(AnomalyPattern::Other);
     }
-    let lineage = Lineage::new(&case.minimal.entries);
+    let lineage = ValueLineage::new(&case.minimal.entries);
     find_phantom(case, &lineage)
         .or_else(|| {
             find_lost_update(case, &lineage, |first, second| {
@@ -149,20 +149,20 @@ pub fn classify(case: &ErasedCase<'_>) -> AnomalyPattern {
         .unwrap_or(AnomalyPattern::Other)
 }
 
-fn find_phantom(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn find_phantom(case: &ErasedCase<'_>, lineage: &ValueLineage<'_>) -> Option<AnomalyPattern> {
     case.minimal.entries.iter().find_map(|entry| {
         let observed = entry.class().observed().cloned()?;
         let end = entry.end?;
         lineage
             .ancestors(&observed)
             .into_iter()
-            .find_map(|value| phantom_value(case, entry, end, &observed, value))
+            .find_map(|value| explain_phantom_value(case, entry, end, &observed, value))
     })
 }
 
 /// Returns the story if no one can have made `value` by `end`, the end of `entry`, which observed it or a value made
 /// from it.
-fn phantom_value(
+fn explain_phantom_value(
     case: &ErasedCase<'_>,
     entry: &Entry,
     end: u64,
@@ -174,7 +174,7 @@ fn phantom_value(
         .entries
         .iter()
         .filter(|other| writes_value(other, &value));
-    if value == case.initial() || makers.clone().any(|other| other.call < end && other.id != entry.id) {
+    if value == case.initial_value() || makers.clone().any(|other| other.call < end && other.id != entry.id) {
         return None;
     }
     let later = makers.find(|other| other.id != entry.id).map(|other| other.id);
@@ -212,10 +212,10 @@ fn writes_value(entry: &Entry, value: &Value) -> bool {
 /// counts, since it would not be here if nothing depended on its effect.
 fn find_lost_update(
     case: &ErasedCase<'_>,
-    lineage: &Lineage<'_>,
+    lineage: &ValueLineage<'_>,
     concerns: impl Fn(&Entry, &Entry) -> bool,
 ) -> Option<AnomalyPattern> {
-    let initial = case.initial();
+    let initial = case.initial_value();
     let updates: Vec<(&Entry, Value)> = case
         .minimal
         .entries
@@ -252,7 +252,7 @@ fn find_lost_update(
 }
 
 /// Finds an observation of a value, or of one made from it, after another one had replaced it.
-fn find_overwritten_read(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
+fn find_overwritten_read(case: &ErasedCase<'_>, lineage: &ValueLineage<'_>) -> Option<AnomalyPattern> {
     let entries = &case.minimal.entries;
     let mut observers: Vec<&Entry> = entries.iter().filter(|entry| entry.is_required()).collect();
     sort_by_number(&mut observers, |entry| u64::MAX - entry.end.unwrap_or_default());
@@ -280,13 +280,13 @@ fn find_overwritten_read(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option
 }
 
 /// Finds two runs of values that were each held before the other was held for the last time.
-fn find_interleaved_value_chains(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -> Option<AnomalyPattern> {
-    let mut runs: Vec<(Vec<Value>, Zone<'_>)> = Vec::new();
+fn find_interleaved_value_chains(case: &ErasedCase<'_>, lineage: &ValueLineage<'_>) -> Option<AnomalyPattern> {
+    let mut runs: Vec<(Vec<Value>, HeldInterval<'_>)> = Vec::new();
     for value in case.minimal.entries.iter().filter_map(written_or_observed_value) {
         let ancestors = lineage.ancestors(&value);
         for length in 1..=ancestors.len() {
             let run = &ancestors[..length];
-            if let Some(zone) = lineage.zone(run)
+            if let Some(zone) = lineage.held_interval(run)
                 && !runs.iter().any(|(known, _)| known == run)
             {
                 runs.push((run.to_vec(), zone));
@@ -295,7 +295,7 @@ fn find_interleaved_value_chains(case: &ErasedCase<'_>, lineage: &Lineage<'_>) -
     }
     // The shortest runs make the simplest story.
     sort_by_number(&mut runs, |(run, _)| run.len() as u64);
-    let crossing = |run: &[Value], zone: &Zone<'_>| ContradictingValue {
+    let crossing = |run: &[Value], zone: &HeldInterval<'_>| ContradictingValue {
         value: [zone.early.class().made(), zone.early.class().observed()]
             .into_iter()
             .flatten()
@@ -341,7 +341,7 @@ fn is_one_stale_read(case: &ErasedCase<'_>, branch: &[Value], new: &Value) -> bo
 /// read claims less than a lost write.
 fn classify_missed_write(
     case: &ErasedCase<'_>,
-    lineage: &Lineage<'_>,
+    lineage: &ValueLineage<'_>,
     branch: &[Value],
     newer: &Entry,
     new: &Value,
@@ -370,14 +370,20 @@ fn classify_missed_write(
         .filter(|entry| newer.precedes(entry) && entry.class().observed().is_some_and(|value| branch.contains(value)))
         .collect();
     let by_compare = swapped || reverted.iter().any(|entry| is_compare(entry));
-    let nodes: BTreeSet<_> = reverted.iter().map(|entry| case.recorded(entry).node).collect();
+    let nodes: BTreeSet<_> = reverted
+        .iter()
+        .map(|entry| case.recorded_operation(entry).node)
+        .collect();
     let overwritten = whole.iter().any(|entry| {
         entry.id != newer.id
             && entry.class().made().is_some_and(|made| made != new)
             && entry.end.is_none_or(|end| end > newer.call)
     });
     // The read shows the revision of the write or a later one, and yet it lacks the write.
-    let by_revision = match (case.recorded(observer).revision, case.recorded(newer).revision) {
+    let by_revision = match (
+        case.recorded_operation(observer).revision,
+        case.recorded_operation(newer).revision,
+    ) {
         (Some(observed), Some(written)) => newer.class().made().is_some() && observed >= written,
         _ => false,
     };

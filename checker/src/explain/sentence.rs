@@ -6,7 +6,7 @@ use tribunal_history::time::distance;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
 use super::patterns::{AnomalyPattern, NewerValueFate};
-use super::{ErasedCase, client, phrase_if_nonzero, seconds};
+use super::{ErasedCase, describe_client, phrase_if_nonzero, seconds};
 use crate::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -16,8 +16,8 @@ const LISTED_MAX: usize = 6;
 
 /// Returns the sentence for a pattern. For [`AnomalyPattern::Other`] it says why one of the `blocked` operations does not
 /// fit; their indexes are those in `ids`.
-pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocked], ids: &[usize]) -> String {
-    let key = case.key();
+pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocked], ids: &[usize]) -> String {
+    let key = case.describe_key();
     match story {
         AnomalyPattern::Phantom {
             observer,
@@ -27,7 +27,8 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             later,
             failed,
         } => {
-            let seen = capitalize(&describe(case, *observer)) + &describe_phantom_origin(observed, *is_part, value);
+            let seen =
+                capitalize(&describe_operation(case, *observer)) + &describe_phantom_origin(observed, *is_part, value);
             match failed {
                 Some(id) => format!(
                     "{seen}, but {}. The failed operation took effect.",
@@ -46,7 +47,7 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
         AnomalyPattern::ExecutedTwice { operation, value } => format!(
             "{}. That is the value that this operation was itself writing, and no other client had tried to write \
              {value}, so the operation ran twice.",
-            capitalize(&describe(case, *operation)),
+            capitalize(&describe_operation(case, *operation)),
         ),
         AnomalyPattern::Replaced {
             observer,
@@ -57,7 +58,7 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
         } => {
             let gap = format_time_between(&case.operations[*newer], &case.operations[*observer]);
             let shown = describe_evidence(case, *newer, new);
-            let did = describe(case, *observer);
+            let did = describe_operation(case, *observer);
             let lineage = describe_derivation(branch, new);
             match fate {
                 NewerValueFate::Lost => {
@@ -82,8 +83,8 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
         }
         AnomalyPattern::LostUpdate { first, second, from } => format!(
             "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
-            capitalize(&describe(case, *first)),
-            describe(case, *second),
+            capitalize(&describe_operation(case, *first)),
+            describe_operation(case, *second),
         ),
         AnomalyPattern::Crossed { one, other } => format!(
             "Clients saw the values {} and {} of {key} in opposite orders. {}, and then {}. \
@@ -91,9 +92,9 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             one.value,
             other.value,
             capitalize(&describe_evidence(case, other.early, &other.value)),
-            describe(case, one.late),
+            describe_operation(case, one.late),
             describe_evidence(case, one.early, &one.value),
-            describe(case, other.late),
+            describe_operation(case, other.late),
             match story.class(case) {
                 AnomalyClass::StaleRead => "a stale read",
                 _ => "a lost update",
@@ -118,9 +119,9 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
             };
             format!(
                 "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
-                capitalize(&client(late)),
+                capitalize(&describe_client(late)),
                 seconds(late.invoked_ns),
-                client(early),
+                describe_client(early),
                 format_time_between(early, late),
             )
         }
@@ -140,7 +141,7 @@ pub fn sentence(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocke
                     let when = seconds(operation.invoked_ns);
                     format!(
                         "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
-                        client(operation)
+                        describe_client(operation)
                     )
                 }
                 None => format!("{no_order}: {}.", list_operations(case)),
@@ -155,7 +156,7 @@ fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
     let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
     let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
     let label = case.reader.label(operation);
-    let client = client(operation);
+    let client = describe_client(operation);
     format!(
         "{label} by {client} had definitely failed{}",
         cause.chain(at).format("")
@@ -165,7 +166,7 @@ fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
 /// Says that no client had written a value, which the operation `later` may have written afterwards.
 fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
-        let who = client(later);
+        let who = describe_client(later);
         let when = seconds(later.invoked_ns);
         return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
@@ -181,7 +182,7 @@ fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<
 
 /// Describes the elements that a read lacks, and when they had been acknowledged.
 fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String {
-    let recorded = |index: usize| case.recorded(case.partition.entries[index]);
+    let recorded = |index: usize| case.recorded_operation(case.partition.entries[index]);
     let acknowledged = |index: usize| {
         let add = recorded(index);
         seconds(add.completed_ns.unwrap_or(add.invoked_ns))
@@ -194,7 +195,7 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
         .map_or_else(|| "the set".to_owned(), |key| format!("the set {key}"));
     let begin = format!(
         "{} read {of} at {}",
-        capitalize(&client(read)),
+        capitalize(&describe_client(read)),
         seconds(read.invoked_ns)
     );
     let ((Some((first, added)), Some((_, last))), count) =
@@ -202,7 +203,7 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
     else {
         return format!("{begin}, and acknowledged elements were missing.");
     };
-    let who = client(recorded(*added));
+    let who = describe_client(recorded(*added));
     let when = acknowledged(*added);
     let what = match (missing.is_lost, count) {
         (false, _) => "This is a stale read",
@@ -225,11 +226,11 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
 fn list_operations(case: &ErasedCase<'_>) -> String {
     let entries = &case.minimal.entries;
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
-        let operation = case.recorded(entry);
+        let operation = case.recorded_operation(entry);
         let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), seconds);
         let label = case.reader.label(operation);
         let begin = seconds(operation.invoked_ns);
-        format!("{label} by {} ({begin} to {end})", client(operation))
+        format!("{label} by {} ({begin} to {end})", describe_client(operation))
     });
     listed.join(", ") + &phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
 }
@@ -237,8 +238,8 @@ fn list_operations(case: &ErasedCase<'_>) -> String {
 /// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
 fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String {
     let operation = &case.operations[id];
-    let who = client(operation);
-    let key = case.key();
+    let who = describe_client(operation);
+    let key = case.describe_key();
     let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
     match class_of(case, id) {
         Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
@@ -297,11 +298,11 @@ fn describe_derivation(branch: &[Value], new: &Value) -> String {
 }
 
 /// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
-fn describe(case: &ErasedCase<'_>, id: usize) -> String {
+fn describe_operation(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
-    let who = client(operation);
+    let who = describe_client(operation);
     let when = seconds(operation.invoked_ns);
-    let key = case.key();
+    let key = case.describe_key();
     let is_open = operation.ending == Ending::Info;
     match case
         .reader

@@ -8,10 +8,10 @@ use std::mem;
 use tribunal_history::{CauseCode, Completion, Event, ProcessId, Revision, Seq, Value};
 
 use super::{Draw, cause, invocation};
-use crate::requests::parse::{Call, function_and_input, read};
+use crate::requests::parse::{KvCall, function_and_input, parse_invocation};
 use crate::spec::Spec;
-use crate::spec::etcd_kv::{Answer, EtcdKv, Kv, Op, Refusal, Txn, TxnRet};
-use crate::spec::fields::list;
+use crate::spec::etcd_kv::{Answer, EtcdKv, Kv, Op, RejectionReason, Txn, TxnRet};
+use crate::spec::fields::as_list;
 
 /// The parameters of a generated history of requests.
 #[derive(Clone, Copy, Debug)]
@@ -89,18 +89,18 @@ struct SimulatedStore {
 
 /// Generates a history. The second value is true if the violation was planted.
 pub fn requests(shape: &Requests) -> (Vec<Event>, bool) {
-    let (events, is_planted, ..) = generate(shape, 2);
+    let (events, is_planted, ..) = simulate_requests(shape, 2);
     (events, is_planted)
 }
 
 /// Generates a history from which the events of watches can be derived. Also returns the final state of the model, and
 /// its revision at the time of each event. Transactions are not nested, so a revision changes a key at most once.
 pub fn requests_with_model(shape: &Requests) -> (Vec<Event>, EtcdKv, Vec<u64>) {
-    let (events, _, state, revisions) = generate(shape, 0);
+    let (events, _, state, revisions) = simulate_requests(shape, 0);
     (events, state, revisions)
 }
 
-fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>) {
+fn simulate_requests(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>) {
     let mut revisions = Vec::new();
     let mut world = SimulatedStore {
         depth,
@@ -122,7 +122,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
         if !world.late.is_empty() && world.draw.percent(10) {
             let late = world.draw.below(world.late.len() as u64) as usize;
             let mut late = world.late.swap_remove(late);
-            world.serve(&mut late);
+            world.serve_request(&mut late);
         }
         if shape.lost > 0 && world.draw.below(200) == 0 {
             let node = 1 + world.draw.below(3) as u16;
@@ -152,7 +152,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
                 open[client] = Some(request);
             }
             Some(mut request) if request.done.is_none() && !(request.is_lost && world.draw.percent(50)) => {
-                world.serve(&mut request);
+                world.serve_request(&mut request);
                 open[client] = Some(request);
             }
             Some(request) => {
@@ -184,7 +184,7 @@ fn generate(shape: &Requests, depth: u32) -> (Vec<Event>, bool, EtcdKv, Vec<u64>
 
 impl SimulatedStore {
     /// Lets a request take effect, and plants the violation that is due if it fits here.
-    fn serve(&mut self, open: &mut PendingRequest) {
+    fn serve_request(&mut self, open: &mut PendingRequest) {
         let before = self.state.clone();
         let mut done = self.respond(open.function, &open.input);
         let has_changed = self.state.revision() > before.revision();
@@ -204,12 +204,12 @@ impl SimulatedStore {
                 self.mark_planted_if(true);
             }
             Some(Planted::Unfounded) if is_answered && done.is_ok() && open.function == "range" => {
-                done = Err(Refusal::Future.text());
+                done = Err(RejectionReason::Future.message());
                 self.mark_planted_if(true);
             }
             Some(Planted::Stale) if is_answered && !has_changed && before.revision() > 12 => {
                 let mut past = before.clone();
-                past.revert(before.revision() - 10);
+                past.revert_to(before.revision() - 10);
                 let now = mem::replace(&mut self.state, past);
                 let stale = self.respond(open.function, &open.input);
                 self.state = now;
@@ -237,25 +237,25 @@ impl SimulatedStore {
 
     /// Answers a request as etcd does.
     fn respond(&mut self, function: &str, input: &Value) -> RequestResult {
-        match read(function, input).expect("it is made as it is read") {
-            Call::Defragment => Ok((Value::Null, None)),
-            Call::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
-                Err(Refusal::Compacted.text())
+        match parse_invocation(function, input).expect("it is made as it is read") {
+            KvCall::Defragment => Ok((Value::Null, None)),
+            KvCall::Compact(revision) if self.compacted.is_some_and(|compacted| revision <= compacted) => {
+                Err(RejectionReason::Compacted.message())
             }
-            Call::Compact(revision) if revision > self.state.revision() => Err(Refusal::Future.text()),
-            Call::Compact(revision) => {
+            KvCall::Compact(revision) if revision > self.state.revision() => Err(RejectionReason::Future.message()),
+            KvCall::Compact(revision) => {
                 self.compacted = Some(revision);
                 Ok((Value::Null, None))
             }
-            Call::Keys(txn, _) if txn.changes_key_twice() => Err(Refusal::Twice.text()),
-            Call::Keys(txn, _) if txn.may_be_stale() => {
+            KvCall::Keys(txn, _) if txn.changes_key_twice() => Err(RejectionReason::Twice.message()),
+            KvCall::Keys(txn, _) if txn.may_be_stale() => {
                 // The member may lag behind, also with its compactions.
                 let mut member = self.state.clone();
-                member.revert(member.revision().saturating_sub(self.draw.below(4)).max(1));
+                member.revert_to(member.revision().saturating_sub(self.draw.below(4)).max(1));
                 let compacted = if self.draw.percent(50) { self.compacted } else { None };
                 execute_request(function, input, &txn, &mut member, compacted)
             }
-            Call::Keys(txn, _) => execute_request(function, input, &txn, &mut self.state, self.compacted),
+            KvCall::Keys(txn, _) => execute_request(function, input, &txn, &mut self.state, self.compacted),
         }
     }
 
@@ -397,8 +397,8 @@ fn execute_request(
     state: &mut EtcdKv,
     compacted: Option<u64>,
 ) -> RequestResult {
-    if let Some(refusal) = state.refusal(txn, compacted.unwrap_or(0)) {
-        return Err(refusal.text());
+    if let Some(refusal) = state.rejection_reason(txn, compacted.unwrap_or(0)) {
+        return Err(refusal.message());
     }
     let ret = state.invoke(&Op::Txn(txn.clone()));
     let answered = ret.txn.expect("it is not refused");
@@ -431,7 +431,7 @@ fn encode_response(function: &str, input: &Value, answer: &Answer) -> Value {
 }
 
 fn encode_txn_response(input: &Value, ret: &TxnRet) -> Value {
-    let parts = input.get(if ret.succeeded { "then" } else { "else" }).and_then(list);
+    let parts = input.get(if ret.succeeded { "then" } else { "else" }).and_then(as_list);
     let parts = parts
         .expect("both branches are there")
         .iter()

@@ -21,7 +21,7 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{capitalize, client, seconds};
+use crate::explain::{capitalize, describe_client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the bank workload.
@@ -35,9 +35,13 @@ impl Invariant for Bank {
         let mut reads: Vec<(&'a Operation, Accounts)> = Vec::new();
         for operation in operations {
             match operation.function.as_str() {
-                "read" if operation.ending == Ending::Ok => reads.push((operation, Accounts::of(operation)?)),
+                "read" if operation.ending == Ending::Ok => reads.push((operation, Accounts::from_read(operation)?)),
                 "read" | "transfer" => {}
-                _ => return Err(Fields::named(Self::NAME, operation).wrong_function("transfer or read")),
+                _ => {
+                    return Err(
+                        Fields::with_specification_name(Self::NAME, operation).wrong_function("transfer or read")
+                    );
+                }
             }
         }
         found.reads += reads.len();
@@ -56,7 +60,7 @@ impl Invariant for Bank {
                 .iter()
                 .find(|(read, _)| read.output.is_null() && read.node == NodeId::UNKNOWN)
             {
-                return Err(Fields::named(Self::NAME, read).wrong_output(EXPECTED));
+                return Err(Fields::with_specification_name(Self::NAME, read).wrong_output(EXPECTED));
             }
             check_initially_funded(&reads, found);
         } else {
@@ -73,11 +77,11 @@ fn check_initially_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut In
         let sentence = format!(
             "The balances that {} read at {} add up to {}, but the accounts start empty, so the total must be 0. \
              Either the read mixed several states, or a transfer was only partly applied.",
-            client(read),
+            describe_client(read),
             seconds(read.invoked_ns),
             accounts.total,
         );
-        found.violated(AnomalyClass::GSingle, &[read], sentence);
+        found.record_violation(AnomalyClass::GSingle, &[read], sentence);
     }
 }
 
@@ -93,10 +97,10 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
                 NodeId::UNKNOWN => "",
                 _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
-            let who = capitalize(&client(read));
+            let who = capitalize(&describe_client(read));
             let when = seconds(read.invoked_ns);
             let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
-            found.violated(AnomalyClass::WrongAnswer, &[read], sentence);
+            found.record_violation(AnomalyClass::WrongAnswer, &[read], sentence);
         }
     }
     let Some((kept, usual)) = by_total.iter().max_by_key(|(_, reads)| reads.len()) else {
@@ -114,20 +118,20 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
         let sentence = match accounts.count {
             0 => format!(
                 "{} read no accounts at {when}, but {} read {} at {other_when}.",
-                capitalize(&client(read)),
-                client(other),
+                capitalize(&describe_client(read)),
+                describe_client(other),
                 plural(others.count, "account")
             ),
             _ => format!(
                 "The balances that {} read at {when} add up to {}, but those that {} read at {other_when} add up \
                  to {kept}. Transfers do not change the total, so either a read mixed several states, or a \
                  transfer was only partly applied.",
-                client(read),
+                describe_client(read),
                 accounts.total,
-                client(other),
+                describe_client(other),
             ),
         };
-        found.violated(AnomalyClass::GSingle, &[read, other], sentence);
+        found.record_violation(AnomalyClass::GSingle, &[read, other], sentence);
     }
 }
 
@@ -142,7 +146,7 @@ struct Accounts {
 }
 
 impl Accounts {
-    fn of(read: &Operation) -> Result<Self, ParseOperation> {
+    fn from_read(read: &Operation) -> Result<Self, ParseOperation> {
         let mut accounts = Self::default();
         for_each_balance(read, |name, balance| {
             accounts.count += 1;
@@ -164,7 +168,7 @@ pub(crate) fn for_each_balance(
     read: &Operation,
     mut visit: impl FnMut(&dyn std::fmt::Display, Option<i64>),
 ) -> Result<(), ParseOperation> {
-    let wrong = || Fields::named(Bank::NAME, read).wrong_output(EXPECTED);
+    let wrong = || Fields::with_specification_name(Bank::NAME, read).wrong_output(EXPECTED);
     let mut add = |name: &dyn std::fmt::Display, value: &Value| match value {
         Value::Null | Value::Int(_) => {
             visit(name, value.as_int());

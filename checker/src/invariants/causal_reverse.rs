@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{capitalize, client, seconds};
+use crate::explain::{capitalize, describe_client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the causal-reverse workload.
@@ -28,7 +28,7 @@ impl Invariant for CausalReverse {
     fn check<'a>(operations: &[&'a Operation], found: &mut InvariantResults<'a>) -> Result<(), ParseOperation> {
         let mut writes: BTreeMap<&Value, &'a Operation> = BTreeMap::new();
         for operation in operations {
-            let fields = Fields::named(Self::NAME, operation);
+            let fields = Fields::with_specification_name(Self::NAME, operation);
             match operation.function.as_str() {
                 "write" | "insert" | "add" => {
                     // Of several attempts to write one value, the first that may have taken effect counts.
@@ -54,7 +54,10 @@ impl Invariant for CausalReverse {
             let seen = match &read.output {
                 Value::List(seen) => seen.as_slice(),
                 Value::Null => &[],
-                _ => return Err(Fields::named(Self::NAME, read).wrong_output("a list of all values as output")),
+                _ => {
+                    return Err(Fields::with_specification_name(Self::NAME, read)
+                        .wrong_output("a list of all values as output"));
+                }
             };
             found.reads += 1;
             find_reversed_inserts(read, seen, &writes, &acknowledged, found);
@@ -72,15 +75,15 @@ fn find_reversed_inserts<'a>(
 ) {
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {
-        let who = capitalize(&client(read));
+        let who = capitalize(&describe_client(read));
         let when = seconds(read.invoked_ns);
         match writes.get(value) {
-            Some(write) if write.ending == Ending::Fail => found.violated(
+            Some(write) if write.ending == Ending::Fail => found.record_violation(
                 AnomalyClass::FailedTookEffect,
                 &[write, read],
                 format!(
                     "{who} read {value} at {when}, although the write of that value by {} had definitely failed.",
-                    client(write)
+                    describe_client(write)
                 ),
             ),
             Some(write) if write.invoked < read.completed.unwrap_or(read.invoked) => {
@@ -88,7 +91,7 @@ fn find_reversed_inserts<'a>(
                     last = Some((value, write));
                 }
             }
-            _ => found.violated(
+            _ => found.record_violation(
                 AnomalyClass::PhantomValue,
                 &[read],
                 format!("{who} read {value} at {when}, but no client had tried to write it by then."),
@@ -112,17 +115,17 @@ fn find_reversed_inserts<'a>(
         Some((value, *write))
     });
     if let Some((missing, write)) = missing {
-        found.violated(
+        found.record_violation(
             AnomalyClass::GSingleRealtime,
             &[write, last, read],
             format!(
                 "{} saw {value} but not {missing} at {}, although the write of {missing} was acknowledged to {} \
                  at {}, before {} started to write {value} at {}.",
-                capitalize(&client(read)),
+                capitalize(&describe_client(read)),
                 seconds(read.invoked_ns),
-                client(write),
+                describe_client(write),
                 seconds(write.completed_ns.unwrap_or(write.invoked_ns)),
-                client(last),
+                describe_client(last),
                 seconds(last.invoked_ns),
             ),
         );

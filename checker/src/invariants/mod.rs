@@ -4,7 +4,7 @@
 //! accounts and the total stays, or every value put into a queue comes out of it. Each check is one pass over the
 //! history, without a search, and each violation is shown by a few operations that contradict each other.
 //!
-//! Each file is one invariant. It is registered in [`specifications`](crate::specifications) with [`check`].
+//! Each file is one invariant. It is registered in [`specifications`](crate::specifications) with [`check_invariant`].
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use tribunal_history::{AnomalyClass, Event, Operation, Outcome, Value};
 use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled};
 use crate::spec::ParseOperation;
-use crate::spec::fields::label;
+use crate::spec::fields::describe_with_result;
 use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, ensure_supported_model};
 
 pub(crate) mod bank;
@@ -57,23 +57,23 @@ pub(crate) struct InvariantResults<'a> {
 
 impl<'a> InvariantResults<'a> {
     /// Records that these operations contradict each other.
-    pub fn violated(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
+    pub fn record_violation(&mut self, class: AnomalyClass, operations: &[&'a Operation], sentence: String) {
         let index = |one: &&Operation| self.operations.partition_point(|other| other.invoked < one.invoked);
         let anomaly = Anomaly::new(class, operations.iter().map(index), sentence);
-        self.violations.push(anomaly.on(self.key).with_confirmation(true));
+        self.violations.push(anomaly.with_key(self.key).with_confirmation(true));
     }
 }
 
 /// Checks a history by an invariant, each key separately.
-pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_invariant<I: Invariant>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let model = Consistency::Invariant;
     ensure_supported_model(&[model], I::NAME, options)?;
     let operations = pair(events)?;
     let (found, by_key) = check_each_key::<I>(&operations)?;
     let findings = found.violations.iter().take(options.findings_max).map(|anomaly| {
         let from = by_key[&anomaly.key.as_deref()].len();
-        let draw = |id| labelled(&operations[id], label(&operations[id]));
-        anomaly.clone().finding(model.name(), events, from, draw)
+        let draw = |id| labelled(&operations[id], describe_with_result(&operations[id]));
+        anomaly.clone().into_finding(model.name(), events, from, draw)
     });
     let mut verdict = HistoryVerdict {
         partitions: by_key.len(),
@@ -82,13 +82,13 @@ pub(crate) fn check<I: Invariant>(events: &[Event], options: &Options) -> Result
         findings: findings.collect(),
         ..HistoryVerdict::from_counts(I::NAME, model, &operations)
     };
-    verdict.detail = verdict.counts();
+    verdict.detail = verdict.describe_counts();
     match found.violations.len() {
-        0 if let Some(why) = found.untested => verdict.conclude(Outcome::Vacuous, why),
-        0 if found.reads == 0 => verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
+        0 if let Some(why) = found.untested => verdict.set_outcome(Outcome::Vacuous, why),
+        0 if found.reads == 0 => verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED),
         0 if found.holds.is_empty() => {}
-        0 => verdict.conclude(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
-        count => verdict.conclude(Outcome::Fail, &plural(count, "violation")),
+        0 => verdict.set_outcome(Outcome::Pass, &found.holds.iter().dedup().take(3).join("; ")),
+        count => verdict.set_outcome(Outcome::Fail, &plural(count, "violation")),
     }
     if found.hidden > 0 && verdict.outcome == Outcome::Pass {
         let values = plural(found.hidden, "value");

@@ -23,7 +23,7 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explain::{Anomaly, client, seconds};
+use crate::explain::{Anomaly, describe_client, seconds};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the total-queue workload.
@@ -49,7 +49,7 @@ impl Invariant for TotalQueue {
         let mut dequeues: Vec<Seq> = Vec::new();
         let mut open_drain: Option<Seq> = None;
         for operation in operations {
-            let fields = Fields::named(Self::NAME, operation);
+            let fields = Fields::with_specification_name(Self::NAME, operation);
             let is_done = operation.ending == Ending::Ok;
             let via = operation.input.get("via").and_then(Value::as_text);
             match operation.function.as_str() {
@@ -108,10 +108,10 @@ impl Invariant for TotalQueue {
                 let shown: Vec<&'a Operation> = ins.first().into_iter().chain([out]).copied().collect();
                 let sentence = format!(
                     "The queue returned {value} to {} at {}, {why}.",
-                    client(out),
+                    describe_client(out),
                     seconds(out.invoked_ns)
                 );
-                found.violated(class, &shown, sentence);
+                found.record_violation(class, &shown, sentence);
             }
             again += outs.len().saturating_sub(ins.len().max(1));
             let mut outs = outs.clone();
@@ -142,15 +142,15 @@ impl Invariant for TotalQueue {
                 taken += 1;
                 continue;
             }
-            found.violated(
+            found.record_violation(
                 AnomalyClass::LostWrite,
                 &[enqueue, drain],
                 format!(
                     "The value {value} was enqueued by {} and acknowledged at {}, but it was never dequeued, and \
                      the drain by {} at {} did not return it.",
-                    client(enqueue),
+                    describe_client(enqueue),
                     seconds(enqueue.completed_ns.unwrap_or(enqueue.invoked_ns)),
-                    client(drain),
+                    describe_client(drain),
                     seconds(drain.completed_ns.unwrap_or(drain.invoked_ns)),
                 ),
             );
@@ -178,7 +178,7 @@ impl Invariant for TotalQueue {
 
 impl TotalQueue {
     /// Returns the number of values that would be lost if a drain found the queue empty after these operations.
-    pub(crate) fn missing(mut operations: Vec<Operation>) -> usize {
+    pub(crate) fn count_undelivered_values(mut operations: Vec<Operation>) -> usize {
         let Some(last) = operations.iter().max_by_key(|operation| last_event_seq(operation)) else {
             return 0;
         };

@@ -22,7 +22,7 @@ use crate::spec::{Class, Spec};
 
 /// Returns a linearization, or a few operations that have none; `None` if the entries are not those of such a set. They
 /// are in order of invocation.
-pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearization, Vec<Entry<S>>>> {
+pub(crate) fn decide_grow_only_set<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearization, Vec<Entry<S>>>> {
     let parts = |index: usize| S::parts(&entries[index].op, entries[index].ret.as_ref());
     let mut elements: FastHashMap<Value, Element> = FastHashMap::default();
     let mut additions = Vec::new();
@@ -60,7 +60,7 @@ pub(crate) fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Result<Linearizat
         let kept = BTreeSet::from_iter(kept);
         let few: Vec<Entry<S>> = BTreeSet::from_iter(shown)
             .iter()
-            .filter_map(|index| entries[*index].within(&kept))
+            .filter_map(|index| entries[*index].restrict_to_parts(&kept))
             .collect();
         (!brute::try_every_order(&few)).then_some(Err(few))
     };

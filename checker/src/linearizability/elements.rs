@@ -98,7 +98,7 @@ pub fn counterexample<S: Spec>(entries: &[&Entry<S>]) -> Option<Vec<Entry<S>>> {
 fn conflicting_pair<S: Spec>(entries: &[&Entry<S>], missing: &Missing) -> Option<Vec<Entry<S>>> {
     let (part, add) = missing.parts.first()?;
     let kept = BTreeSet::from([part.clone()]);
-    let alone = |index: usize| entries[index].within(&kept);
+    let alone = |index: usize| entries[index].restrict_to_parts(&kept);
     Some(vec![alone(*add)?, alone(missing.read)?])
 }
 

@@ -63,7 +63,7 @@ pub struct Stuck {
 pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
     let mut walk = GreedySearch {
         entries,
-        summaries: entries.iter().map(|entry| EntrySummary::of(entry)).collect(),
+        summaries: entries.iter().map(|entry| EntrySummary::from_entry(entry)).collect(),
         state: initial(entries),
         open: Vec::new(),
         indeterminate: Vec::new(),
@@ -83,7 +83,7 @@ pub fn walk<S: Spec>(entries: &[&Entry<S>]) -> (Result<Vec<u32>, Stuck>, u64) {
     let result = match walk.run() {
         true => Ok(walk.order),
         false => Err(Stuck {
-            is_refuted: walk.finds_conflict(),
+            is_refuted: walk.detect_nearby_conflict(),
             grows: walk.grows == Some(true),
             blocked: walk.refuted_at.or(walk.blocked_entry()),
         }),
@@ -132,7 +132,7 @@ struct EntrySummary {
 }
 
 impl EntrySummary {
-    fn of<S: Spec>(entry: &Entry<S>) -> Self {
+    fn from_entry<S: Spec>(entry: &Entry<S>) -> Self {
         // The result is not needed yet, but will be, and it lies in another cache line.
         black_box(entry.ret.is_some());
         Self {
@@ -192,7 +192,7 @@ impl<S: Spec> GreedySearch<'_, S> {
 
             // Nothing fits here. Give up if the steps are spent, or if the history provably has no linearization.
             if self.steps > self.step_limit(furthest)
-                || self.steps > steps_at_furthest + STALLED_STEPS && self.finds_conflict()
+                || self.steps > steps_at_furthest + STALLED_STEPS && self.detect_nearby_conflict()
             {
                 return false;
             }
@@ -213,7 +213,7 @@ impl<S: Spec> GreedySearch<'_, S> {
     }
 
     /// Returns true if operations around the hard spot contradict each other. Checks each part of the history once.
-    fn finds_conflict(&mut self) -> bool {
+    fn detect_nearby_conflict(&mut self) -> bool {
         if let Some(blocked) = self
             .blocked_entry()
             .filter(|blocked| *blocked as usize >= self.checked_until)

@@ -14,7 +14,7 @@ const SHARED_FROM: usize = 1 << 14;
 const PARTS_MAX: usize = 4;
 
 /// Returns the number of processors. Finding out takes as long as reading thousands of operations, so it is done once.
-pub fn processors() -> usize {
+pub fn cpu_count() -> usize {
     static PROCESSORS: LazyLock<usize> = LazyLock::new(|| thread::available_parallelism().map_or(1, usize::from));
     *PROCESSORS
 }
@@ -23,13 +23,16 @@ pub fn processors() -> usize {
 fn chunk_length(operations: usize) -> usize {
     let parts = match operations {
         0..SHARED_FROM => 1,
-        _ => processors().min(PARTS_MAX),
+        _ => cpu_count().min(PARTS_MAX),
     };
     operations.div_ceil(parts).max(1)
 }
 
 /// Calls `read` for all parts of a history in parallel, each with the index where it begins.
-pub fn by_parts<'a, T: Sync, R: Send>(history: &'a [T], read: impl Fn(usize, &'a [T]) -> R + Sync) -> Vec<R> {
+pub fn map_chunks_in_parallel<'a, T: Sync, R: Send>(
+    history: &'a [T],
+    read: impl Fn(usize, &'a [T]) -> R + Sync,
+) -> Vec<R> {
     let length = chunk_length(history.len());
     let read = &read;
     let mut parts = (0..).step_by(length).zip(history.chunks(length));
@@ -57,7 +60,7 @@ pub fn by_parts<'a, T: Sync, R: Send>(history: &'a [T], read: impl Fn(usize, &'a
 /// assert_eq!(by_key(&history).len(), 100);
 /// ```
 pub fn by_key<S: Spec>(history: &[Entry<S>]) -> Vec<Partition<'_, S>> {
-    let parts = by_parts(history, |_, part| {
+    let parts = map_chunks_in_parallel(history, |_, part| {
         let mut by_key = EntriesByKey::new(part.len());
         for entry in part {
             by_key.push(entry);
@@ -65,7 +68,7 @@ pub fn by_key<S: Spec>(history: &[Entry<S>]) -> Vec<Partition<'_, S>> {
         by_key
     });
     let all = parts.into_iter().reduce(EntriesByKey::append);
-    all.map_or_else(Vec::new, EntriesByKey::partitions)
+    all.map_or_else(Vec::new, EntriesByKey::into_partitions)
 }
 
 /// The operations on each object.
@@ -100,7 +103,7 @@ struct PackedKey {
 impl PackedKey {
     /// Returns `None` for a key of more than sixteen bytes.
     #[inline]
-    fn of(key: &str) -> Option<Self> {
+    fn from_key(key: &str) -> Option<Self> {
         let bytes = key.as_bytes();
         let length = key.len();
         let (first, last) = if let (Some(first), Some(last)) = (bytes.first_chunk(), bytes.last_chunk()) {
@@ -132,8 +135,8 @@ impl<'a, S: Spec> EntriesByKey<'a, S> {
         }
     }
 
-    fn of(&mut self, key: Option<&'a str>) -> &mut ObjectEntries<'a, S> {
-        let name = key.and_then(PackedKey::of);
+    fn object_for_key(&mut self, key: Option<&'a str>) -> &mut ObjectEntries<'a, S> {
+        let name = key.and_then(PackedKey::from_key);
         let slot = name.map_or(0, |name| name.slot(self.known.len()));
         let index = match self.known[slot] {
             Some((other, index)) if Some(other) == name => index,
@@ -162,7 +165,7 @@ impl<'a, S: Spec> EntriesByKey<'a, S> {
     }
 
     fn push(&mut self, entry: &'a Entry<S>) {
-        let object = self.of(S::partition(&entry.op));
+        let object = self.object_for_key(S::partition(&entry.op));
         object.is_in_order &= object.last <= entry.call;
         object.last = entry.call;
         object.entries.push(entry);
@@ -171,7 +174,7 @@ impl<'a, S: Spec> EntriesByKey<'a, S> {
     /// Appends a later part of the same history.
     fn append(mut self, later: Self) -> Self {
         for mut more in later.objects {
-            let object = self.of(more.key);
+            let object = self.object_for_key(more.key);
             let follows = more.entries.first().is_none_or(|first| object.last <= first.call);
             object.is_in_order &= more.is_in_order && follows;
             object.last = more.last;
@@ -180,15 +183,15 @@ impl<'a, S: Spec> EntriesByKey<'a, S> {
         self
     }
 
-    fn partitions(mut self) -> Vec<Partition<'a, S>> {
+    fn into_partitions(mut self) -> Vec<Partition<'a, S>> {
         self.objects.sort_by_key(|object| object.key);
         let objects = self.objects.into_iter();
-        objects.map(ObjectEntries::partition).collect()
+        objects.map(ObjectEntries::into_partition).collect()
     }
 }
 
 impl<'a, S: Spec> ObjectEntries<'a, S> {
-    fn partition(self) -> Partition<'a, S> {
+    fn into_partition(self) -> Partition<'a, S> {
         let key = self.key.map(str::to_owned);
         match self.is_in_order {
             true => Partition {

@@ -66,7 +66,7 @@ impl<'a, S: Spec> ConflictFinder<'a, S> {
             if S::grows_by(&later.op, value, seen) {
                 continue;
             }
-            let writes = self.writes.get_or_insert_with(|| Writes::of(self.entries));
+            let writes = self.writes.get_or_insert_with(|| Writes::from_entries(self.entries));
             if writes.has_opaque {
                 return None;
             }
@@ -111,7 +111,7 @@ struct Write {
 }
 
 impl Writes {
-    fn of<S: Spec>(entries: &[&Entry<S>]) -> Self {
+    fn from_entries<S: Spec>(entries: &[&Entry<S>]) -> Self {
         let mut writes = Self::default();
         for entry in entries {
             let value = match entry.class() {
@@ -182,7 +182,7 @@ mod tests {
                 end,
             })
             .collect();
-        let writes = Writes::of(&entries.iter().collect::<Vec<_>>());
+        let writes = Writes::from_entries(&entries.iter().collect::<Vec<_>>());
         for (from, until) in (0..100).flat_map(|from| (from..100).map(move |until| (from, until))) {
             let mut found: Vec<&Value> = writes.values_written_between(from, until).collect();
             let mut expected: Vec<Value> = Vec::new();

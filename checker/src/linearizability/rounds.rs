@@ -22,7 +22,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use super::greedy::Stuck;
-use super::keys::processors;
+use super::keys::cpu_count;
 use super::{
     Answer, CertificateError, Entry, HardSpot, Linearization, Partition, Search, Wgl, chain, elements, greedy, queues,
     window, zones,
@@ -65,7 +65,7 @@ pub enum Decision {
 
 impl Decision {
     /// Turns the response of an engine into a decision, after replaying its order.
-    fn of<S: Spec>(entries: &[&Entry<S>], answer: Answer) -> Self {
+    fn from_engine_result<S: Spec>(entries: &[&Entry<S>], answer: Answer) -> Self {
         match answer {
             Answer::Linearizable(order) => {
                 Linearization::new(entries, order).map_or_else(Self::Refuted, Self::Linearizable)
@@ -232,7 +232,7 @@ fn search_in_rounds(
     let mut steps = FIRST_ROUND_STEPS;
     while !searches.is_empty() && (is_first_round || !decided.illegal) && limit.is_none() {
         let held = searches.iter().map(PartitionSearch::memory_bytes);
-        let round = Round {
+        let round = SearchRound {
             steps,
             held: AtomicU64::new(held.fold(0, u64::saturating_add)),
         };
@@ -241,7 +241,7 @@ fn search_in_rounds(
             &mut searches.into_iter(),
             use_threads,
             budget,
-            &|search, budget: &mut Budget| round.resume(search, budget),
+            &|search, budget: &mut Budget| round.resume_search(search, budget),
         );
 
         sort_by_number(&mut progress, |(index, _)| *index as u64);
@@ -265,7 +265,7 @@ fn search_in_rounds(
         if search.steps() > 0 {
             decided.engines.insert(Engine::DepthFirst);
         }
-        decided.decisions[search.index] = Some(search.unknown(limit));
+        decided.decisions[search.index] = Some(search.unknown_decision(limit));
     }
 
     Decisions {
@@ -344,7 +344,7 @@ impl<'a> PartitionSearch<'a> {
     }
 
     /// Returns the decision on a search that was stopped, by `limit` or because another partition is illegal.
-    fn unknown(&self, limit: Option<Limit>) -> Decision {
+    fn unknown_decision(&self, limit: Option<Limit>) -> Decision {
         let at_first = HardSpot {
             blocked: self.blocked,
             ..HardSpot::default()
@@ -358,7 +358,7 @@ impl<'a> PartitionSearch<'a> {
 }
 
 /// A round of all searches.
-struct Round {
+struct SearchRound {
     /// Steps for each partition, unless its length requires more.
     steps: u64,
     /// The memory that all searches hold, in bytes.
@@ -376,8 +376,8 @@ enum RoundResult<'a> {
 /// Maximum memory that a search takes for a step or an operation, in bytes, roughly.
 const BYTES_EACH: u64 = 512;
 
-impl Round {
-    fn steps(&self, search: &PartitionSearch<'_>) -> u64 {
+impl SearchRound {
+    fn step_allowance(&self, search: &PartitionSearch<'_>) -> u64 {
         self.steps.max(first_round_steps(search.partition.entries.len()))
     }
 
@@ -387,30 +387,33 @@ impl Round {
         // The search of a part of the history may take as many.
         let steps = searches
             .iter()
-            .map(|search| 2 * self.steps(search))
+            .map(|search| 2 * self.step_allowance(search))
             .fold(0, u64::saturating_add);
         let bytes = steps.saturating_add(operations as u64).saturating_mul(BYTES_EACH);
         let held = self.held.load(Ordering::Relaxed).saturating_add(bytes);
         operations >= PARALLEL_OPERATIONS_MIN && budget.steps_left() > steps && budget.reached(held).is_none()
     }
 
-    fn resume<'a>(&self, mut search: PartitionSearch<'a>, budget: &mut Budget) -> (usize, RoundResult<'a>) {
+    fn resume_search<'a>(&self, mut search: PartitionSearch<'a>, budget: &mut Budget) -> (usize, RoundResult<'a>) {
         // Take this search's memory out of the total while it runs. It is added back only if the search is paused.
         let own = search.memory_bytes();
         let others = self.held.fetch_sub(own, Ordering::Relaxed).saturating_sub(own);
 
         let reached = match budget.reached(others.saturating_add(own)) {
             Some(limit) => Some(limit),
-            None => match search.advance(self.steps(&search), others, budget) {
+            None => match search.advance(self.step_allowance(&search), others, budget) {
                 Ok(Some(answer)) => {
                     return (
                         search.index,
-                        RoundResult::Finished(Decision::of(&search.partition.entries, answer)),
+                        RoundResult::Finished(Decision::from_engine_result(&search.partition.entries, answer)),
                     );
                 }
                 // Dropping this search frees its memory, so the other partitions can still be decided.
                 Err(Limit::Memory) => {
-                    return (search.index, RoundResult::Finished(search.unknown(Some(Limit::Memory))));
+                    return (
+                        search.index,
+                        RoundResult::Finished(search.unknown_decision(Some(Limit::Memory))),
+                    );
                 }
                 reached => reached.err(),
             },
@@ -433,7 +436,7 @@ fn map_in_parallel<T: Send, R: Send>(
     work: &(dyn Fn(T, &mut Budget) -> R + Sync),
 ) -> Vec<R> {
     let helpers = match use_threads {
-        true => processors() - 1,
+        true => cpu_count() - 1,
         false => 0,
     };
     if helpers == 0 {
@@ -497,7 +500,7 @@ fn decide_before_rounds<S: Spec>(
     let is_missing = || elements::missing(entries).map(|_| (Answer::NotLinearizable, Engine::Elements));
     let in_chain = || {
         Some((
-            chain::decide(entries)?.map_or(Answer::NotLinearizable, Answer::Linearizable),
+            chain::decide_grow_only_set(entries)?.map_or(Answer::NotLinearizable, Answer::Linearizable),
             Engine::Elements,
         ))
     };
@@ -516,7 +519,10 @@ fn decide_before_rounds<S: Spec>(
     let (order, steps) = greedy::walk(entries);
     budget.spend(steps);
     match order {
-        Ok(order) => Ok((Decision::of(entries, Answer::Linearizable(order)), Engine::Greedy)),
+        Ok(order) => Ok((
+            Decision::from_engine_result(entries, Answer::Linearizable(order)),
+            Engine::Greedy,
+        )),
         Err(stuck) if stuck.is_refuted => Ok((Decision::NotLinearizable, Engine::Lists)),
         Err(stuck) => decide_by_short_search(entries, stuck, budget)
             .or_else(|| refute_by_window(entries, stuck.blocked?, budget))
@@ -540,7 +546,7 @@ fn decide_by_short_search<S: Spec>(
     let mut search = Wgl::new(&partition);
     let answer = search.advance(SHORT_SEARCH_STEPS);
     budget.spend(search.steps());
-    Some((Decision::of(entries, answer?), Engine::DepthFirst))
+    Some((Decision::from_engine_result(entries, answer?), Engine::DepthFirst))
 }
 
 /// Tries the part of the history where the greedy linearization got stuck, for as many steps as a search gets in its

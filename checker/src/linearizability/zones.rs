@@ -38,7 +38,7 @@ use crate::spec::{Class, Spec};
 /// Decides these entries, which are in order of invocation; returns `None` if the precondition does not hold.
 pub fn decide<S: Spec>(entries: &[&Entry<S>]) -> Option<Answer<Linearization>> {
     let clusters = ValueClusters::new(entries)?;
-    match clusters.blocks().and_then(|blocks| order_blocks(&blocks)) {
+    match clusters.build_blocks().and_then(|blocks| order_blocks(&blocks)) {
         None => Some(Answer::NotLinearizable),
         Some(order) => Linearization::new(entries, order).ok().map(Answer::Linearizable),
     }
@@ -223,8 +223,8 @@ impl<'a, S: Spec> ValueClusters<'a, S> {
     }
 
     /// Returns the blocks; `None` if the operations of one of them have no legal order.
-    fn blocks(&self) -> Option<Blocks> {
-        let mut blocks = Blocks {
+    fn build_blocks(&self) -> Option<ValueBlocks> {
+        let mut blocks = ValueBlocks {
             blocks: Vec::new(),
             order: Vec::with_capacity(self.entries.len()),
         };
@@ -242,10 +242,10 @@ impl<'a, S: Spec> ValueClusters<'a, S> {
                 continue;
             }
 
-            let mut block = Block {
+            let mut block = ValueBlock {
                 begin: blocks.order.len(),
                 is_initial: value == INITIAL,
-                ..Block::default()
+                ..ValueBlock::default()
             };
             let mut at = value;
             while at != NONE {
@@ -254,7 +254,7 @@ impl<'a, S: Spec> ValueClusters<'a, S> {
                 let writer = [cluster.writer];
                 let writer = if cluster.writer == NONE { &[][..] } else { &writer[..] };
                 for stage in [writer, self.reads(at)] {
-                    if !block.add(stage, self.entries) {
+                    if !block.try_append_operations(stage, self.entries) {
                         return None;
                     }
                     blocks.order.extend_from_slice(stage);
@@ -273,15 +273,15 @@ impl<'a, S: Spec> ValueClusters<'a, S> {
 
 /// All blocks, each a range of one list.
 #[derive(Debug)]
-struct Blocks {
-    blocks: Vec<Block>,
+struct ValueBlocks {
+    blocks: Vec<ValueBlock>,
     /// Indexes of operations in the forced order of their block.
     order: Vec<u32>,
 }
 
 /// Values that every legal order keeps together.
 #[derive(Debug, Default)]
-struct Block {
+struct ValueBlock {
     /// The start of its operations in the list of all blocks.
     begin: usize,
     /// The end of its operations in that list.
@@ -294,10 +294,10 @@ struct Block {
     last_call: Option<u64>,
 }
 
-impl Block {
+impl ValueBlock {
     /// Adds operations that come after those in the block, in order of invocation. Returns false if one of them ended
     /// before another one began that must precede it.
-    fn add<S: Spec>(&mut self, stage: &[u32], entries: &[&Entry<S>]) -> bool {
+    fn try_append_operations<S: Spec>(&mut self, stage: &[u32], entries: &[&Entry<S>]) -> bool {
         let before = self.last_call;
         for &index in stage {
             let entry = &entries[index as usize];
@@ -324,11 +324,11 @@ impl Block {
 }
 
 /// Returns an order of all blocks; `None` if there is none.
-fn order_blocks(all: &Blocks) -> Option<Vec<u32>> {
+fn order_blocks(all: &ValueBlocks) -> Option<Vec<u32>> {
     let mut forward: Vec<(u64, u64)> = all
         .blocks
         .iter()
-        .filter_map(Block::zone)
+        .filter_map(ValueBlock::zone)
         .filter(|(first_end, last_call)| first_end < last_call)
         .collect();
     forward.sort_unstable();
@@ -338,7 +338,7 @@ fn order_blocks(all: &Blocks) -> Option<Vec<u32>> {
         return None;
     }
 
-    let mut ordered: Vec<(u64, &Block)> = Vec::with_capacity(all.blocks.len());
+    let mut ordered: Vec<(u64, &ValueBlock)> = Vec::with_capacity(all.blocks.len());
     for block in &all.blocks {
         // A block without operations needs no position.
         let Some((first_end, last_call)) = block.zone() else {

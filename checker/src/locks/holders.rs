@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{GuardedChange, text_field};
-use crate::explain::{Anomaly, client, seconds};
+use crate::explain::{Anomaly, describe_client, seconds};
 use crate::faults::Periods;
 
 /// A lease cannot expire within its time to live divided by this. The margin covers members whose clocks run fast.
@@ -112,7 +112,7 @@ impl<'a> Holders<'a> {
     }
 
     /// Returns the number of times that a lock was granted, and how many of those grants followed another one.
-    pub fn counts(&self) -> (usize, usize) {
+    pub fn grant_and_handover_counts(&self) -> (usize, usize) {
         let names: BTreeSet<&str> = self.all.iter().map(|holder| holder.name).collect();
         (self.all.len(), self.all.len() - names.len())
     }
@@ -135,7 +135,7 @@ impl<'a> Holders<'a> {
                     seconds(operation.invoked_ns)
                 );
                 let anomaly = Anomaly::new(AnomalyClass::WrongAnswer, [held.lock, unlock, index], sentence);
-                self.after_unlock.push(anomaly.on(Some(change.key)));
+                self.after_unlock.push(anomaly.with_key(Some(change.key)));
             }
             self.all[holder].changed = Some(index);
         } else if operation.ending == Ending::Ok
@@ -153,12 +153,12 @@ impl<'a> Holders<'a> {
             );
             let shown = held.lease.map(|(grant, _)| grant).into_iter().chain([held.lock, index]);
             let anomaly = Anomaly::new(AnomalyClass::LeaseEndedEarly, shown, sentence);
-            self.rejected_early.push(anomaly.on(Some(change.key)));
+            self.rejected_early.push(anomaly.with_key(Some(change.key)));
         }
     }
 
     /// Returns an anomaly for each holder that was granted a lock while another one held it.
-    pub fn overlaps(&self) -> Vec<Anomaly> {
+    pub fn find_overlapping_holders(&self) -> Vec<Anomaly> {
         let mut by_grant: Vec<&Holder> = self.all.iter().collect();
         by_grant.sort_by_key(|holder| self.operations[holder.lock].completed);
         // By name: the earlier holders that cannot have lost the lock yet.
@@ -191,7 +191,7 @@ impl<'a> Holders<'a> {
         let end = operation.completed.unwrap_or(Seq(u64::MAX));
         let is_alive = |(grant, until): (usize, u64)| {
             operation.completed_ns.is_some_and(|time| time < until)
-                && !self.clock_faults.overlap(self.operations[grant].invoked.0, end.0)
+                && !self.clock_faults.overlaps(self.operations[grant].invoked.0, end.0)
         };
         holder.unlock.is_none_or(|unlock| self.operations[unlock].invoked > end) && holder.lease.is_some_and(is_alive)
     }
@@ -216,7 +216,7 @@ impl<'a> Holders<'a> {
             "Two clients held {} at the same time. It was granted to {} at {}, while client {} \
              had held it since {} ({why}).",
             later.name,
-            client(granted),
+            describe_client(granted),
             self.format_end_time(later.lock),
             self.operations[earlier.lock].process,
             self.format_end_time(earlier.lock)
@@ -226,7 +226,7 @@ impl<'a> Holders<'a> {
             proof.into_iter().chain([earlier.lock, later.lock]),
             sentence,
         )
-        .on(Some(later.name))
+        .with_key(Some(later.name))
         .with_culprit(later.lock, "another client still held the lock".to_owned())
     }
 

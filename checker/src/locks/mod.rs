@@ -28,8 +28,8 @@ use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
 use crate::faults::{self, Periods};
 use crate::objects::check_paired_operations;
-use crate::requests::parse::Call;
-use crate::requests::{Format, History};
+use crate::requests::parse::KvCall;
+use crate::requests::{History, RequestFormat};
 use crate::sensitivity::{Mutation, Sensitivity, windows};
 use crate::spec::erased::reader;
 use crate::spec::{Fields, ParseOperation, Register};
@@ -46,9 +46,9 @@ pub const SUMMARY: &str = "locks are mutually exclusive and protect the data tha
 pub const TITLE: &str = "Locks are mutually exclusive and protect their data";
 
 /// The recorded form of the workload's requests on keys.
-const FORMAT: Format = Format {
+const FORMAT: RequestFormat = RequestFormat {
     parse: |operation| Ok(to_kv_request(operation)),
-    describe,
+    describe: describe_operation,
 };
 
 /// A change of a key that a lock guards.
@@ -90,13 +90,13 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         made,
         rejected,
         overwritten,
-    } = find_violations(events, &operations, &clock_faults(events))?;
-    let draw = |id| labelled(&operations[id], describe(&operations[id]));
-    let finding = |anomaly: Anomaly| anomaly.finding(SPECIFICATION, events, operations.len(), draw);
+    } = find_violations(events, &operations, &clock_fault_periods(events))?;
+    let draw = |id| labelled(&operations[id], describe_operation(&operations[id]));
+    let finding = |anomaly: Anomaly| anomaly.into_finding(SPECIFICATION, events, operations.len(), draw);
     let mut findings: Vec<_> = anomalies.into_iter().map(finding).collect();
     let by_values = findings
         .is_empty()
-        .then(|| check_values(events, &operations, options))
+        .then(|| check_guarded_registers(events, &operations, options))
         .transpose()?
         .flatten();
     findings.extend(by_values.iter().flat_map(|verdict| verdict.findings.clone()));
@@ -133,8 +133,8 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
 pub use check as judge;
 
 /// Returns the periods in which a member's clock was wrong, so that leases could expire at any time.
-fn clock_faults(events: &[Event]) -> Periods {
-    Periods::new(faults::spans(events, |kind| {
+fn clock_fault_periods(events: &[Event]) -> Periods {
+    Periods::new(faults::fault_intervals(events, |kind| {
         matches!(kind, FaultKind::ClockDrift | FaultKind::ClockJump)
     }))
 }
@@ -159,13 +159,13 @@ fn find_violations(
     twice.sort_by_key(|(_, same)| same[1]);
     let lost = twice
         .into_iter()
-        .map(|((_, key, expected), same)| lost_update(operations, key, expected, same));
-    let (granted, handed_over) = holders.counts();
+        .map(|((_, key, expected), same)| lost_update_anomaly(operations, key, expected, same));
+    let (granted, handed_over) = holders.grant_and_handover_counts();
     // If the store loses writes, it loses locks too, so that cause comes first.
-    let of_requests = History::new(events, operations, FORMAT)?.decide_sparse();
+    let of_requests = History::new(events, operations, FORMAT)?.find_sparse_history_violation();
     let kinds = [
         lost.collect(),
-        holders.overlaps(),
+        holders.find_overlapping_holders(),
         holders.after_unlock,
         holders.rejected_early,
     ];
@@ -193,7 +193,7 @@ fn find_violations(
 }
 
 /// Checks the guarded keys as registers if responses lack the revisions that the model needs; otherwise returns `None`.
-fn check_values(
+fn check_guarded_registers(
     events: &[Event],
     operations: &[Operation],
     options: &Options,
@@ -235,7 +235,7 @@ fn guarded_changes(operations: &[Operation]) -> Result<BTreeMap<usize, GuardedCh
         .collect();
     let mut changes = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
-        let fields = Fields::named(SPECIFICATION, operation);
+        let fields = Fields::with_specification_name(SPECIFICATION, operation);
         let input = &operation.input;
         match operation.function.as_str() {
             "change" => {}
@@ -268,7 +268,7 @@ fn guarded_changes(operations: &[Operation]) -> Result<BTreeMap<usize, GuardedCh
 }
 
 /// Returns the anomaly of guarded changes that were built on the same value.
-fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[usize]) -> Anomaly {
+fn lost_update_anomaly(operations: &[Operation], key: &str, expected: &Value, same: &[usize]) -> Anomaly {
     let [first, second] = [&operations[same[0]], &operations[same[1]]];
     let sentence = format!(
         "Two holders of the same lock both updated {key} from {expected}: to {} through {} at {}, and to {} \
@@ -280,21 +280,21 @@ fn lost_update(operations: &[Operation], key: &str, expected: &Value, same: &[us
         second.node,
         seconds(second.invoked_ns)
     );
-    Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).on(Some(key))
+    Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).with_key(Some(key))
 }
 
 /// Translates an operation to a request of the key-value API. The guard of a change is checked by `holders`.
-fn to_kv_request(operation: &Operation) -> Option<Call> {
+fn to_kv_request(operation: &Operation) -> Option<KvCall> {
     let key = operation.input.get("key")?.as_text()?;
     Some(match operation.function.as_str() {
-        "look" => Call::get(
+        "look" => KvCall::get(
             operation,
             key,
             (!operation.output.is_null()).then(|| format_unquoted(&operation.output)),
         ),
-        "change" if !is_rejected(operation) => Call::put(operation, key, format_field(&operation.input, "value"), 0),
-        "change" | "read" => Call::exists(operation, key, None),
-        "write" => Call::put(operation, key, String::new(), 0),
+        "change" if !is_rejected(operation) => KvCall::put(operation, key, format_field(&operation.input, "value"), 0),
+        "change" | "read" => KvCall::existence_read(operation, key, None),
+        "write" => KvCall::put(operation, key, String::new(), 0),
         _ => return None,
     })
 }
@@ -304,7 +304,7 @@ fn is_rejected(change: &Operation) -> bool {
 }
 
 /// Describes an operation with its response in one line.
-fn describe(operation: &Operation) -> String {
+fn describe_operation(operation: &Operation) -> String {
     let input = &operation.input;
     let output = &operation.output;
     let key = text_field(input, "key");
@@ -346,9 +346,13 @@ fn format_unquoted(value: &Value) -> String {
 }
 
 /// Measures sensitivity. A window keeps only the reads of values that were written in it.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
+pub(crate) fn measure_sensitivity(
+    events: &[Event],
+    each: usize,
+    _: &Options,
+) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
-    let clock_faults = clock_faults(events);
+    let clock_faults = clock_fault_periods(events);
     let is_violated = |window: &[Operation]| {
         let written: BTreeSet<&Value> = window.iter().filter_map(|one| one.input.get("value")).collect();
         let is_explained =
@@ -362,14 +366,14 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
             inject_stale_reads(window, usize::MAX)
         }),
     ];
-    let window = |at| windows::around(&operations, at).to_vec();
-    windows::measure(operations.len(), each, &window, &errors, &is_violated)
+    let window = |at| windows::window_containing(&operations, at).to_vec();
+    windows::measure_in_windows(operations.len(), each, &window, &errors, &is_violated)
 }
 
 /// Makes up to `reads` reads of an acknowledged change return the value before it. The next change builds on that.
 fn inject_stale_reads(window: &mut [Operation], reads: usize) -> Option<()> {
     let is_guarded = |one: &Operation| one.input.get("lock").is_some() && !is_rejected(one);
-    let change = &window[windows::find(window, is_guarded)?].input;
+    let change = &window[windows::find_injection_site(window, is_guarded)?].input;
     let old = change.get("expect")?.clone();
     let new = change.get("value")?.clone();
     let looks = window

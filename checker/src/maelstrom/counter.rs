@@ -10,7 +10,7 @@ use itertools::Itertools as _;
 use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
-use super::replicas::{self, Loss, Replicated};
+use super::replicas::{self, FinalReadViolation, ReplicatedObject};
 use super::{Guarantee, History, Violations, precedes, written_value};
 use crate::spec::{Fields, ParseOperation};
 
@@ -39,7 +39,7 @@ impl<const SHRINKS: bool> Guarantee for MaelstromCounter<SHRINKS> {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        replicas::check::<Counter>(Self::NAME, Self::MUST_AGREE, history, found)
+        replicas::check_replicated_object::<Counter>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn make_lost_write(operation: &Operation) -> Option<Operation> {
@@ -57,11 +57,11 @@ fn additions<'a>(history: &History<'a>) -> impl Iterator<Item = &'a Operation> {
     history.writes().filter(|add| add.ending != Ending::Fail)
 }
 
-impl Replicated for Counter {
+impl ReplicatedObject for Counter {
     const EVENTUAL: (&'static str, &'static str) = ("eventual-counter", "an eventually consistent counter: add, read");
 
     fn validate(specification: &'static str, operation: &Operation) -> Result<(), ParseOperation> {
-        let fields = Fields::named(specification, operation);
+        let fields = Fields::with_specification_name(specification, operation);
         match operation.function.as_str() {
             "add" if fields.value()?.as_int().is_none() => Err(fields.wrong_input("an integer as \"value\"")),
             "read" if !matches!(operation.output, Value::Int(_) | Value::Null) => {
@@ -75,8 +75,8 @@ impl Replicated for Counter {
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>) {
         let adds = additions(history).collect_vec();
         let mut later = adds.iter();
-        let mut sums = PossibleSums::of(history, |_| None);
-        for read in history.successful("read") {
+        let mut sums = PossibleSums::from_history(history, |_| None);
+        for read in history.successful_operations("read") {
             for add in later.peeking_take_while(|add| add.invoked < read.invoked) {
                 sums.add_optional(parse_amount(written_value(add)));
             }
@@ -106,12 +106,13 @@ impl Replicated for Counter {
         }
     }
 
-    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<FinalReadViolation<'a>> {
         let is_ok = |add: &Operation| add.ending == Ending::Ok;
-        let possible = PossibleSums::of(history, |_| Some(false));
-        let after_all = PossibleSums::of(history, |add| Some(is_ok(add)));
+        let possible = PossibleSums::from_history(history, |_| Some(false));
+        let after_all = PossibleSums::from_history(history, |add| Some(is_ok(add)));
         // Additions that overlap the final reads need not be in all of them.
-        let overlapping = PossibleSums::of(history, |add| Some(is_ok(add) && add.completed <= history.finals_after));
+        let overlapping =
+            PossibleSums::from_history(history, |add| Some(is_ok(add) && add.completed <= history.finals_after));
         let last = additions(history)
             .filter(|add| is_ok(add))
             .max_by_key(|add| add.completed);
@@ -124,7 +125,7 @@ impl Replicated for Counter {
             };
             let sum = parse_amount(&read.output);
             // No loss explains an impossible sum, which `check_reads` reports.
-            (possible.contains(sum) && !sums.contains(sum)).then(|| Loss {
+            (possible.contains(sum) && !sums.contains(sum)).then(|| FinalReadViolation {
                 class: AnomalyClass::LostWrite,
                 operations: vec![read],
                 sentence: format!(
@@ -144,7 +145,7 @@ impl Replicated for Counter {
     }
 
     fn describe_pass(history: &History<'_>, final_reads: usize) -> String {
-        let sums = PossibleSums::of(history, |add| Some(add.ending == Ending::Ok));
+        let sums = PossibleSums::from_history(history, |add| Some(add.ending == Ending::Ok));
         format!(
             "all final reads ({}) returned the correct sum, {sums}",
             grouped(final_reads)
@@ -165,7 +166,7 @@ struct PossibleSums {
 
 impl PossibleSums {
     /// Returns the sums of a history's additions. `is_certain` returns `None` for those to leave out.
-    fn of(history: &History<'_>, is_certain: impl Fn(&Operation) -> Option<bool>) -> Self {
+    fn from_history(history: &History<'_>, is_certain: impl Fn(&Operation) -> Option<bool>) -> Self {
         fn gcd(one: i128, other: i128) -> i128 {
             if other == 0 { one.abs() } else { gcd(other, one % other) }
         }

@@ -7,7 +7,7 @@
 use tribunal_history::{AnomalyClass, Outcome};
 
 use super::{Guarantee, History, Violations};
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::spec::{Fields, ParseOperation};
 
 /// The guarantee of the `echo` workload.
@@ -20,24 +20,24 @@ impl Guarantee for Echo {
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
         if let Some(other) = history.operations.iter().find(|other| other.function != "echo") {
-            return Err(Fields::named(Self::NAME, other).wrong_function("echo"));
+            return Err(Fields::with_specification_name(Self::NAME, other).wrong_function("echo"));
         }
-        for echo in history.successful("echo") {
-            let sent = Fields::named(Self::NAME, echo).value()?;
+        for echo in history.successful_operations("echo") {
+            let sent = Fields::with_specification_name(Self::NAME, echo).value()?;
             // Maelstrom records the whole response, whose keys are keywords in EDN.
             let echoed = echo.output.get("echo").or(echo.output.get(":echo"));
             if echo.output != *sent && echoed != Some(sent) {
                 found.add(AnomalyClass::WrongAnswer, &[echo], || {
-                    let returned = brief(echoed.unwrap_or(&echo.output));
+                    let returned = abbreviate_value(echoed.unwrap_or(&echo.output));
                     format!(
                         "A request {} sent {}, but the node echoed {returned}.",
                         history.describe_location(echo),
-                        brief(sent)
+                        abbreviate_value(sent)
                     )
                 });
             }
         }
-        Ok(match history.successful("echo").count() {
+        Ok(match history.successful_operations("echo").count() {
             0 => (Outcome::Vacuous, "no request succeeded".to_owned()),
             count => (Outcome::Pass, format!("{count} of {count} came back unchanged")),
         })

@@ -14,13 +14,13 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
 use super::{Guarantee, History, NO_WRITES, Violations};
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::spec::{Fields, ParseOperation};
 
 /// The guarantee of the `listing` workload.
-pub(crate) struct Listing;
+pub(crate) struct ListingGuarantee;
 
-impl Guarantee for Listing {
+impl Guarantee for ListingGuarantee {
     const NAME: &'static str = "listing";
     const SUMMARY: &'static str = "a set whose reads are up to date, but need not be snapshots: add, remove, list";
     const PROPERTY: (&'static str, &'static str) = ("listing", "Listings reflect every earlier write and delete");
@@ -29,7 +29,7 @@ impl Guarantee for Listing {
         let mut elements: BTreeMap<&Value, ElementOperations<'a>> = BTreeMap::new();
         let mut reads = Vec::new();
         for &operation in &history.operations {
-            let fields = Fields::named(Self::NAME, operation);
+            let fields = Fields::with_specification_name(Self::NAME, operation);
             let earlier = match operation.function.as_str() {
                 "add" => elements.entry(fields.value()?).or_default().add.replace(operation),
                 "remove" => elements.entry(fields.value()?).or_default().remove.replace(operation),
@@ -50,12 +50,12 @@ impl Guarantee for Listing {
         }
         for (value, element) in &elements {
             if let Some(remove) = element.remove.filter(|_| !element.is_removed_after_add()) {
-                let fields = Fields::named(Self::NAME, remove);
+                let fields = Fields::with_specification_name(Self::NAME, remove);
                 return Err(fields.wrong_input("a value whose `add` has been acknowledged"));
             }
-            element.check(history, value, &reads, found);
+            element.check_reads(history, value, &reads, found);
         }
-        let count = |function| history.successful(function).count();
+        let count = |function| history.successful_operations(function).count();
         Ok(match history.missing_final_reads("list") {
             _ if count("add") == 0 => (Outcome::Vacuous, NO_WRITES.to_owned()),
             Some(reason) => (Outcome::Vacuous, reason),
@@ -91,14 +91,14 @@ impl<'a> ElementOperations<'a> {
     }
 
     /// Reports the first read that contradicts the element's other operations. `reads` are in order of invocation.
-    fn check(&self, history: &History<'a>, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
+    fn check_reads(&self, history: &History<'a>, value: &Value, reads: &[&'a Operation], found: &mut Violations<'a>) {
         let listings = || self.listed_by.iter().map(|index| reads[*index]);
         let mut report = |class, operations: &[&'a Operation], read: &Operation, text: &str| {
             let sentence = || {
                 format!(
                     "A listing {} {}.",
                     history.describe_location(read),
-                    text.replace("{}", &brief(value))
+                    text.replace("{}", &abbreviate_value(value))
                 )
             };
             found.add(class, operations, sentence);

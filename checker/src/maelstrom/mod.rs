@@ -17,10 +17,10 @@ use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation, Outcome, 
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::explain::{Anomaly, capitalize, client, labelled};
+use crate::explain::{Anomaly, capitalize, describe_client, labelled};
 use crate::sensitivity::{Caught, Mutation, Sensitivity};
 use crate::spec::ParseOperation;
-use crate::spec::fields::{key, key_in_sentence, label};
+use crate::spec::fields::{describe_with_result, key_in_sentence, operation_key};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model, with_unchecked_note};
 
 mod counter;
@@ -35,10 +35,10 @@ mod tests;
 
 pub(crate) use counter::{Counter, GCounter, PnCounter};
 pub(crate) use echo::Echo;
-pub(crate) use listing::Listing;
+pub(crate) use listing::ListingGuarantee;
 pub(crate) use log::{DurableLog, Kafka};
 pub(crate) use register::Register;
-pub(crate) use replicas::{EVENTUAL, Eventual, count_unconverged_keys};
+pub(crate) use replicas::{EVENTUAL, EventualConvergence, count_unconverged_keys};
 pub(crate) use set::{Broadcast, GSet, Set, find_phantom_elements};
 
 /// Most findings of one class.
@@ -91,7 +91,7 @@ struct FinalRead<'a> {
 
 impl<'a> History<'a> {
     /// Returns the history of each object, or one of everything unless `is_per_key`.
-    fn split(events: &[Event], operations: &'a [Operation], is_per_key: bool) -> Vec<Self> {
+    fn split_by_object(events: &[Event], operations: &'a [Operation], is_per_key: bool) -> Vec<Self> {
         let phases = events.iter().filter_map(|event| match event {
             Event::Phase(event) => Some((event.phase, event.seq)),
             _ => None,
@@ -102,7 +102,7 @@ impl<'a> History<'a> {
             || operations.iter().any(|operation| operation.node != NodeId::UNKNOWN);
         let mut objects: BTreeMap<&str, Vec<&Operation>> = BTreeMap::new();
         for operation in operations {
-            let key = if is_per_key { key(operation) } else { "" };
+            let key = if is_per_key { operation_key(operation) } else { "" };
             objects.entry(key).or_default().push(operation);
         }
         if objects.is_empty() {
@@ -127,7 +127,7 @@ impl<'a> History<'a> {
     fn node_or_client_name(&self, operation: &Operation) -> String {
         match self.has_nodes {
             true => operation.node.to_string(),
-            false => client(operation),
+            false => describe_client(operation),
         }
     }
 
@@ -179,15 +179,16 @@ impl<'a> History<'a> {
         format!("final read{of} {}", self.describe_location(read))
     }
 
-    fn of(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
+    fn operations_with_function(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
         let operations = self.operations.iter().copied();
         operations.filter(move |operation| {
             operation.function == function || function == "read" && operation.function == "get"
         })
     }
 
-    fn successful(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
-        self.of(function).filter(|operation| operation.ending == Ending::Ok)
+    fn successful_operations(&self, function: &'static str) -> impl DoubleEndedIterator<Item = &'a Operation> {
+        self.operations_with_function(function)
+            .filter(|operation| operation.ending == Ending::Ok)
     }
 
     fn is_final(&self, operation: &Operation) -> bool {
@@ -199,7 +200,7 @@ impl<'a> History<'a> {
     }
 
     /// Returns the last event of a write that did not fail.
-    fn last_write(&self) -> Option<Seq> {
+    fn last_write_seq(&self) -> Option<Seq> {
         let writes = self.writes().filter(|write| write.ending != Ending::Fail);
         writes.map(|write| write.completed.unwrap_or(write.invoked)).max()
     }
@@ -208,7 +209,7 @@ impl<'a> History<'a> {
     /// repeats its read of each node, and only the last one shows the final state.
     fn final_reads(&self, is_changing: impl Fn(&Operation, &Operation) -> bool) -> Vec<FinalRead<'a>> {
         if !self.has_nodes {
-            let reads = self.successful("read").filter(|read| self.is_final(read));
+            let reads = self.successful_operations("read").filter(|read| self.is_final(read));
             return reads
                 .map(|read| FinalRead {
                     read,
@@ -234,7 +235,10 @@ impl<'a> History<'a> {
     /// Returns the reason why the final reads, which have this function, do not cover every node.
     fn missing_final_reads(&self, function: &'static str) -> Option<String> {
         let mut has_responded = BTreeMap::new();
-        for read in self.of(function).filter(|read| self.is_final(read)) {
+        for read in self
+            .operations_with_function(function)
+            .filter(|read| self.is_final(read))
+        {
             *has_responded.entry(read.node).or_insert(false) |= read.ending == Ending::Ok;
         }
         let silent = has_responded.iter().filter(|(_, has_responded)| !**has_responded);
@@ -293,7 +297,7 @@ fn impossible_source_violation(write: Option<&Operation>, read: &Operation) -> O
 }
 
 /// Returns the anomaly that some of the `operations` show.
-fn anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], sentence: String) -> Anomaly {
+fn build_anomaly(operations: &[Operation], class: AnomalyClass, shown: &[&Operation], sentence: String) -> Anomaly {
     let index = |one: &&Operation| operations.partition_point(|other| other.invoked < one.invoked);
     Anomaly::new(class, shown.iter().map(index), sentence)
 }
@@ -379,11 +383,11 @@ impl<'a> Violations<'a> {
 }
 
 /// Checks a history against the guarantee `G`.
-pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_guarantee<G: Guarantee>(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     ensure_supported_model(&[Consistency::Invariant], G::NAME, options)?;
     let operations = pair(events)?;
     let mut found = Violations::default();
-    let objects = History::split(events, &operations, G::IS_PER_KEY);
+    let objects = History::split_by_object(events, &operations, G::IS_PER_KEY);
     let (mut outcome, mut detail) = check_objects::<G>(&objects, &mut found)?;
     if !found.counts.is_empty() {
         let mut counts = found.counts.iter().map(|(class, count)| format!("{count} × {class}"));
@@ -393,14 +397,14 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
     found.shown.sort_by_key(|(class, ..)| *class != AnomalyClass::LostWrite);
     let shown = found.shown.into_iter().take(options.findings_max);
     let findings = shown.map(|(class, shown, sentence)| {
-        let draw = |id| labelled(&operations[id], label(&operations[id]));
+        let draw = |id| labelled(&operations[id], describe_with_result(&operations[id]));
         let key = shown
             .first()
-            .map(|one| key(one))
+            .map(|one| operation_key(one))
             .filter(|key| G::IS_PER_KEY && !key.is_empty());
-        anomaly(&operations, class, &shown, sentence)
-            .on(key)
-            .finding(G::PROPERTY.0, events, operations.len(), draw)
+        build_anomaly(&operations, class, &shown, sentence)
+            .with_key(key)
+            .into_finding(G::PROPERTY.0, events, operations.len(), draw)
     });
     let has_result = |operation: &&Operation| !operation.output.is_null();
     let counted = HistoryVerdict::from_counts(G::NAME, Consistency::Invariant, &operations);
@@ -421,14 +425,14 @@ pub(crate) fn check<G: Guarantee>(events: &[Event], options: &Options) -> Result
 
 /// Injects up to `each` lost writes and as many false failures, and counts those that the final reads reveal. Of
 /// several objects, it takes the one with the most operations.
-pub(crate) fn sensitivity<G: Guarantee>(
+pub(crate) fn measure_sensitivity<G: Guarantee>(
     events: &[Event],
     each: usize,
     options: &Options,
 ) -> Result<Option<Sensitivity>, CheckError> {
     let budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let operations = pair(events)?;
-    let objects = History::split(events, &operations, G::IS_PER_KEY).into_iter();
+    let objects = History::split_by_object(events, &operations, G::IS_PER_KEY).into_iter();
     let Some(mut history) = objects.max_by_key(|object| object.operations.len()) else {
         return Ok(None);
     };
@@ -441,7 +445,7 @@ pub(crate) fn sensitivity<G: Guarantee>(
     if writes.is_empty() || each == 0 {
         return Ok(None);
     }
-    let mut caught = [Mutation::LostAcknowledgement, Mutation::FalseFailure].map(Caught::none);
+    let mut caught = [Mutation::LostAcknowledgement, Mutation::FalseFailure].map(Caught::new);
     for (index, twin) in writes.iter().step_by(writes.len().div_ceil(each)) {
         if budget.time_left().is_some_and(|left| left.is_zero()) {
             break;

@@ -7,15 +7,15 @@ use itertools::Itertools as _;
 use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, ProcessId, Value};
 
-use super::replicas::{Loss, Replicated};
+use super::replicas::{FinalReadViolation, ReplicatedObject};
 use super::{History, Violations, impossible_source_violation, is_read, may_have_written, precedes, written_value};
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::spec::{self, ParseOperation, Recorded as _};
 
 /// A replicated register.
 pub(crate) struct Register;
 
-impl Replicated for Register {
+impl ReplicatedObject for Register {
     const EVENTUAL: (&'static str, &'static str) = (
         "eventual-register",
         "eventually consistent registers under many keys: read, write, cas, delete",
@@ -34,18 +34,25 @@ impl Replicated for Register {
         let writes = history.writes().sorted_by_key(|write| !may_have_written(write)).rev();
         let writes: BTreeMap<&Value, &Operation> = writes.map(|write| (written_value(write), write)).collect();
 
-        for read in history.successful("read").filter(|read| !read.output.is_null()) {
+        for read in history
+            .successful_operations("read")
+            .filter(|read| !read.output.is_null())
+        {
             let write = writes.get(&read.output).copied();
             if let Some((class, why)) = impossible_source_violation(write, read) {
                 let shown = write.into_iter().chain([read]).collect_vec();
                 return found.add(class, &shown, || {
-                    format!("{} {}{why}.", history.describe_read_result(read), brief(&read.output))
+                    format!(
+                        "{} {}{why}.",
+                        history.describe_read_result(read),
+                        abbreviate_value(&read.output)
+                    )
                 });
             }
         }
     }
 
-    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<FinalReadViolation<'a>> {
         |read| find_superseding_write(history, read)
     }
 
@@ -62,7 +69,7 @@ impl Replicated for Register {
 }
 
 /// Finds an acknowledged write that had replaced the value of a final read.
-fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Option<Loss<'a>> {
+fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Option<FinalReadViolation<'a>> {
     // If a value has several sources, it is not known which of them a client saw.
     let value = &read.output;
     let sources = history
@@ -91,14 +98,14 @@ fn find_superseding_write<'a>(history: &History<'a>, read: &'a Operation) -> Opt
 
     let held = match value {
         Value::Null => "no value".to_owned(),
-        value => format!("{}, which that write had replaced", brief(value)),
+        value => format!("{}, which that write had replaced", abbreviate_value(value)),
     };
     let acknowledged = format!(
         "{} the value {}",
         history.describe_acknowledged_write(newer),
-        brief(written_value(newer))
+        abbreviate_value(written_value(newer))
     );
-    Some(Loss {
+    Some(FinalReadViolation {
         class: AnomalyClass::LostWrite,
         operations: seen
             .get(&newer.process)

@@ -11,20 +11,20 @@ use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Seq};
 
 use super::{FinalRead, Guarantee, History, NO_WRITES, Violations, is_read};
 use crate::spec::ParseOperation;
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 
 /// The id and the title of the property of the `eventual-*` specifications.
 pub(crate) const EVENTUAL: (&str, &str) = ("eventual", "Eventually consistent");
 
 /// What is wrong with a final read.
-pub(crate) struct Loss<'a> {
+pub(crate) struct FinalReadViolation<'a> {
     pub class: AnomalyClass,
     pub operations: Vec<&'a Operation>,
     pub sentence: String,
 }
 
 /// A kind of object with replicas.
-pub(crate) trait Replicated {
+pub(crate) trait ReplicatedObject {
     /// The name and the summary of its `eventual-*` specification.
     const EVENTUAL: (&'static str, &'static str);
 
@@ -35,7 +35,7 @@ pub(crate) trait Replicated {
     fn check_reads<'a>(history: &History<'a>, found: &mut Violations<'a>);
 
     /// Returns a function that finds the acknowledged writes that a final read does not reflect.
-    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>>;
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<FinalReadViolation<'a>>;
 
     /// Returns true if two reads show the same state.
     fn is_same(one: &Operation, other: &Operation) -> bool;
@@ -55,9 +55,9 @@ pub(crate) trait Replicated {
 }
 
 /// The guarantee that the replicas of an object converge.
-pub(crate) struct Eventual<R>(PhantomData<R>);
+pub(crate) struct EventualConvergence<R>(PhantomData<R>);
 
-impl<R: Replicated> Guarantee for Eventual<R> {
+impl<R: ReplicatedObject> Guarantee for EventualConvergence<R> {
     const NAME: &'static str = R::EVENTUAL.0;
     const SUMMARY: &'static str = R::EVENTUAL.1;
     const PROPERTY: (&'static str, &'static str) = EVENTUAL;
@@ -65,12 +65,12 @@ impl<R: Replicated> Guarantee for Eventual<R> {
     const MUST_AGREE: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        check::<R>(Self::NAME, Self::MUST_AGREE, history, found)
+        check_replicated_object::<R>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 }
 
 /// Checks one object; see [`Guarantee::check`].
-pub(super) fn check<'a, R: Replicated>(
+pub(super) fn check_replicated_object<'a, R: ReplicatedObject>(
     specification: &'static str,
     must_agree: bool,
     history: &History<'a>,
@@ -133,10 +133,13 @@ pub(super) fn check<'a, R: Replicated>(
 }
 
 /// Returns what is wrong if these reads show the final states of their nodes.
-fn find_convergence_violation<'a, R: Replicated>(history: &History<'a>, reads: &[&'a Operation]) -> Option<Loss<'a>> {
+fn find_convergence_violation<'a, R: ReplicatedObject>(
+    history: &History<'a>,
+    reads: &[&'a Operation],
+) -> Option<FinalReadViolation<'a>> {
     let loss = reads.iter().copied().find_map(R::losses(history));
 
-    let quiet = history.last_write();
+    let quiet = history.last_write_seq();
     let mut comparable = reads.iter().copied().filter(|read| Some(read.invoked) > quiet);
     let first = comparable.next();
     let Some((first, other)) =
@@ -149,10 +152,10 @@ fn find_convergence_violation<'a, R: Replicated>(history: &History<'a>, reads: &
         format!(
             "the {} returned {}",
             history.describe_final_read(read),
-            brief(&read.output)
+            abbreviate_value(&read.output)
         )
     });
-    let mut divergence = Loss {
+    let mut divergence = FinalReadViolation {
         class: AnomalyClass::MembersDiffer,
         operations: vec![first, other],
         sentence: format!("The replicas did not converge after the last write: {one}, but {two}."),
@@ -166,7 +169,7 @@ fn find_convergence_violation<'a, R: Replicated>(history: &History<'a>, reads: &
 
 /// Returns the last read of each node among those that began after all writes and before `end`.
 fn last_reads<'a>(history: &History<'a>, end: Seq) -> Vec<&'a Operation> {
-    let quiet = history.last_write();
+    let quiet = history.last_write_seq();
     let reads = history
         .operations
         .iter()
@@ -181,7 +184,7 @@ fn last_reads<'a>(history: &History<'a>, end: Seq) -> Vec<&'a Operation> {
 
 /// Returns true if a run saw the nodes of these final reads converge just before. It stops waiting at that point,
 /// although a store may still pick a stale replica for any single read.
-fn had_converged<R: Replicated>(history: &History<'_>, reads: &[&Operation]) -> bool {
+fn had_converged<R: ReplicatedObject>(history: &History<'_>, reads: &[&Operation]) -> bool {
     let Some((healed, end)) = history.healed.zip(history.finals_after) else {
         return false;
     };
@@ -195,8 +198,8 @@ fn had_converged<R: Replicated>(history: &History<'_>, reads: &[&Operation]) -> 
 }
 
 /// Returns the number of keys whose latest reads have not converged.
-pub(crate) fn count_unconverged_keys<R: Replicated>(operations: &[Operation]) -> usize {
-    let objects = History::split(&[], operations, true);
+pub(crate) fn count_unconverged_keys<R: ReplicatedObject>(operations: &[Operation]) -> usize {
+    let objects = History::split_by_object(&[], operations, true);
     objects
         .iter()
         .filter(|object| find_convergence_violation::<R>(object, &last_reads(object, Seq(u64::MAX))).is_some())

@@ -12,10 +12,10 @@ use itertools::Itertools as _;
 use tribunal_history::text::grouped;
 use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, Value};
 
-use super::replicas::{self, Loss, Replicated};
+use super::replicas::{self, FinalReadViolation, ReplicatedObject};
 use super::{Guarantee, History, Violations, impossible_source_violation, written_value};
 use crate::explain::Anomaly;
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::spec::{Fields, ParseOperation};
 
 /// A replicated set.
@@ -34,7 +34,7 @@ impl Guarantee for Broadcast {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
+        replicas::check_replicated_object::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn make_lost_write(operation: &Operation) -> Option<Operation> {
@@ -49,7 +49,7 @@ impl Guarantee for GSet {
     const IS_PER_KEY: bool = true;
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        replicas::check::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
+        replicas::check_replicated_object::<Set>(Self::NAME, Self::MUST_AGREE, history, found)
     }
 
     fn make_lost_write(operation: &Operation) -> Option<Operation> {
@@ -66,7 +66,7 @@ fn elements(read: &Operation) -> &[Value] {
 
 /// Returns the word for the elements of this set.
 fn element_noun(history: &History<'_>) -> &'static str {
-    if history.of("broadcast").next().is_some() {
+    if history.operations_with_function("broadcast").next().is_some() {
         "message"
     } else {
         "element"
@@ -82,11 +82,11 @@ fn acknowledged_elements<'a>(history: &History<'a>) -> Vec<(&'a Value, &'a Opera
     adds
 }
 
-impl Replicated for Set {
+impl ReplicatedObject for Set {
     const EVENTUAL: (&'static str, &'static str) = ("eventual-set", "an eventually consistent set: add, read");
 
     fn validate(specification: &'static str, operation: &Operation) -> Result<(), ParseOperation> {
-        let fields = Fields::named(specification, operation);
+        let fields = Fields::with_specification_name(specification, operation);
         match (operation.function.as_str(), specification == Broadcast::NAME) {
             ("broadcast", true) | ("add" | "insert" | "write", false) => fields.value().map(drop),
             ("read", _) if operation.output.as_elements().is_some() || operation.output.is_null() => Ok(()),
@@ -102,7 +102,7 @@ impl Replicated for Set {
         let adds: BTreeMap<&Value, &Operation> = adds.map(|add| (written_value(add), add)).collect();
 
         let mut reported = BTreeSet::new();
-        for read in history.successful("read") {
+        for read in history.successful_operations("read") {
             for (copies, element) in elements(read).iter().sorted().dedup_with_count() {
                 let add = adds.get(element).copied();
                 let duplicate = (copies > 1).then_some((AnomalyClass::DuplicateElements, " twice in one read"));
@@ -115,7 +115,7 @@ impl Replicated for Set {
                             "{} {} {}{why}.",
                             history.describe_read_result(read),
                             element_noun(history),
-                            brief(element)
+                            abbreviate_value(element)
                         )
                     });
                 }
@@ -123,7 +123,7 @@ impl Replicated for Set {
         }
     }
 
-    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<Loss<'a>> {
+    fn losses<'a>(history: &History<'a>) -> impl Fn(&'a Operation) -> Option<FinalReadViolation<'a>> {
         let acknowledged = acknowledged_elements(history);
         let noun = element_noun(history);
         move |read| {
@@ -136,12 +136,12 @@ impl Replicated for Set {
             let sentence = format!(
                 "{} {noun} {}, but the {} does not contain it. That read is missing {} of {} acknowledged {noun}s.",
                 history.describe_acknowledged_write(add),
-                brief(element),
+                abbreviate_value(element),
                 history.describe_final_read(read),
                 grouped(1 + lost.count()),
                 grouped(acknowledged.len())
             );
-            Some(Loss {
+            Some(FinalReadViolation {
                 class: AnomalyClass::LostWrite,
                 operations: vec![add, read],
                 sentence,
@@ -163,28 +163,28 @@ impl Replicated for Set {
             element_noun(history),
             grouped(acknowledged_elements(history).len()),
             grouped(final_reads),
-            stable_latencies(history)
+            format_stable_latencies(history)
         )
     }
 }
 
 /// Returns for each key the first read that has an element twice, or one that no client had added.
 pub(crate) fn find_phantom_elements(operations: &[Operation]) -> BTreeMap<&str, Anomaly> {
-    let objects = History::split(&[], operations, true);
+    let objects = History::split_by_object(&[], operations, true);
     let invented = objects.iter().filter_map(|object| {
         let mut found = Violations::default();
         Set::check_reads(object, &mut found);
         let (class, shown, sentence) = found.shown.into_iter().next()?;
-        Some((object.key, super::anomaly(operations, class, &shown, sentence)))
+        Some((object.key, super::build_anomaly(operations, class, &shown, sentence)))
     });
     invented.collect()
 }
 
 /// Formats quantiles of the time from when an element was known to exist until the last read without it began, as
 /// Jepsen's `set-full` checker does.
-fn stable_latencies(history: &History<'_>) -> String {
+fn format_stable_latencies(history: &History<'_>) -> String {
     let read = history
-        .successful("read")
+        .successful_operations("read")
         .flat_map(|read| elements(read).iter().map(move |element| (element, read)));
     let mut known_ns: BTreeMap<&Value, u64> = BTreeMap::new();
     for (element, by) in acknowledged_elements(history).into_iter().chain(read) {
@@ -195,7 +195,7 @@ fn stable_latencies(history: &History<'_>) -> String {
     let mut pending = known_ns.into_iter().collect_vec();
     let mut latencies_ms = Vec::new();
     // An element stays pending only while reads have it, so the cost is linear in the size of the reads.
-    for read in history.successful("read").rev() {
+    for read in history.successful_operations("read").rev() {
         let seen: BTreeSet<&Value> = elements(read).iter().collect();
         let absent = pending.extract_if(.., |(value, _)| !seen.contains(value));
         latencies_ms.extend(absent.map(|(_, known_ns)| read.invoked_ns.saturating_sub(known_ns) / 1_000_000));

@@ -50,7 +50,7 @@ fn events(rows: &[Row<'_>]) -> Vec<Event> {
 
 /// Returns the outcome of a history and the classes of its findings.
 fn check_history<G: Guarantee>(rows: &[Row<'_>]) -> (Outcome, Vec<AnomalyClass>) {
-    let result = check::<G>(&events(rows), &Options::default()).expect("a well-formed history");
+    let result = check_guarantee::<G>(&events(rows), &Options::default()).expect("a well-formed history");
     let classes = result.findings.iter().map(|finding| finding.class);
     (result.outcome, classes.collect())
 }
@@ -95,7 +95,7 @@ fn only_final_reads_must_have_every_message() {
 }
 
 #[test]
-fn untested_set_does_not_pass() {
+fn broadcast_without_writes_or_final_reads_does_not_pass() {
     let outcome = |rows: &[Row<'_>]| check_history::<Broadcast>(rows).0;
     assert_eq!(outcome(&[FINAL, read(1, "[]")]), Outcome::Vacuous);
     assert_eq!(outcome(&[ONE, read(1, "[1]"), FINAL]), Outcome::Vacuous);
@@ -111,7 +111,7 @@ fn untested_set_does_not_pass() {
 #[test]
 fn stable_latencies_end_at_the_last_stale_read() {
     let rows = [ONE, TWO, read(2, "[2]"), read(2, "[2]"), FINAL, read(2, "[1,2]")];
-    let result = check::<Broadcast>(&events(&rows), &Options::default()).expect("a well-formed history");
+    let result = check_guarantee::<Broadcast>(&events(&rows), &Options::default()).expect("a well-formed history");
     let expected = "stable-latencies {0 0, 0.5 6, 0.95 6, 0.99 6, 1 6} ms";
     assert!(result.detail.ends_with(expected), "{}", result.detail);
 }
@@ -146,7 +146,7 @@ fn a_counter_may_omit_only_indeterminate_additions() {
 }
 
 #[test]
-fn an_echo_equals_its_request() {
+fn echo_response_must_equal_request() {
     let echo = |response| check_history::<Echo>(&[(1, "echo", r#"{"value":"a"}"#, Ok, response)]);
     assert_eq!(echo(r#""a""#), PASS);
     assert_eq!(echo(r#""b""#), violation(WrongAnswer));
@@ -236,7 +236,7 @@ fn offsets_follow_the_order_of_sends() {
         std::mem::swap(&mut second.seq, &mut first.seq);
         std::mem::swap(&mut second.time_ns, &mut first.time_ns);
     }
-    let result = check::<DurableLog>(&overlapping, &Options::default());
+    let result = check_guarantee::<DurableLog>(&overlapping, &Options::default());
     assert_eq!(result.expect("a well-formed history").outcome, Outcome::Pass);
 }
 
@@ -306,7 +306,7 @@ fn accepts_jepsen_log_format() {
 
 #[test]
 fn each_element_of_a_listing_appears_and_disappears_once() {
-    let listing = check_history::<Listing>;
+    let listing = check_history::<ListingGuarantee>;
     let add = |ending| (1, "add", r#"{"value":1}"#, ending, "null");
     let remove = |ending| (1, "remove", r#"{"value":1}"#, ending, "null");
     let list = |result| (2, "list", "null", Ok, result);
@@ -335,7 +335,7 @@ fn each_element_of_a_listing_appears_and_disappears_once() {
 #[test]
 fn injected_errors_are_caught_unless_indeterminate_writes_hide_them() {
     fn detection_counts<G: Guarantee>(rows: &[Row<'_>]) -> Vec<(usize, usize)> {
-        let result = sensitivity::<G>(&events(rows), 20, &Options::default());
+        let result = measure_sensitivity::<G>(&events(rows), 20, &Options::default());
         let kinds = result.expect("a well-formed history").expect("it has writes").caught;
         kinds.iter().map(|kind| (kind.caught, kind.tried)).collect()
     }

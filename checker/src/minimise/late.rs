@@ -8,20 +8,20 @@
 
 use crate::linearizability::initial;
 use crate::online::configurations::Configurations;
-use crate::online::delayed::Object as _;
+use crate::online::delayed::ObjectChecker as _;
 use crate::spec::Erased;
 use crate::spec::erased::Entry;
 
 /// A starting point: the state, and the operations that follow.
 #[derive(Clone, Debug)]
-pub struct LateStart {
+pub struct SuffixStart {
     pub start: Erased,
     pub entries: Vec<Entry>,
 }
 
 /// Returns the last starting points that leave at least `least` entries that certainly changed something: one with any
 /// state, then one with the initial state, as far as there are any. The entries are in order of their calls.
-pub fn late_starting_points(entries: &[Entry], least: usize) -> Vec<LateStart> {
+pub fn suffix_starting_points(entries: &[Entry], least: usize) -> Vec<SuffixStart> {
     let fresh: Erased = initial(entries);
     let calls = entries
         .iter()
@@ -44,10 +44,10 @@ pub fn late_starting_points(entries: &[Entry], least: usize) -> Vec<LateStart> {
             }
             continue;
         }
-        if followed.ended(entry.call).is_err() {
+        if followed.on_operation_ended(entry.call).is_err() {
             break;
         }
-        if let Some((state, left)) = followed.only() {
+        if let Some((state, left)) = followed.sole_configuration() {
             let called_at = |call: &u64| &entries[entries.partition_point(|entry| entry.call < *call)];
             if left.iter().filter(|call| changed(called_at(call))).count() + to_come >= least {
                 if *state == fresh {
@@ -60,7 +60,7 @@ pub fn late_starting_points(entries: &[Entry], least: usize) -> Vec<LateStart> {
     let late = latest.into_iter().flatten().map(|(moment, left, start)| {
         let entries = entries.iter();
         let entries = entries.filter(|entry| entry.call > moment || left.contains(&entry.call));
-        LateStart {
+        SuffixStart {
             start,
             entries: entries.cloned().collect(),
         }

@@ -13,14 +13,14 @@ use std::collections::BTreeSet;
 use itertools::Itertools;
 use tribunal_history::Value;
 
-use super::{Prover, drop_removable_entries};
+use super::{IllegalityProver, drop_removable_entries};
 use crate::spec::Class;
 use crate::spec::erased::Entry;
-use crate::tokens::{Tokens, is_string_operation};
+use crate::tokens::{StringTokens, is_string_operation};
 
 /// Returns the entries with few of their reads, and without most operations whose tokens are not in these. Returns all
 /// of them if any operation is neither a read nor a change of a string.
-pub fn drop_unobserved_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
+pub fn drop_unobserved_writes(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
     if !entries.iter().all(|entry| is_string_operation(&entry.class())) {
         return entries;
     }
@@ -34,14 +34,14 @@ pub fn drop_unobserved_writes(prover: &mut Prover, entries: Vec<Entry>) -> Vec<E
 
 /// Returns the entries with as few of the appended tokens as possible. Returns all of them if the reads cannot be split
 /// into tokens: one token is a prefix of another, or an operation is neither a read nor a change of a string.
-pub fn drop_tokens(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
-    let Some(tokens) = Tokens::of(&entries) else {
+pub fn drop_tokens(prover: &mut IllegalityProver, entries: Vec<Entry>) -> Vec<Entry> {
+    let Some(tokens) = StringTokens::from_entries(&entries) else {
         return entries;
     };
     let added = tokens.append_only_tokens();
     let build = |kept: &[String]| {
         let dropped = added.iter().filter(|token| !kept.contains(token));
-        tokens.without(&entries, &dropped.map(String::as_str).collect())
+        tokens.entries_without_tokens(&entries, &dropped.map(String::as_str).collect())
     };
     // The violation may be a read that does not consist of tokens.
     if !prover.proves_illegal(&build(&added)) {
@@ -52,7 +52,7 @@ pub fn drop_tokens(prover: &mut Prover, entries: Vec<Entry>) -> Vec<Entry> {
 
 /// Returns the string that the operation read, if it did.
 fn read_result(entry: &Entry) -> Option<String> {
-    entry.class().string_read()
+    entry.class().into_read_string()
 }
 
 /// Returns whether the operation wrote or appended something that is in none of the strings. An empty write is always

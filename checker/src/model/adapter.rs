@@ -15,7 +15,7 @@ use tribunal_history::{Operation, Value};
 use super::Model;
 use super::history::{History, NAME};
 use crate::spec::erased::{self, Reader};
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::spec::{Class, Erased, ParseOperation, Spec, fingerprint_of};
 
 /// Maximum number of states or results in a description.
@@ -41,14 +41,14 @@ impl<M> SharedModel<M> {
 
 /// An operation of a model.
 #[derive(Clone)]
-pub(super) struct Step<M: Model> {
+pub(super) struct ModelOperation<M: Model> {
     pub shared: Arc<SharedModel<M>>,
     pub op: M::Op,
     key: Option<String>,
     is_read: bool,
 }
 
-impl<M: Model> Step<M> {
+impl<M: Model> ModelOperation<M> {
     /// Creates a step that is neither partitioned nor declared a read.
     pub fn new(shared: &Arc<SharedModel<M>>, op: M::Op) -> Self {
         let shared = Arc::clone(shared);
@@ -71,14 +71,14 @@ pub(super) struct PossibleStates<M: Model> {
 }
 
 impl<M: Model> PossibleStates<M> {
-    pub fn initial_of(shared: &Arc<SharedModel<M>>) -> Self {
+    pub fn from_initial_state(shared: &Arc<SharedModel<M>>) -> Self {
         Self {
             shared: Some(Arc::clone(shared)),
             all: vec![shared.model.initial()],
         }
     }
 
-    fn outcomes(&self, step: &Step<M>, recorded: Option<&M::Ret>) -> Vec<(M::State, M::Ret)> {
+    fn outcomes(&self, step: &ModelOperation<M>, recorded: Option<&M::Ret>) -> Vec<(M::State, M::Ret)> {
         let mut outcomes = Vec::with_capacity(1);
         for state in &self.all {
             step.shared.model.outcomes(state, &step.op, recorded, &mut outcomes);
@@ -88,7 +88,12 @@ impl<M: Model> PossibleStates<M> {
 
     /// Moves to those `outcomes` that have the result `ret`, or to all if there is none. Returns false, and stays where
     /// it is, if no outcome is left.
-    fn advance(&mut self, step: &Step<M>, mut outcomes: Vec<(M::State, M::Ret)>, ret: Option<&M::Ret>) -> bool {
+    fn advance(
+        &mut self,
+        step: &ModelOperation<M>,
+        mut outcomes: Vec<(M::State, M::Ret)>,
+        ret: Option<&M::Ret>,
+    ) -> bool {
         outcomes.retain(|(_, result)| ret.is_none_or(|ret| ret == result));
         if outcomes.is_empty() {
             return false;
@@ -107,19 +112,19 @@ impl<M: Model> PossibleStates<M> {
     }
 
     /// Returns `recorded` if the model allows it here, otherwise a result that it allows, if there is one.
-    pub fn expected(&self, step: &Step<M>, recorded: &M::Ret) -> Option<M::Ret> {
+    pub fn expected_result(&self, step: &ModelOperation<M>, recorded: &M::Ret) -> Option<M::Ret> {
         let results = self.outcomes(step, Some(recorded)).into_iter().map(|(_, ret)| ret);
         results.find_or_first(|ret| ret == recorded)
     }
 
     /// Takes a step with a known or unknown result. Returns false, and changes nothing, if the model does not allow it.
-    pub fn take(&mut self, step: &Step<M>, ret: Option<&M::Ret>) -> bool {
+    pub fn try_step(&mut self, step: &ModelOperation<M>, ret: Option<&M::Ret>) -> bool {
         let outcomes = self.outcomes(step, ret);
         self.advance(step, outcomes, ret)
     }
 
     /// Takes a step, and returns one of its results; none if it is impossible here.
-    pub fn take_any(&mut self, step: &Step<M>) -> Option<M::Ret> {
+    pub fn step_with_any_result(&mut self, step: &ModelOperation<M>) -> Option<M::Ret> {
         let outcomes = self.outcomes(step, None);
         let ret = outcomes.first().map(|(_, ret)| ret.clone());
         self.advance(step, outcomes, None);
@@ -144,34 +149,34 @@ fn join_with_or(descriptions: impl Iterator<Item = String>) -> String {
 /// Shortens a description to its end, where states that grow differ.
 pub(super) fn truncate_start(text: String) -> String {
     let text = Value::Text(text);
-    match (brief(&text), text) {
+    match (abbreviate_value(&text), text) {
         (short, Value::Text(text)) if !short.starts_with('…') => text,
         (short, _) => short,
     }
 }
 
 impl<M: Model> Spec for PossibleStates<M> {
-    type Op = Step<M>;
+    type Op = ModelOperation<M>;
     /// None is the result of an operation that is impossible.
     type Ret = Option<M::Ret>;
 
-    fn initial(step: &Step<M>) -> Self {
-        Self::initial_of(&step.shared)
+    fn initial(step: &ModelOperation<M>) -> Self {
+        Self::from_initial_state(&step.shared)
     }
 
-    fn invoke(&mut self, step: &Step<M>) -> Self::Ret {
-        self.take_any(step)
+    fn invoke(&mut self, step: &ModelOperation<M>) -> Self::Ret {
+        self.step_with_any_result(step)
     }
 
-    fn is_valid_step(&mut self, step: &Step<M>, ret: &Self::Ret) -> bool {
-        ret.is_some() && self.take(step, ret.as_ref())
+    fn is_valid_step(&mut self, step: &ModelOperation<M>, ret: &Self::Ret) -> bool {
+        ret.is_some() && self.try_step(step, ret.as_ref())
     }
 
-    fn partition(step: &Step<M>) -> Option<&str> {
+    fn partition(step: &ModelOperation<M>) -> Option<&str> {
         step.key.as_deref()
     }
 
-    fn class(step: &Step<M>, _: Option<&Self::Ret>) -> Class {
+    fn class(step: &ModelOperation<M>, _: Option<&Self::Ret>) -> Class {
         if step.is_read { Class::Read(None) } else { Class::Opaque }
     }
 
@@ -189,7 +194,7 @@ pub(super) struct ModelReader<'a, M: Model> {
 
 impl<'a, M: Model> ModelReader<'a, M> {
     /// Runs `check`. If its result relied on [`Model::is_read`] and that turned out not to hold, runs it again without.
-    pub fn run<T>(
+    pub fn run_check_with_fallback<T>(
         model: &M,
         history: &'a History<M::Op, M::Ret>,
         check: impl Fn(&Self) -> T,
@@ -214,7 +219,7 @@ fn downcast_step<'a, M: Model>(
     state: &'a Erased,
     op: &'a erased::Op,
     ret: &'a erased::Ret,
-) -> Option<(&'a PossibleStates<M>, &'a Step<M>, &'a M::Ret)> {
+) -> Option<(&'a PossibleStates<M>, &'a ModelOperation<M>, &'a M::Ret)> {
     Some((
         state.get()?,
         op.get::<PossibleStates<M>>()?,
@@ -232,11 +237,11 @@ impl<M: Model> Reader for ModelReader<'_, M> {
     }
 
     fn parse(&self, operation: &Operation) -> Result<(erased::Op, Option<erased::Ret>), ParseOperation> {
-        let (op, ret) = self.history.call(operation);
-        let step = Step {
+        let (op, ret) = self.history.typed_call(operation);
+        let step = ModelOperation {
             key: self.shared.model.partition(op),
             is_read: self.trusts_reads && self.shared.model.is_read(op),
-            ..Step::new(&self.shared, op.clone())
+            ..ModelOperation::new(&self.shared, op.clone())
         };
         let ret = ret.is_some().then(|| erased::Ret::new(ret.clone()));
         Ok((erased::Op::new::<PossibleStates<M>>(step), ret))
@@ -256,7 +261,7 @@ impl<M: Model> Reader for ModelReader<'_, M> {
 
     fn answer_as_told(&self, state: &mut Erased, op: &erased::Op, recorded: &erased::Ret) -> erased::Ret {
         let expected =
-            downcast_step::<M>(state, op, recorded).and_then(|(states, step, ret)| states.expected(step, ret));
+            downcast_step::<M>(state, op, recorded).and_then(|(states, step, ret)| states.expected_result(step, ret));
         let ret = expected.map_or_else(|| recorded.clone(), |ret| erased::Ret::new(Some(ret)));
         state.is_valid_step(op, &ret);
         ret
@@ -267,7 +272,7 @@ impl<M: Model> Reader for ModelReader<'_, M> {
     }
 
     fn label(&self, operation: &Operation) -> String {
-        let (op, ret) = self.history.call(operation);
+        let (op, ret) = self.history.typed_call(operation);
         self.shared.model.describe_operation(op, ret.as_ref())
     }
 
@@ -311,21 +316,21 @@ impl<M: Model> Hash for PossibleStates<M> {
     }
 }
 
-impl<M: Model> PartialEq for Step<M> {
+impl<M: Model> PartialEq for ModelOperation<M> {
     fn eq(&self, other: &Self) -> bool {
         self.op == other.op
     }
 }
 
-impl<M: Model> Eq for Step<M> {}
+impl<M: Model> Eq for ModelOperation<M> {}
 
-impl<M: Model> Hash for Step<M> {
+impl<M: Model> Hash for ModelOperation<M> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.op.hash(hasher);
     }
 }
 
-impl<M: Model> fmt::Debug for Step<M> {
+impl<M: Model> fmt::Debug for ModelOperation<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.op.fmt(f)
     }

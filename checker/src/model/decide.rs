@@ -12,7 +12,7 @@ use crate::verdict::Options;
 /// Number of operations above which the greedy linearization is tried first, because its steps are cheaper.
 const LONG: usize = 1 << 10;
 
-pub(super) fn decide<M: Model>(partitions: &[Partition<'_>], budget: &mut Budget) -> Decisions {
+pub(super) fn decide_partitions<M: Model>(partitions: &[Partition<'_>], budget: &mut Budget) -> Decisions {
     let found: Vec<_> = partitions.iter().map(|one| find_order::<M>(one, budget)).collect();
     let hard = partitions.iter().zip(&found).filter(|(_, order)| order.is_none());
     let hard: Vec<_> = hard.map(|(partition, _)| partition.clone()).collect();
@@ -43,7 +43,7 @@ fn find_order<M: Model>(partition: &Partition<'_>, budget: &mut Budget) -> Optio
             .iter()
             .map(|entry| restore::<PossibleStates<M>>(entry))
             .collect();
-        guided::search(&typed, budget)
+        guided::find_linearization(&typed, budget)
     })?;
     Linearization::new(entries, order).ok()
 }
@@ -56,7 +56,8 @@ pub fn sensitivity<M: Model>(
     each: usize,
     options: &Options,
 ) -> Option<Sensitivity> {
-    let decide = |partitions: &[Partition<'_>], budget: &mut Budget| decide::<M>(partitions, budget).decisions;
+    let decide =
+        |partitions: &[Partition<'_>], budget: &mut Budget| decide_partitions::<M>(partitions, budget).decisions;
     let measure = |reader: &ModelReader<'_, M>| measure_with_decider(reader, &history.events, each, options, &decide);
-    ModelReader::run(model, history, measure, |_| false).ok()?
+    ModelReader::run_check_with_fallback(model, history, measure, |_| false).ok()?
 }

@@ -12,7 +12,7 @@ use std::collections::BTreeSet;
 use crate::budget::Budget;
 use crate::linearizability::rounds::{Decision, Decisions};
 use crate::linearizability::{brute, initial};
-use crate::minimise::{Minimal, prefix};
+use crate::minimise::{Minimal, history_prefix};
 use crate::spec::Erased;
 use crate::spec::erased::{Entry, Partition};
 
@@ -29,7 +29,7 @@ const UNORDERED_MAX: usize = 4;
 const CONFIGURATIONS_MAX: usize = 1 << 16;
 
 /// Returns an excerpt of `minimal`, the counterexample for `entries`, if it needs one and one is found.
-pub(super) fn excerpt(
+pub(super) fn find_counterexample_excerpt(
     entries: &[Entry],
     minimal: &Minimal<Erased>,
     decide: fn(&[Partition<'_>], &mut Budget) -> Decisions,
@@ -39,7 +39,7 @@ pub(super) fn excerpt(
         return None;
     }
     let last = minimal.entries.iter().max_by_key(|entry| entry.end)?;
-    let before = prefix(entries, last.end?.checked_sub(1)?);
+    let before = history_prefix(entries, last.end?.checked_sub(1)?);
     let before = [Partition::new(None, &before)];
     let Decision::Linearizable(order) = decide(&before, budget).decisions.pop()? else {
         return None;

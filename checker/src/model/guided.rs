@@ -26,12 +26,15 @@ const INDETERMINATE_MAX: usize = 16;
 const BUDGET_INTERVAL: usize = 256;
 
 /// Returns a linearization of `entries`, which are in order of their calls, if it finds one.
-pub(super) fn search<M: Model>(entries: &[Entry<PossibleStates<M>>], budget: &mut Budget) -> Option<Vec<u32>> {
+pub(super) fn find_linearization<M: Model>(
+    entries: &[Entry<PossibleStates<M>>],
+    budget: &mut Budget,
+) -> Option<Vec<u32>> {
     let initial = PossibleStates::initial(&entries.first()?.op);
-    let mut search = Search::new(entries, &initial);
-    let mut position = Position::default();
+    let mut search = GuidedSearch::new(entries, &initial);
+    let mut position = SearchPosition::default();
     let candidates = search.candidates(&mut position, &initial);
-    let mut path = vec![Frame { position, candidates }];
+    let mut path = vec![SearchFrame { position, candidates }];
     let mut order: Vec<u32> = Vec::new();
     let mut visited = foldhash::HashSet::default();
     let mut furthest = 0;
@@ -41,7 +44,7 @@ pub(super) fn search<M: Model>(entries: &[Entry<PossibleStates<M>>], budget: &mu
             budget.spend(search.steps);
             return Some(order);
         }
-        let Some(Candidate { index, state, score }) = frame.candidates.pop() else {
+        let Some(CandidateStep { index, state, score }) = frame.candidates.pop() else {
             path.pop();
             if let Some(index) = order.pop() {
                 search.is_done[index as usize] = false;
@@ -57,7 +60,7 @@ pub(super) fn search<M: Model>(entries: &[Entry<PossibleStates<M>>], budget: &mu
         if search.steps > steps_there + PATIENCE || search.steps >= budget.steps_left() || is_over_budget() {
             break;
         }
-        let mut position = Position {
+        let mut position = SearchPosition {
             done,
             ..frame.position.clone()
         };
@@ -70,13 +73,13 @@ pub(super) fn search<M: Model>(entries: &[Entry<PossibleStates<M>>], budget: &mu
         search.is_done[index] = true;
         order.push(index as u32);
         let candidates = search.candidates(&mut position, &state);
-        path.push(Frame { position, candidates });
+        path.push(SearchFrame { position, candidates });
     }
     budget.spend(search.steps);
     None
 }
 
-struct Search<'a, M: Model> {
+struct GuidedSearch<'a, M: Model> {
     entries: &'a [Entry<PossibleStates<M>>],
     /// The operations whose result depends on earlier ones, in order of their ends, each with its recorded result.
     observers: Vec<(usize, String)>,
@@ -90,7 +93,7 @@ struct Search<'a, M: Model> {
 
 /// The operations that are linearized at a point of the search.
 #[derive(Clone, Default)]
-struct Position {
+struct SearchPosition {
     /// The required operations that may come next, in order of their ends.
     open: Vec<usize>,
     /// The number of entries that have begun.
@@ -102,19 +105,19 @@ struct Position {
     count: usize,
 }
 
-struct Frame<M: Model> {
-    position: Position,
+struct SearchFrame<M: Model> {
+    position: SearchPosition,
     /// The steps that are still to be tried, the most promising last.
-    candidates: Vec<Candidate<M>>,
+    candidates: Vec<CandidateStep<M>>,
 }
 
-struct Candidate<M: Model> {
+struct CandidateStep<M: Model> {
     index: usize,
     state: PossibleStates<M>,
     score: usize,
 }
 
-impl<'a, M: Model> Search<'a, M> {
+impl<'a, M: Model> GuidedSearch<'a, M> {
     fn new(entries: &'a [Entry<PossibleStates<M>>], initial: &PossibleStates<M>) -> Self {
         let mut search = Self {
             entries,
@@ -145,7 +148,7 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Opens the operations that begin before the first open one ends.
-    fn admit(&self, position: &mut Position) {
+    fn open_concurrent_operations(&self, position: &mut SearchPosition) {
         let end = |index: usize| self.entries[index].end;
         while let Some(entry) = self.entries.get(position.admitted) {
             if position
@@ -168,8 +171,8 @@ impl<'a, M: Model> Search<'a, M> {
     }
 
     /// Completes `position`, and returns the legal steps from it in `state`.
-    fn candidates(&mut self, position: &mut Position, state: &PossibleStates<M>) -> Vec<Candidate<M>> {
-        self.admit(position);
+    fn candidates(&mut self, position: &mut SearchPosition, state: &PossibleStates<M>) -> Vec<CandidateStep<M>> {
+        self.open_concurrent_operations(position);
         let begun = self.indeterminate.partition_point(|&index| index < position.admitted);
         let indeterminate = self.indeterminate[..begun].iter().rev().take(INDETERMINATE_MAX);
         let indexes = position.open.iter().chain(indeterminate).copied();
@@ -188,7 +191,7 @@ impl<'a, M: Model> Search<'a, M> {
             if is_idle {
                 candidates.clear();
             }
-            candidates.push(Candidate {
+            candidates.push(CandidateStep {
                 index,
                 state: next,
                 score: 0,
@@ -197,15 +200,15 @@ impl<'a, M: Model> Search<'a, M> {
                 break;
             }
         }
-        self.score(position, &mut candidates);
+        self.score_candidates(position, &mut candidates);
         candidates.sort_by_key(|candidate| (!self.entries[candidate.index].is_required(), Reverse(candidate.score)));
         candidates.reverse();
         candidates
     }
 
     /// Scores each candidate by the first observer that is left after it.
-    fn score(&mut self, position: &Position, candidates: &mut [Candidate<M>]) {
-        let observer = |candidate: &Candidate<M>| {
+    fn score_candidates(&mut self, position: &SearchPosition, candidates: &mut [CandidateStep<M>]) {
+        let observer = |candidate: &CandidateStep<M>| {
             let mut left = self.observers[position.observer..].iter();
             left.find(|(index, _)| *index != candidate.index && !self.is_done[*index])
         };
@@ -224,7 +227,7 @@ impl<'a, M: Model> Search<'a, M> {
             };
             self.steps += 1;
             self.text.clear();
-            if let Some(expected) = candidate.state.expected(op, ret) {
+            if let Some(expected) = candidate.state.expected_result(op, ret) {
                 let _ = write!(self.text, "{expected:?}");
             }
             candidate.score = self

@@ -65,7 +65,7 @@ impl<Op, Ret> History<Op, Ret> {
     }
 
     /// Returns the typed form of one of this history's operations.
-    pub(super) fn call(&self, operation: &Operation) -> &(Op, Option<Ret>) {
+    pub(super) fn typed_call(&self, operation: &Operation) -> &(Op, Option<Ret>) {
         &self.calls[self
             .operations
             .partition_point(|other| other.invoked < operation.invoked)]

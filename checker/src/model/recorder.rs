@@ -25,10 +25,10 @@ use super::History;
 /// assert_eq!(recorder.history().calls(), [("increment", Some(1)), ("increment", Some(2)), ("increment", None)]);
 /// ```
 #[derive(Debug)]
-pub struct Recorder<Op, Ret>(Arc<Mutex<Log<Op, Ret>>>);
+pub struct Recorder<Op, Ret>(Arc<Mutex<CallLog<Op, Ret>>>);
 
 #[derive(Debug)]
-struct Log<Op, Ret> {
+struct CallLog<Op, Ret> {
     /// In order of invocation.
     calls: Vec<(Op, Option<Ret>)>,
     /// The client, the index of the call, and the outcome if the event is a completion.
@@ -53,7 +53,7 @@ pub struct Call<Op, Ret> {
 impl<Op, Ret> Recorder<Op, Ret> {
     /// Creates an empty recorder.
     pub fn new() -> Self {
-        Self(Arc::new(Mutex::new(Log {
+        Self(Arc::new(Mutex::new(CallLog {
             calls: Vec::new(),
             events: Vec::new(),
             idle: HashMap::new(),
@@ -121,7 +121,7 @@ impl<Op, Ret> Recorder<Op, Ret> {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Log<Op, Ret>> {
+    fn lock(&self) -> MutexGuard<'_, CallLog<Op, Ret>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use stateright::semantics::SequentialSpec;
 
 use super::Model;
-use super::adapter::{PossibleStates, SharedModel, Step};
+use super::adapter::{ModelOperation, PossibleStates, SharedModel};
 
 /// A model as stateright's `SequentialSpec`: `LinearizabilityTester::new(Sequential::new(Stack))`. It needs the
 /// `stateright` feature.
@@ -31,10 +31,10 @@ impl<M: Model> Sequential<M> {
         }
     }
 
-    fn object(&mut self, op: &M::Op) -> (&mut PossibleStates<M>, Step<M>) {
+    fn states_and_step_for(&mut self, op: &M::Op) -> (&mut PossibleStates<M>, ModelOperation<M>) {
         let object = self.objects.entry(self.shared.model.partition(op));
-        let object = object.or_insert_with(|| PossibleStates::initial_of(&self.shared));
-        (object, Step::new(&self.shared, op.clone()))
+        let object = object.or_insert_with(|| PossibleStates::from_initial_state(&self.shared));
+        (object, ModelOperation::new(&self.shared, op.clone()))
     }
 }
 
@@ -43,15 +43,15 @@ impl<M: Model> SequentialSpec for Sequential<M> {
     type Ret = M::Ret;
 
     fn invoke(&mut self, op: &M::Op) -> M::Ret {
-        let (object, step) = self.object(op);
+        let (object, step) = self.states_and_step_for(op);
         // Stateright needs a result even for an operation in flight that is impossible here, and so has no effect.
-        let ret = object.take_any(&step);
+        let ret = object.step_with_any_result(&step);
         ret.unwrap_or_else(|| step.shared.model.step(&mut object.all[0].clone(), op))
     }
 
     fn is_valid_step(&mut self, op: &M::Op, ret: &M::Ret) -> bool {
-        let (object, step) = self.object(op);
-        object.take(&step, Some(ret))
+        let (object, step) = self.states_and_step_for(op);
+        object.try_step(&step, Some(ret))
     }
 }
 

@@ -85,7 +85,7 @@ fn is_linearizable_by_brute_force(model: &Stack, history: &StackHistory, state: 
 }
 
 #[test]
-fn verdicts_agree_with_trying_every_order_and_with_stateright() {
+fn verdicts_match_brute_force_and_stateright() {
     let mut counts = [[0; 2]; 2];
     for seed in 0..3_000 {
         let mut draw = Draw::new(seed);
@@ -159,7 +159,7 @@ fn an_empty_history_does_not_pass() {
 }
 
 #[test]
-fn a_long_violation_is_explained_by_a_few_operations_and_a_page() {
+fn long_history_gets_small_counterexample_and_html_page() {
     let recorder = Recorder::new();
     // The order of these two stays open, so no single state can replace what follows.
     let pushes = [100, 101].map(|value| recorder.invoke(Op::Push(value)));
@@ -246,7 +246,7 @@ fn concurrent_appends_take_few_steps() {
 }
 
 #[test]
-fn a_wrongly_declared_read_does_not_change_the_verdict() {
+fn write_mislabeled_as_read_does_not_change_verdict() {
     assert_eq!(
         check(&Logs, &concurrent_append_history("!a", "a!")).outcome(),
         Outcome::Pass
@@ -282,7 +282,7 @@ fn injected_errors_are_detected() {
 }
 
 #[test]
-fn a_specification_with_only_its_required_methods_passes() {
+fn spec_with_only_required_methods_can_be_checked() {
     #[derive(Clone, Default, PartialEq, Eq, Hash)]
     struct Tickets(i64);
 

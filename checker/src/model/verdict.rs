@@ -9,12 +9,12 @@ use tribunal_history::finding::Linearized;
 use tribunal_history::{AnomalyClass, Finding, Outcome};
 
 use super::adapter::{ModelReader, truncate_start};
-use super::decide::decide;
-use super::excerpt::excerpt;
+use super::decide::decide_partitions;
+use super::excerpt::find_counterexample_excerpt;
 use super::{History, Model};
 use crate::budget::Budget;
-use crate::entries::read;
-use crate::explain::draw;
+use crate::entries::parse_erased_entries;
+use crate::explain::to_drawn_operation;
 use crate::linearizability::initial;
 use crate::linearizability::rounds::Decision;
 use crate::minimise::minimise_erased;
@@ -46,16 +46,16 @@ pub fn check<M: Model>(model: &M, history: &History<M::Op, M::Ret>) -> Verdict {
 pub fn check_with<M: Model>(model: &M, history: &History<M::Op, M::Ret>, options: &Options) -> Verdict {
     let budget = Budget::new(options.steps, options.time, options.memory_bytes);
     let check = |reader: &ModelReader<'_, M>| check_once(reader, options, &budget);
-    ModelReader::run(model, history, check, Verdict::is_linearizable)
+    ModelReader::run_check_with_fallback(model, history, check, Verdict::is_linearizable)
 }
 
 fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: &Budget) -> Verdict {
     let History { events, operations, .. } = reader.history;
-    let entries = read(reader, operations).expect("the operations of a history are already parsed");
+    let entries = parse_erased_entries(reader, operations).expect("the operations of a history are already parsed");
     let mut samples = Vec::new();
     let mut hint = None;
     let decide_and_sample = |partitions: &[Partition<'_>], budget: &mut Budget| {
-        let decided = decide::<M>(partitions, budget);
+        let decided = decide_partitions::<M>(partitions, budget);
         let orders = partitions.iter().zip(&decided.decisions);
         let sampled = orders.filter_map(|(partition, decision)| match decision {
             Decision::Linearizable(order) if !order.is_empty() => Some(linearization_prefix(reader, partition, order)),
@@ -75,7 +75,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
     let minimise = |entries: &[Entry], steps: u64, time: Duration| {
         let minimal = minimise_erased(entries, steps, time);
         let mut budget = Budget::new(steps, Some(time), options.memory_bytes);
-        let Some(excerpt) = excerpt(entries, &minimal, decide::<M>, &mut budget) else {
+        let Some(excerpt) = find_counterexample_excerpt(entries, &minimal, decide_partitions::<M>, &mut budget) else {
             return minimal;
         };
         let key = Erased::partition(&entries[0].op).map(str::to_owned);
@@ -96,7 +96,7 @@ fn check_once<M: Model>(reader: &ModelReader<'_, M>, options: &Options, budget: 
     if result.outcome == Outcome::Vacuous {
         result.detail = format!(
             "no operation succeeded, so there is nothing to check; {}",
-            result.counts()
+            result.describe_counts()
         );
     }
     Verdict { result, samples }
@@ -120,7 +120,7 @@ fn model_mismatch_hint<M: Model>(reader: &ModelReader<'_, M>, partitions: &[Part
             return None;
         }
         let operation = &reader.history.operations[first.id];
-        let recorded = reader.history.call(operation).1.as_ref()?;
+        let recorded = reader.history.typed_call(operation).1.as_ref()?;
         let refusal = reader.refusal(&start, &first.op, first.ret.as_ref()?)?;
         let function = &operation.function;
         let recorded = truncate_start(format!("{recorded:?}"));
@@ -157,7 +157,7 @@ fn linearization_prefix<M: Model>(reader: &ModelReader<'_, M>, partition: &Parti
         let state = state.value();
         finding
             .operations
-            .push(draw(reader, &reader.history.operations[entry.id]));
+            .push(to_drawn_operation(reader, &reader.history.operations[entry.id]));
         finding.longest_legal.push(Linearized { operation, state });
     }
     finding

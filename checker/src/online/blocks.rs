@@ -7,15 +7,15 @@
 
 /// The blocks of one key. Moments are defined as in [`key`](super::key).
 #[derive(Clone, Debug, Default)]
-pub struct Blocks {
+pub struct ValueBlocks {
     /// The blocks that may still matter, sorted by their first ends.
-    blocks: Vec<Block>,
+    blocks: Vec<ValueBlock>,
     /// The number of the first block in `blocks`.
     first: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Block {
+struct ValueBlock {
     first_end: u64,
     last_call: u64,
     /// The maximum last call of the blocks up to this one.
@@ -31,12 +31,12 @@ pub struct ClosedBlocks {
     second: u64,
 }
 
-impl Blocks {
+impl ValueBlocks {
     /// Adds a block whose first end is now and whose last call is before that, so that it has no conflict. Returns its
     /// number.
-    pub fn begin(&mut self, now: u64, last_call: u64) -> u64 {
+    pub fn start_block(&mut self, now: u64, last_call: u64) -> u64 {
         let furthest = self.blocks.last().map_or(0, |last| last.furthest);
-        self.blocks.push(Block {
+        self.blocks.push(ValueBlock {
             first_end: now,
             last_call,
             furthest: furthest.max(last_call),
@@ -46,9 +46,9 @@ impl Blocks {
 
     /// Adds an operation that was called at `call` to a block. Returns whether the block is in conflict with another
     /// one.
-    pub fn join(&mut self, number: u64, call: u64) -> bool {
+    pub fn add_and_detect_conflict(&mut self, number: u64, call: u64) -> bool {
         let index = self.index_of(number);
-        let Block {
+        let ValueBlock {
             first_end, last_call, ..
         } = self.blocks[index];
         if call <= last_call {
@@ -92,11 +92,11 @@ impl Blocks {
     }
 
     /// Returns whether the block with this number is dead.
-    pub fn is_dead(&self, number: u64, dead: &ClosedBlocks) -> bool {
-        self.is_dead_at(self.index_of(number), dead)
+    pub fn is_closed(&self, number: u64, dead: &ClosedBlocks) -> bool {
+        self.is_closed_at(self.index_of(number), dead)
     }
 
-    fn is_dead_at(&self, index: usize, dead: &ClosedBlocks) -> bool {
+    fn is_closed_at(&self, index: usize, dead: &ClosedBlocks) -> bool {
         let others = if index == dead.furthest.1 {
             dead.second
         } else {
@@ -106,9 +106,9 @@ impl Blocks {
     }
 
     /// Drops the oldest dead blocks. Those after a live one are few: they were open at its first end.
-    pub fn forget(&mut self, dead: &ClosedBlocks) {
+    pub fn drop_closed_blocks(&mut self, dead: &ClosedBlocks) {
         let count = (0..self.blocks.len())
-            .take_while(|index| self.is_dead_at(*index, dead))
+            .take_while(|index| self.is_closed_at(*index, dead))
             .count();
         self.blocks.drain(..count);
         self.first += count as u64;

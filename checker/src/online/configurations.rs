@@ -16,8 +16,8 @@
 use std::collections::{HashMap, VecDeque};
 
 use super::Reason;
-use super::antichain::{Antichains, Key, UsedIndeterminate, count, with_one_more_used};
-use super::delayed::Object;
+use super::antichain::{Antichains, ConfigurationKey, UsedIndeterminate, used_count, with_one_more_used};
+use super::delayed::ObjectChecker;
 use super::key::StopReason;
 use crate::sort::sort_by_number;
 use crate::spec::erased::{Entry, Op};
@@ -49,7 +49,7 @@ pub struct Configurations {
     /// Operations that began and have not ended, sorted by their ends.
     open: Vec<OpenOperation>,
     /// Indeterminate operations, grouped if they are equal, sorted by class.
-    indeterminate: Vec<Indeterminate>,
+    indeterminate: Vec<IndeterminateGroup>,
     next_class: u32,
     /// True if no other configuration is possible.
     is_complete: bool,
@@ -95,7 +95,7 @@ struct OpenOperation {
 }
 
 #[derive(Clone, Debug)]
-struct Indeterminate {
+struct IndeterminateGroup {
     class: u32,
     op: Op,
     /// True if the operation overwrites or adds to any value.
@@ -118,18 +118,18 @@ struct ClosureSearch {
 }
 
 impl Configuration {
-    fn key(&self) -> Key {
+    fn key(&self) -> ConfigurationKey {
         (self.linearized, self.state.fingerprint())
     }
 }
 
 impl ClosureSearch {
-    fn admit(&mut self, next: Configuration) {
+    fn add_if_undominated(&mut self, next: Configuration) {
         if next.linearized & self.bit != 0 {
-            if self.finished.admit(next.key(), &next.used) {
+            if self.finished.insert_if_undominated(next.key(), &next.used) {
                 self.done.push(next);
             }
-        } else if self.waiting.admit(next.key(), &next.used) {
+        } else if self.waiting.insert_if_undominated(next.key(), &next.used) {
             self.work.push_back(next);
         }
     }
@@ -137,7 +137,7 @@ impl ClosureSearch {
 
 impl Configurations {
     /// Handles the end of the operation that was called at `call`: every configuration must have it linearized.
-    pub fn ended(&mut self, call: u64) -> Result<(), StopReason> {
+    pub fn on_operation_ended(&mut self, call: u64) -> Result<(), StopReason> {
         let ended = self
             .open
             .iter()
@@ -185,14 +185,16 @@ impl Configurations {
         }
         // A client that is not in the history may have created the missing revision.
         self.is_complete &= !is_gap;
-        done.into_iter().chain(work).for_each(|one| closure.admit(one));
+        done.into_iter()
+            .chain(work)
+            .for_each(|one| closure.add_if_undominated(one));
         while let Some(from) = closure.work.pop_front() {
             if closure.steps >= self.steps_left.max(STEPS_EACH) {
                 closure.is_cut = true;
                 break;
             }
             if closure.waiting.is_undominated(from.key(), &from.used) {
-                self.expand(&mut closure, &from);
+                self.expand_configuration(&mut closure, &from);
             }
         }
         self.steps_left = self.steps_left.saturating_sub(closure.steps);
@@ -250,7 +252,7 @@ impl Configurations {
     }
 
     /// Extends a configuration by each possible operation.
-    fn expand(&self, closure: &mut ClosureSearch, from: &Configuration) {
+    fn expand_configuration(&self, closure: &mut ClosureSearch, from: &Configuration) {
         // Operations whose order is given by revisions have been tried already.
         let open = if self.next_by_revision(from).is_some() {
             &[][..]
@@ -282,7 +284,7 @@ impl Configurations {
                 closure.is_cut = true;
                 break;
             }
-            if count(&from.used, group.class) as usize == group.calls.len() {
+            if used_count(&from.used, group.class) as usize == group.calls.len() {
                 continue;
             }
             closure.steps += 1;
@@ -316,7 +318,7 @@ impl Configurations {
     fn enqueue_configuration(&self, closure: &mut ClosureSearch, mut next: Configuration) {
         self.linearize_reads(&mut next);
         if self.follow_revisions(&mut next, closure) != RevisionStep::Lost {
-            closure.admit(next);
+            closure.add_if_undominated(next);
         }
     }
 
@@ -333,13 +335,19 @@ impl Configurations {
     /// Drops indeterminate operations that all configurations have used.
     fn drop_used_indeterminates(&mut self) {
         let Some(first) = self.all.first() else { return };
-        let least = |class| self.all.iter().map(|one| count(&one.used, class)).min().unwrap_or(0);
+        let least = |class| {
+            self.all
+                .iter()
+                .map(|one| used_count(&one.used, class))
+                .min()
+                .unwrap_or(0)
+        };
         let by_all = first.used.iter().map(|&(class, _)| (class, least(class)));
         let by_all: Vec<(u32, u32)> = by_all.filter(|(_, least)| *least > 0).collect();
         if by_all.is_empty() {
             return;
         }
-        let by_all = |class| count(&by_all, class);
+        let by_all = |class| used_count(&by_all, class);
         for configuration in &mut self.all {
             let used = configuration.used.iter();
             let used = used.map(|(class, count)| (*class, count - by_all(*class)));
@@ -385,7 +393,7 @@ impl Configurations {
 
     /// Returns the state, with the calls of the operations that are not linearized in it, if there is only one possible
     /// configuration.
-    pub fn only(&self) -> Option<(&Erased, Vec<u64>)> {
+    pub fn sole_configuration(&self) -> Option<(&Erased, Vec<u64>)> {
         let [one] = &self.all[..] else { return None };
         let open = self.open.iter().filter(|open| one.linearized & open.bit == 0);
         let indeterminate = self.indeterminate.iter().flat_map(|group| &group.calls);
@@ -398,7 +406,7 @@ impl Configurations {
             group.calls.push(call);
             return;
         }
-        self.indeterminate.push(Indeterminate {
+        self.indeterminate.push(IndeterminateGroup {
             class: self.next_class,
             is_plain: matches!(Erased::class(&op, None), Class::Write(_) | Class::Grow(_)),
             op,
@@ -408,7 +416,7 @@ impl Configurations {
     }
 }
 
-impl Object for Configurations {
+impl ObjectChecker for Configurations {
     type Rest = Erased;
 
     fn fresh(op: &Op) -> Erased {
@@ -475,7 +483,7 @@ impl Object for Configurations {
     }
 
     fn end(&mut self, call: u64) -> Result<(), StopReason> {
-        self.ended(call)?;
+        self.on_operation_ended(call)?;
         self.past += 1;
         if self.past == PAST_MAX {
             self.past = 0;

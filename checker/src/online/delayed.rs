@@ -21,7 +21,7 @@ use crate::spec::{Erased, Spec};
 use crate::verdict::CheckError;
 
 /// One object, which receives its events in order: each operation when it begins, with its outcome.
-pub trait Object: Clone + Send {
+pub trait ObjectChecker: Clone + Send {
     /// The part that is kept while no operation is open or indeterminate, so that many objects take little memory.
     type Rest: Clone + PartialEq + Send;
 
@@ -59,7 +59,7 @@ const OBJECTS_MAX: usize = 1 << 23;
 
 /// Follows all objects of a history, each as a `T`.
 #[derive(Clone)]
-pub struct Delayed<T: Object> {
+pub struct DelayedChecker<T: ObjectChecker> {
     reader: &'static dyn Reader,
     objects: FastHashMap<Box<str>, ObjectSlot<T, T::Rest>>,
     /// Number of objects at which to look again for those that can be dropped.
@@ -71,7 +71,7 @@ pub struct Delayed<T: Object> {
     /// Number of operations whose beginning was passed to their objects.
     begun: u64,
     /// The events to pass: beginnings, and ends of operations that succeeded, in order.
-    events: VecDeque<(u64, Moment)>,
+    events: VecDeque<(u64, OperationBoundary)>,
     /// The numbers of open operations.
     open: FastHashMap<ProcessId, u64>,
     /// Open operations that were counted as indeterminate.
@@ -81,7 +81,7 @@ pub struct Delayed<T: Object> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Moment {
+enum OperationBoundary {
     Begin,
     End,
 }
@@ -106,7 +106,7 @@ enum ObjectSlot<T, R> {
     Over,
 }
 
-impl<T: Object> Delayed<T> {
+impl<T: ObjectChecker> DelayedChecker<T> {
     /// Creates a follower for a new history of the specification of this reader.
     pub fn new(reader: &'static dyn Reader) -> Self {
         Self {
@@ -150,7 +150,7 @@ impl<T: Object> Delayed<T> {
             return Err(PairError::StillOpen { seq, process, open }.into());
         }
         self.open.insert(process, number);
-        self.events.push_back((number, Moment::Begin));
+        self.events.push_back((number, OperationBoundary::Begin));
         self.pending.push_back(PendingOperation {
             operation,
             op,
@@ -201,13 +201,13 @@ impl<T: Object> Delayed<T> {
                 .is_some_and(|ret| self.reader.observes(&pending.op, ret));
             self.followed.reads += u64::from(observes);
             pending.will_end = true;
-            self.events.push_back((number, Moment::End));
+            self.events.push_back((number, OperationBoundary::End));
         }
         Ok(())
     }
 
     /// Checks all events whose outcomes are known, up to a violation.
-    fn catch_up(&mut self) -> Option<Violation> {
+    fn check_ready_events(&mut self) -> Option<Violation> {
         while let Some(&(number, moment)) = self.events.front() {
             let index = (number - self.first) as usize;
             if self.pending[index].is_open {
@@ -217,7 +217,7 @@ impl<T: Object> Delayed<T> {
                 self.mark_indeterminate(index);
             }
             self.events.pop_front();
-            let violation = self.check(index, moment);
+            let violation = self.check_event(index, moment);
             self.forget_finished();
             if violation.is_some() {
                 return violation;
@@ -242,11 +242,11 @@ impl<T: Object> Delayed<T> {
     }
 
     /// Passes an event to its object.
-    fn check(&mut self, index: usize, moment: Moment) -> Option<Violation> {
+    fn check_event(&mut self, index: usize, moment: OperationBoundary) -> Option<Violation> {
         let pending = &mut self.pending[index];
         let call = pending.operation.invoked.0;
         let op = pending.op.clone();
-        if moment == Moment::End {
+        if moment == OperationBoundary::End {
             pending.will_end = false;
             let reason = self.with_object(&op, |object| object.end(call)).err()?;
             let operation = &self.pending[index].operation;
@@ -344,7 +344,7 @@ impl<T: Object> Delayed<T> {
     }
 }
 
-impl<T: Object> Follow for Delayed<T> {
+impl<T: ObjectChecker> Follow for DelayedChecker<T> {
     fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
         ensure_increasing_seq(&mut self.previous, event.seq())?;
         match &event {
@@ -352,7 +352,7 @@ impl<T: Object> Follow for Delayed<T> {
             EventView::End(completion) => self.on_completion(completion)?,
             EventView::Other(_) => {}
         }
-        let violation = self.catch_up();
+        let violation = self.check_ready_events();
         let remembered = self.followed.remembered + self.pending.len();
         self.followed.remembered_max = self.followed.remembered_max.max(remembered);
         Ok(violation)
@@ -364,7 +364,7 @@ impl<T: Object> Follow for Delayed<T> {
                 self.mark_indeterminate(index);
             }
         }
-        std::iter::from_fn(|| self.catch_up()).collect()
+        std::iter::from_fn(|| self.check_ready_events()).collect()
     }
 
     fn followed(&self) -> Followed {

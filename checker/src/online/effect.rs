@@ -5,7 +5,7 @@ use crate::spec::words::{Request, Response};
 
 /// The effect of an operation on a register.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Effect {
+pub enum RegisterEffect {
     /// Observes this value and leaves it unchanged.
     Holds(ValueId),
     /// Observes another value than this one and leaves it unchanged.
@@ -23,10 +23,10 @@ pub enum Effect {
     Deletes,
 }
 
-impl Effect {
+impl RegisterEffect {
     /// Returns the effect of this request with this response. None if no register can respond like this.
     #[inline]
-    pub fn of(request: Request<ValueId>, response: Response<ValueId>) -> Option<Self> {
+    pub fn from_response(request: Request<ValueId>, response: Response<ValueId>) -> Option<Self> {
         match (request, response) {
             (Request::Read, Response::Value(value)) => Some(Self::Holds(value)),
             (Request::Write(value), Response::Written) => Some(Self::Writes(value)),
@@ -45,7 +45,7 @@ impl Effect {
     }
 
     /// Returns the value of a register that held `held` after this effect; none if the effect is not possible there.
-    pub fn after(self, held: ValueId) -> Option<ValueId> {
+    pub fn value_after(self, held: ValueId) -> Option<ValueId> {
         match self {
             Self::Holds(value) => (held == value).then_some(held),
             Self::Differs(value) => (held != value).then_some(held),
@@ -61,12 +61,12 @@ impl Effect {
     }
 
     /// Returns whether the effect depends on the previous value.
-    pub fn observes(self) -> bool {
+    pub fn depends_on_value(self) -> bool {
         !matches!(self, Self::Writes(_) | Self::Deletes)
     }
 
     /// Returns the previous value of the register, if it is known.
-    pub fn observed(self) -> Option<ValueId> {
+    pub fn observed_value(self) -> Option<ValueId> {
         match self {
             Self::Holds(value) | Self::Swaps { from: value, .. } => Some(value),
             Self::Differs(_) | Self::Writes(_) | Self::Deletes => None,

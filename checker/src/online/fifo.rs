@@ -18,14 +18,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::Value;
 
 use super::Reason;
-use super::delayed::Object;
+use super::delayed::ObjectChecker;
 use super::key::StopReason;
 use crate::spec::erased::{Entry, Op};
 use crate::spec::{Erased, Passage, Spec};
 
 /// The queue, with the operations that wait for its values.
 #[derive(Clone, Debug, Default)]
-pub struct Fifo {
+pub struct FifoChecker {
     /// Values that were requested to go in and have not come out.
     values: Backlog,
     /// Open dequeues whose value could not come out yet.
@@ -83,7 +83,7 @@ impl Backlog {
     }
 
     /// Returns the enqueues that ended before a moment.
-    fn ended_before(&self, moment: u64) -> impl Iterator<Item = u64> {
+    fn enqueues_ended_before(&self, moment: u64) -> impl Iterator<Item = u64> {
         self.by_end.range(..(moment, 0)).map(|(_, call)| *call)
     }
 }
@@ -98,7 +98,7 @@ struct EmptyDequeue {
     may_hold: bool,
 }
 
-impl Fifo {
+impl FifoChecker {
     /// Removes all values that may come out.
     fn dequeue_ready_values(&mut self) {
         while let Some((out, call)) =
@@ -121,11 +121,11 @@ impl Fifo {
     /// Returns the enqueue of a value that may come out; of equal ones, the one that went in first.
     fn removable_enqueue(&self, value: &Value) -> Option<u64> {
         let first = self.values.enqueues_of(value).next();
-        first.filter(|call| self.values.ended_before(*call).next().is_none())
+        first.filter(|call| self.values.enqueues_ended_before(*call).next().is_none())
     }
 
     /// Lets indeterminate dequeues remove the values of these enqueues, except those that another dequeue returned.
-    fn take(&mut self, calls: &[u64]) -> Result<(), StopReason> {
+    fn remove_by_indeterminate_dequeues(&mut self, calls: &[u64]) -> Result<(), StopReason> {
         let got = |call: &u64| self.outs.iter().any(|(_, out)| *out == self.values.by_call[call].value);
         let taken: Vec<u64> = calls.iter().copied().filter(|call| !got(call)).collect();
         if taken.len() > self.takers {
@@ -155,7 +155,9 @@ impl Fifo {
         let equal: Vec<u64> = self.values.enqueues_of(value).take(2).collect();
         match equal[..] {
             [] => {}
-            [enqueue] => self.take(&self.values.ended_before(enqueue).collect::<Vec<_>>())?,
+            [enqueue] => {
+                self.remove_by_indeterminate_dequeues(&self.values.enqueues_ended_before(enqueue).collect::<Vec<_>>())?
+            }
             _ => return Err(StopReason::GivenUp),
         }
         if self.got.iter().any(|(other, _)| *other == call) {
@@ -174,17 +176,19 @@ impl Fifo {
 
     /// Makes the queue empty for a dequeue that found it empty and is ending.
     fn force_empty(&mut self, empty: &EmptyDequeue) -> Result<(), StopReason> {
-        let left: Vec<u64> = self.values.ended_before(empty.call).collect();
+        let left: Vec<u64> = self.values.enqueues_ended_before(empty.call).collect();
         match empty.nearly {
             _ if empty.may_hold => Err(StopReason::GivenUp),
             _ if self.takers == 0 => Err(self.stop_reason()),
-            Some((count, takers)) if count == left.len() && count <= takers => self.take(&left),
+            Some((count, takers)) if count == left.len() && count <= takers => {
+                self.remove_by_indeterminate_dequeues(&left)
+            }
             _ => Err(StopReason::GivenUp),
         }
     }
 }
 
-impl Object for Fifo {
+impl ObjectChecker for FifoChecker {
     type Rest = ();
 
     fn fresh(_: &Op) {}

@@ -20,7 +20,7 @@
 use std::collections::hash_map::Entry;
 
 use super::Reason;
-use super::blocks::Blocks;
+use super::blocks::ValueBlocks;
 use super::value_id::ValueId;
 use crate::linearizability::FastHashMap;
 
@@ -72,16 +72,16 @@ impl WrittenValue {
 /// Stands for no end.
 const NEVER: u64 = u64::MAX;
 
-type Values = FastHashMap<ValueId, RequestedValue>;
+type RequestedValues = FastHashMap<ValueId, RequestedValue>;
 
 /// A key that is followed. Moments are positions in the run's order plus one, so that 0 is before all of them.
 #[derive(Clone, Debug)]
-pub struct Key {
+pub struct KeyZoneChecker {
     /// Values that took effect and may be seen again, and those that open operations request.
-    values: Values,
+    values: RequestedValues,
     /// Values of indeterminate operations that were not seen.
-    indeterminate: Values,
-    blocks: Blocks,
+    indeterminate: RequestedValues,
+    blocks: ValueBlocks,
     /// Number of values at which to look again for dead ones.
     sweep_at: usize,
     /// Reused buffer for values that take effect together, each with the one that it was made from.
@@ -91,14 +91,14 @@ pub struct Key {
 /// Minimum number of values for a sweep: a few dozen clients have as many at a time.
 const SWEEP_AT_MIN: usize = 32;
 
-impl Default for Key {
+impl Default for KeyZoneChecker {
     /// Creates a key without a value.
     fn default() -> Self {
-        let mut blocks = Blocks::default();
+        let mut blocks = ValueBlocks::default();
         let initial = RequestedValue {
             call: 0,
             from: None,
-            made: Some(WrittenValue::new(blocks.begin(0, 0), true)),
+            made: Some(WrittenValue::new(blocks.start_block(0, 0), true)),
         };
         Self {
             values: std::iter::once((ValueId::NULL, initial)).collect(),
@@ -110,9 +110,9 @@ impl Default for Key {
     }
 }
 
-impl Key {
+impl KeyZoneChecker {
     /// Returns the number of values in memory.
-    pub fn remembered(&self) -> usize {
+    pub fn retained_count(&self) -> usize {
         self.values.len() + self.indeterminate.len()
     }
 
@@ -143,7 +143,7 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call` if it is not known whether it set `to`.
-    pub fn ended_indeterminate(&mut self, call: u64, to: ValueId) {
+    pub fn on_write_indeterminate(&mut self, call: u64, to: ValueId) {
         if let Entry::Occupied(requested) = self.values.entry(to)
             && requested.get().call == call
             && requested.get().made.is_none()
@@ -153,7 +153,13 @@ impl Key {
     }
 
     /// Handles the end of the operation that was called at `call`, and set `value` if `is_maker` or else observed it.
-    pub fn ended(&mut self, call: u64, now: u64, value: ValueId, is_maker: bool) -> Result<(), StopReason> {
+    pub fn on_operation_succeeded(
+        &mut self,
+        call: u64,
+        now: u64,
+        value: ValueId,
+        is_maker: bool,
+    ) -> Result<(), StopReason> {
         let (block, last_call) = match self.values.get_mut(&value) {
             // The value was seen and has died while this operation was still open, so it does not affect live values.
             // The call is included in its zone.
@@ -168,7 +174,7 @@ impl Key {
                 let block = made.block;
                 let from = *from;
                 if !std::mem::replace(&mut made.has_ended, true) {
-                    self.set_limit(from, now);
+                    self.mark_overwritten_at(from, now);
                 }
                 (block, call)
             }
@@ -178,13 +184,13 @@ impl Key {
                 from: None,
                 made,
             }) => {
-                let block = self.blocks.begin(now, call.max(*requested_at));
+                let block = self.blocks.start_block(now, call.max(*requested_at));
                 *made = Some(WrittenValue::new(block, true));
                 return Ok(());
             }
             _ => self.apply_write_chain(call, now, value)?,
         };
-        if self.blocks.join(block, last_call) {
+        if self.blocks.add_and_detect_conflict(block, last_call) {
             return Err(StopReason::Violated(Reason::Overlap));
         }
         Ok(())
@@ -218,18 +224,18 @@ impl Key {
             }
             next = from;
         };
-        let block = joined.unwrap_or_else(|| self.blocks.begin(now, last_call));
+        let block = joined.unwrap_or_else(|| self.blocks.start_block(now, last_call));
         for (index, (value, _)) in self.chain.iter().enumerate() {
             if let Some(requested) = self.values.get_mut(value) {
                 requested.made = Some(WrittenValue::new(block, index == 0));
             }
         }
-        self.set_limit(self.chain[0].1, now);
+        self.mark_overwritten_at(self.chain[0].1, now);
         Ok((block, last_call))
     }
 
     /// Sets the limit of `value` and of those that it was made from: a later value has its first end now.
-    fn set_limit(&mut self, mut value: Option<ValueId>, now: u64) {
+    fn mark_overwritten_at(&mut self, mut value: Option<ValueId>, now: u64) {
         while let Some(requested) = value.and_then(|value| self.values.get_mut(&value))
             && let Some(made) = &mut requested.made
             // Ends come in order, so the first limit is the lowest.
@@ -242,7 +248,7 @@ impl Key {
 
     /// Drops dead values from time to time. Every operation that ends later was called at `watermark` or after it.
     #[inline]
-    pub fn sweep(&mut self, watermark: u64) {
+    pub fn prune_dead_values(&mut self, watermark: u64) {
         if self.values.len() >= self.sweep_at {
             self.forget_before(watermark);
         }
@@ -252,9 +258,9 @@ impl Key {
         let dead = self.blocks.closed_blocks(watermark);
         self.values.retain(|_, requested| {
             let made = requested.made.as_ref();
-            made.is_none_or(|made| made.limit >= watermark && !self.blocks.is_dead(made.block, &dead))
+            made.is_none_or(|made| made.limit >= watermark && !self.blocks.is_closed(made.block, &dead))
         });
-        self.blocks.forget(&dead);
+        self.blocks.drop_closed_blocks(&dead);
         self.sweep_at = (2 * self.values.len()).max(SWEEP_AT_MIN);
     }
 }

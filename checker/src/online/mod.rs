@@ -56,8 +56,8 @@ mod value_id;
 mod zones;
 
 use configurations::Configurations;
-use delayed::Delayed;
-use fifo::Fifo;
+use delayed::DelayedChecker;
+use fifo::FifoChecker;
 pub use prefetch::read_ahead;
 use set::GrowOnlySet;
 pub use zones::Zones;
@@ -84,7 +84,7 @@ pub trait Follow: Send {
 
 /// Returns the online checker for any specification.
 pub(crate) fn generic_checker<S: Recorded>() -> Box<dyn Follow> {
-    Box::new(Delayed::<Configurations>::new(reader::<S>()))
+    Box::new(DelayedChecker::<Configurations>::new(reader::<S>()))
 }
 
 /// Returns the online checker for registers.
@@ -94,12 +94,12 @@ pub(crate) fn register_checker<S: Words + 'static>() -> Box<dyn Follow> {
 
 /// Returns the online checker for first-in, first-out queues.
 pub(crate) fn fifo_checker() -> Box<dyn Follow> {
-    Box::new(Delayed::<Fifo>::new(reader::<FifoQueue>()))
+    Box::new(DelayedChecker::<FifoChecker>::new(reader::<FifoQueue>()))
 }
 
 /// Returns the online checker for grow-only sets.
 pub(crate) fn set_checker() -> Box<dyn Follow> {
-    Box::new(Delayed::<GrowOnlySet>::new(reader::<Set>()))
+    Box::new(DelayedChecker::<GrowOnlySet>::new(reader::<Set>()))
 }
 
 /// Records the number of the next event, which must be greater than the previous one.

@@ -21,7 +21,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Revision;
 
-use super::effect::{Effect, possible_write};
+use super::effect::{RegisterEffect, possible_write};
 use super::key::StopReason;
 use super::value_id::ValueId;
 use crate::linearizability::FastHashMap;
@@ -29,13 +29,13 @@ use crate::spec::words::Request;
 
 /// A key that is followed by revisions. Moments are positions in the run's order.
 #[derive(Clone, Debug)]
-pub struct Order {
+pub struct RevisionOrderChecker {
     /// The value of the key after all final operations.
     held: ValueId,
     /// Open operations, sorted by their calls.
     open: Vec<OpenOperation>,
     /// Operations that ended and are not final.
-    waiting: BTreeMap<Position, Effect>,
+    waiting: BTreeMap<Position, RegisterEffect>,
     /// Indeterminate operations whose effect was not seen, by the value that they set.
     indeterminate: FastHashMap<ValueId, Vec<OpenOperation>>,
     /// Number of operations in `indeterminate`.
@@ -65,7 +65,7 @@ struct Position {
 /// which takes a second or so; if one stays open for the rest of a history, the memory must not grow with that.
 const WAITING_MAX: usize = 1 << 16;
 
-impl Default for Order {
+impl Default for RevisionOrderChecker {
     /// Creates a key without a value.
     fn default() -> Self {
         Self {
@@ -79,14 +79,14 @@ impl Default for Order {
     }
 }
 
-impl Order {
+impl RevisionOrderChecker {
     /// Returns the number of operations in memory that are not open.
-    pub fn remembered(&self) -> usize {
+    pub fn retained_count(&self) -> usize {
         self.waiting.len() + self.indeterminate_count
     }
 
     /// Handles a request at `call`.
-    pub fn called(&mut self, call: u64, request: Request<ValueId>) {
+    pub fn on_invocation(&mut self, call: u64, request: Request<ValueId>) {
         assert!(
             self.open.last().is_none_or(|last| last.call < call),
             "calls come in their order"
@@ -96,7 +96,12 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and had this effect.
-    pub fn on_response(&mut self, call: u64, effect: Effect, revision: Option<Revision>) -> Result<(), StopReason> {
+    pub fn on_response(
+        &mut self,
+        call: u64,
+        effect: RegisterEffect,
+        revision: Option<Revision>,
+    ) -> Result<(), StopReason> {
         let OpenOperation { bound, .. } = self.close_operation(call);
         let revision = revision.ok_or(StopReason::GivenUp)?.0;
         let is_read = effect.is_read();
@@ -106,7 +111,7 @@ impl Order {
         }
         self.seen = self.seen.max(revision);
         if self.waiting.is_empty() && revision <= self.finalized_revision() {
-            return self.replay(revision, effect);
+            return self.replay_effect(revision, effect);
         }
         let position = Position {
             revision,
@@ -118,13 +123,13 @@ impl Order {
     }
 
     /// Handles the end of the operation that was called at `call` and failed.
-    pub fn failed(&mut self, call: u64) -> Result<(), StopReason> {
+    pub fn on_failure(&mut self, call: u64) -> Result<(), StopReason> {
         self.close_operation(call);
         self.replay_up_to(self.finalized_revision())
     }
 
     /// Handles the end of the operation that was called at `call` and is indeterminate.
-    pub fn ended_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
+    pub fn on_indeterminate(&mut self, call: u64) -> Result<(), StopReason> {
         let open = self.close_operation(call);
         self.add_indeterminate(open);
         self.replay_up_to(self.finalized_revision())
@@ -168,24 +173,24 @@ impl Order {
                 break;
             }
             let (position, effect) = first.remove_entry();
-            self.replay(position.revision, effect)?;
+            self.replay_effect(position.revision, effect)?;
         }
         Ok(())
     }
 
-    fn replay(&mut self, revision: i64, effect: Effect) -> Result<(), StopReason> {
-        if let Some(held) = effect.after(self.held) {
+    fn replay_effect(&mut self, revision: i64, effect: RegisterEffect) -> Result<(), StopReason> {
+        if let Some(held) = effect.value_after(self.held) {
             self.held = held;
             return Ok(());
         }
-        let held = match effect.observed() {
+        let held = match effect.observed_value() {
             Some(value) => {
                 self.linearize_writers_of(value, revision)?;
                 value
             }
             None => self.linearize_enabling_write(effect, revision)?,
         };
-        self.held = effect.after(held).ok_or(StopReason::GivenUp)?;
+        self.held = effect.value_after(held).ok_or(StopReason::GivenUp)?;
         Ok(())
     }
 
@@ -214,13 +219,13 @@ impl Order {
 
     /// Linearizes the oldest indeterminate operation that makes `effect` possible, before `revision`. Returns the value
     /// that it sets.
-    fn linearize_enabling_write(&mut self, effect: Effect, revision: i64) -> Result<ValueId, StopReason> {
+    fn linearize_enabling_write(&mut self, effect: RegisterEffect, revision: i64) -> Result<ValueId, StopReason> {
         let after = |open: &OpenOperation| match possible_write(open.request)? {
             (Some(from), _) if from != self.held => None,
             (_, made) => Some(made),
         };
         let fitting = self.indeterminate.values().flatten().filter(|open| {
-            let is_possible = after(open).is_some_and(|held| effect.after(held).is_some());
+            let is_possible = after(open).is_some_and(|held| effect.value_after(held).is_some());
             open.bound < revision && is_possible
         });
         let OpenOperation { call, request, .. } = *fitting.min_by_key(|open| open.call).ok_or(StopReason::GivenUp)?;

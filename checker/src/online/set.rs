@@ -10,7 +10,7 @@ use std::sync::Arc;
 use tribunal_history::Value;
 
 use super::Reason;
-use super::delayed::Object;
+use super::delayed::ObjectChecker;
 use super::key::StopReason;
 use crate::spec::Set;
 use crate::spec::erased::{self, Entry, restore};
@@ -49,7 +49,7 @@ impl GrowOnlySet {
     }
 }
 
-impl Object for GrowOnlySet {
+impl ObjectChecker for GrowOnlySet {
     type Rest = ();
 
     fn fresh(_: &erased::Op) {}

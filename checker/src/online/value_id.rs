@@ -29,18 +29,18 @@ impl ValueId {
 
     /// Returns the id of a value.
     #[inline(always)]
-    pub fn of(value: ValueView<'_>) -> Self {
+    pub fn from_value(value: ValueView<'_>) -> Self {
         match value {
             ValueView::Null => Self::NULL,
             ValueView::Int(number) => Self {
                 kind: Self::IS_INT,
                 bits: number as u64,
             },
-            _ => Self::hashed(value),
+            _ => Self::from_hash_of(value),
         }
     }
 
-    fn hashed(value: ValueView<'_>) -> Self {
+    fn from_hash_of(value: ValueView<'_>) -> Self {
         let hash = match value {
             // Strings have their own seeds, so that they never collide with values that feed the same bytes to a
             // hasher.

@@ -13,9 +13,9 @@ use tribunal_history::{
     Value, ValueView,
 };
 
-use super::effect::{Effect, possible_write};
-use super::key::{Key, StopReason};
-use super::order::Order;
+use super::effect::{RegisterEffect, possible_write};
+use super::key::{KeyZoneChecker, StopReason};
+use super::order::RevisionOrderChecker;
 use super::value_id::ValueId;
 use super::{Follow, Followed, Reason, Violation, ensure_increasing_seq};
 use crate::linearizability::FastHashMap;
@@ -55,9 +55,9 @@ impl<S> Default for Zones<S> {
 struct TrackedObject {
     name: Option<Arc<str>>,
     /// Follows the object as a register whose values are all different.
-    zones: Option<Box<Key>>,
+    zones: Option<Box<KeyZoneChecker>>,
     /// Follows the object by revisions.
-    order: Option<Box<Order>>,
+    order: Option<Box<RevisionOrderChecker>>,
 }
 
 impl TrackedObject {
@@ -69,9 +69,9 @@ impl TrackedObject {
         }
     }
 
-    fn remembered(&self) -> usize {
-        let zones = self.zones.as_ref().map_or(0, |zones| zones.remembered());
-        zones + self.order.as_ref().map_or(0, |order| order.remembered())
+    fn retained_count(&self) -> usize {
+        let zones = self.zones.as_ref().map_or(0, |zones| zones.retained_count());
+        zones + self.order.as_ref().map_or(0, |order| order.retained_count())
     }
 
     fn is_tracked(&self) -> bool {
@@ -115,7 +115,7 @@ impl OpenCalls {
     }
 
     /// Returns the oldest open call, or `now` if there is none.
-    fn watermark(&self, now: u64) -> u64 {
+    fn oldest_open_call(&self, now: u64) -> u64 {
         self.moments.front().copied().unwrap_or(now)
     }
 }
@@ -126,7 +126,7 @@ fn seq_to_moment(seq: Seq) -> u64 {
 }
 
 impl<S: Words> Zones<S> {
-    fn object(&mut self, key: Option<&str>) -> usize {
+    fn find_or_create_object(&mut self, key: Option<&str>) -> usize {
         let known = match key {
             Some(key) => self.names.get(key).copied(),
             None => self.only,
@@ -147,10 +147,10 @@ impl<S: Words> Zones<S> {
         })
     }
 
-    fn begin(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
+    fn on_invocation(&mut self, invocation: &InvocationView<'_>) -> Result<(), CheckError> {
         let InvocationView { seq, process, .. } = *invocation;
         self.followed.operations += 1;
-        let (key, request) = match S::asked(invocation.function, invocation.input, ValueId::of) {
+        let (key, request) = match S::asked(invocation.function, invocation.input, ValueId::from_value) {
             Ok(request) => request,
             Err(wrong) => {
                 let function = invocation.function;
@@ -161,10 +161,10 @@ impl<S: Words> Zones<S> {
                 ));
             }
         };
-        let index = self.object(key);
+        let index = self.find_or_create_object(key);
         let object = &mut self.objects[index];
         if let Some(order) = &mut object.order {
-            order.called(seq_to_moment(seq), request);
+            order.on_invocation(seq_to_moment(seq), request);
         }
         if let (Some(zones), Some((from, to))) = (&mut object.zones, possible_write(request)) {
             match zones.on_write_invoked(seq_to_moment(seq), from, to) {
@@ -191,7 +191,7 @@ impl<S: Words> Zones<S> {
         }
     }
 
-    fn end(&mut self, completion: &CompletionView<'_>) -> Result<Option<Violation>, CheckError> {
+    fn on_completion(&mut self, completion: &CompletionView<'_>) -> Result<Option<Violation>, CheckError> {
         let CompletionView { seq, process, .. } = *completion;
         let Some(open) = self.open.remove(&process) else {
             return Err(PairError::NotInvoked { seq, process }.into());
@@ -200,19 +200,25 @@ impl<S: Words> Zones<S> {
         let end = match completion.ending {
             // Parsed even if the object is not followed, since a malformed operation is an error anyway.
             Ending::Ok => match S::told(&open.request, completion.output) {
-                Ok(response) => {
-                    OperationEnd::Ok(Effect::of(open.request, response.map(ValueId::of)), completion.revision)
+                Ok(response) => OperationEnd::Ok(
+                    RegisterEffect::from_response(open.request, response.map(ValueId::from_value)),
+                    completion.revision,
+                ),
+                Err(wrong) => {
+                    return Err(malformed_operation_error::<S>(
+                        wrong,
+                        &self.rebuild_events(open, completion),
+                    ));
                 }
-                Err(wrong) => return Err(malformed_operation_error::<S>(wrong, &self.events(open, completion))),
             },
             Ending::Fail => OperationEnd::Fail,
             Ending::Info => OperationEnd::Info,
         };
-        let Err(reason) = self.check(&open, end, seq_to_moment(seq)) else {
+        let Err(reason) = self.check_completion(&open, end, seq_to_moment(seq)) else {
             return Ok(None);
         };
         let key = self.objects[open.object].name.as_deref().map(str::to_owned);
-        let operation = pair(&self.events(open, completion))?;
+        let operation = pair(&self.rebuild_events(open, completion))?;
         Ok(Some(Violation {
             seq,
             time_ns: completion.time_ns,
@@ -223,7 +229,7 @@ impl<S: Words> Zones<S> {
     }
 
     /// Rebuilds the two events of an operation, with the fields that specifications read.
-    fn events(&self, open: OpenOperation, completion: &CompletionView<'_>) -> [Event; 2] {
+    fn rebuild_events(&self, open: OpenOperation, completion: &CompletionView<'_>) -> [Event; 2] {
         let words = open.words.map_or_else(
             || open.request.map(|id| id.to_value().unwrap_or_default()),
             |words| *words,
@@ -243,22 +249,22 @@ impl<S: Words> Zones<S> {
     }
 
     /// Checks the end of an operation.
-    fn check(&mut self, open: &OpenOperation, end: OperationEnd, now: u64) -> Result<(), Reason> {
+    fn check_completion(&mut self, open: &OpenOperation, end: OperationEnd, now: u64) -> Result<(), Reason> {
         if let OperationEnd::Ok(effect, _) = end {
-            self.followed.reads += u64::from(effect.is_none_or(Effect::observes));
+            self.followed.reads += u64::from(effect.is_none_or(RegisterEffect::depends_on_value));
         }
         let call = seq_to_moment(open.seq);
-        let watermark = self.calls.watermark(now);
+        let watermark = self.calls.oldest_open_call(now);
         let object = &mut self.objects[open.object];
         if !object.is_tracked() {
             return Ok(());
         }
-        let before = object.remembered();
+        let before = object.retained_count();
         let by_zones = match &mut object.zones {
             _ if matches!(end, OperationEnd::Ok(None, _)) => Err(StopReason::Violated(Reason::Contradiction)),
             Some(zones) => {
                 let result = complete_in_zones(zones, open.request, end, (call, now));
-                zones.sweep(watermark);
+                zones.prune_dead_values(watermark);
                 result
             }
             None => Ok(()),
@@ -267,10 +273,10 @@ impl<S: Words> Zones<S> {
             (None, _) => Ok(()),
             (Some(order), OperationEnd::Ok(Some(effect), revision)) => order.on_response(call, effect, revision),
             (Some(_), OperationEnd::Ok(None, _)) => Err(StopReason::GivenUp),
-            (Some(order), OperationEnd::Fail) => order.failed(call),
-            (Some(order), OperationEnd::Info) => order.ended_indeterminate(call),
+            (Some(order), OperationEnd::Fail) => order.on_failure(call),
+            (Some(order), OperationEnd::Info) => order.on_indeterminate(call),
         };
-        let after = object.remembered();
+        let after = object.retained_count();
         self.followed.remembered = self.followed.remembered + after - before;
         self.followed.remembered_max = self.followed.remembered_max.max(self.followed.remembered);
         match by_zones {
@@ -293,7 +299,7 @@ impl<S: Words> Zones<S> {
     fn disable_zone_check(&mut self, object: usize) {
         let object = &mut self.objects[object];
         if let Some(zones) = object.zones.take() {
-            self.followed.remembered -= zones.remembered();
+            self.followed.remembered -= zones.retained_count();
             self.followed.given_up += usize::from(!object.is_tracked());
         }
     }
@@ -302,7 +308,7 @@ impl<S: Words> Zones<S> {
     fn disable_revision_check(&mut self, object: usize) {
         let object = &mut self.objects[object];
         if let Some(order) = object.order.take() {
-            self.followed.remembered -= order.remembered();
+            self.followed.remembered -= order.retained_count();
             self.followed.given_up += usize::from(!object.is_tracked());
         }
     }
@@ -313,14 +319,14 @@ impl<S: Words> Zones<S> {
 enum OperationEnd {
     /// The operation succeeded, with its effect (none if no register can respond like this) and the revision in the
     /// response.
-    Ok(Option<Effect>, Option<Revision>),
+    Ok(Option<RegisterEffect>, Option<Revision>),
     Fail,
     Info,
 }
 
 /// Passes the end of an operation to the zones of its key. `moments` are those of its call and of its end.
 fn complete_in_zones(
-    zones: &mut Key,
+    zones: &mut KeyZoneChecker,
     request: Request<ValueId>,
     end: OperationEnd,
     moments: (u64, u64),
@@ -328,19 +334,19 @@ fn complete_in_zones(
     let (call, now) = moments;
     let made = possible_write(request).map(|(_, made)| made);
     match (end, made) {
-        (OperationEnd::Ok(Some(Effect::Writes(value) | Effect::Swaps { to: value, .. }), _), _) => {
-            zones.ended(call, now, value, true)
+        (OperationEnd::Ok(Some(RegisterEffect::Writes(value) | RegisterEffect::Swaps { to: value, .. }), _), _) => {
+            zones.on_operation_succeeded(call, now, value, true)
         }
-        (OperationEnd::Ok(Some(Effect::Holds(value)), _), _) => {
+        (OperationEnd::Ok(Some(RegisterEffect::Holds(value)), _), _) => {
             // If the request could have set a value, it did not.
             made.map_or(Ok(()), |made| zones.on_write_failed(call, made))?;
-            zones.ended(call, now, value, false)
+            zones.on_operation_succeeded(call, now, value, false)
         }
         // The observed value is not known.
         (OperationEnd::Ok(..), _) => Err(StopReason::GivenUp),
         (OperationEnd::Fail, Some(made)) => zones.on_write_failed(call, made),
         (OperationEnd::Info, Some(made)) => {
-            zones.ended_indeterminate(call, made);
+            zones.on_write_indeterminate(call, made);
             Ok(())
         }
         (OperationEnd::Fail | OperationEnd::Info, None) => Ok(()),
@@ -378,8 +384,8 @@ impl<S: Words> Follow for Zones<S> {
     fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
         ensure_increasing_seq(&mut self.previous, event.seq())?;
         match &event {
-            EventView::Invoke(invocation) => self.begin(invocation).map(|()| None),
-            EventView::End(completion) => self.end(completion),
+            EventView::Invoke(invocation) => self.on_invocation(invocation).map(|()| None),
+            EventView::End(completion) => self.on_completion(completion),
             EventView::Other(_) => Ok(None),
         }
     }

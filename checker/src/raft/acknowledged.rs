@@ -66,7 +66,7 @@ impl Invariant for AcknowledgedOnQuorum {
         let entry = (*index, *term, chain);
         let broken = |why: String| {
             let what = format!("{node} acknowledged operation {operation} (entry {index} of term {term})");
-            Some(Broken::at(*index, chain, what + &why).with_configuration(in_force))
+            Some(Broken::at_entry(*index, chain, what + &why).with_configuration(in_force))
         };
         if let Some(other) = committed.term(*index).filter(|other| other != term) {
             return broken(format!(", but the committed entry at that index is from term {other}"));

@@ -15,14 +15,14 @@ use super::{Broken, Invariant, Scene, Scope};
 
 /// The invariant that all nodes apply the same entries to the same effect.
 #[derive(Default)]
-pub struct AppliedAgree {
+pub struct AppliedEntriesAgree {
     /// The applied entries by index.
-    applied: BTreeMap<LogIndex, Applied>,
+    applied: BTreeMap<LogIndex, AppliedEntry>,
     digests: BTreeMap<LogIndex, (u128, NodeId)>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-struct Applied {
+struct AppliedEntry {
     term: Term,
     revision: Revision,
     operation: u64,
@@ -32,7 +32,7 @@ struct Applied {
 /// Number of entries that are remembered; a node that is further behind gets a snapshot, or is not compared.
 const ENTRIES_MAX: usize = 1 << 20;
 
-impl Invariant for AppliedAgree {
+impl Invariant for AppliedEntriesAgree {
     const ID: &'static str = "applied-agree";
     const TITLE: &'static str = "all nodes apply the same entries with the same result";
 
@@ -49,14 +49,14 @@ impl Invariant for AppliedAgree {
                 let member = scene.view.node(node)?;
                 if let Some(before) = member.applied.filter(|before| before.0 + 1 != index.0) {
                     let sentence = format!("{node} applied entry {index} out of order, directly after entry {before}");
-                    return Some(Broken::at(index, None, sentence));
+                    return Some(Broken::at_entry(index, None, sentence));
                 }
                 // A restarted node applies the entries that its log records as committed before it reports a commit.
                 if scene.scope == Scope::Exact && !scene.view.committed().covers(index) {
                     let sentence = format!("{node} applied entry {index} of term {term} before it was committed");
-                    return Some(Broken::at(index, None, sentence));
+                    return Some(Broken::at_entry(index, None, sentence));
                 }
-                let mine = Applied {
+                let mine = AppliedEntry {
                     term,
                     revision,
                     operation,
@@ -69,8 +69,8 @@ impl Invariant for AppliedAgree {
                     }
                     return None;
                 };
-                (Applied { by: node, ..other } != mine).then(|| {
-                    let text = |one: Applied| {
+                (AppliedEntry { by: node, ..other } != mine).then(|| {
+                    let text = |one: AppliedEntry| {
                         format!(
                             "{} applied operation {} of term {} and reached revision {}",
                             one.by, one.operation, one.term, one.revision
@@ -81,7 +81,7 @@ impl Invariant for AppliedAgree {
                         text(mine),
                         text(other)
                     );
-                    Broken::at(index, None, sentence)
+                    Broken::at_entry(index, None, sentence)
                 })
             }
             Evidence::Snapshot {
@@ -94,7 +94,7 @@ impl Invariant for AppliedAgree {
                         "{node} has a snapshot up to entry {} that does not match the committed log",
                         last.index
                     );
-                    return Some(Broken::at(last.index, Some(chain), sentence));
+                    return Some(Broken::at_entry(last.index, Some(chain), sentence));
                 }
                 if let Some(applied) = self
                     .applied
@@ -106,12 +106,12 @@ impl Invariant for AppliedAgree {
                          when it applied that entry",
                         last.index, applied.by, applied.revision
                     );
-                    return Some(Broken::at(last.index, Some(last.chain), sentence));
+                    return Some(Broken::at_entry(last.index, Some(last.chain), sentence));
                 }
                 let (known, by) = *self.digests.entry(last.index).or_insert((digest, node));
                 (known != digest).then(|| {
                     let sentence = format!("{node} and {by} have different snapshots up to entry {}", last.index);
-                    Broken::at(last.index, Some(last.chain), sentence)
+                    Broken::at_entry(last.index, Some(last.chain), sentence)
                 })
             }
             _ => None,

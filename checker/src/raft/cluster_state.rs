@@ -7,7 +7,7 @@ use tribunal_history::{LogIndex, MemberId};
 use super::{Location, LogReader, View};
 
 /// Draws the members of a configuration, and every other node that has reported an event.
-pub fn draw(
+pub fn capture_cluster_state(
     view: &View,
     logs: &mut dyn LogReader,
     configuration: Option<&Configuration>,
@@ -45,7 +45,7 @@ pub fn draw(
         if let Some(log) = logs.log(node) {
             drawn.basis = Basis::DurableImage;
             drawn.durable_last = log.last().map(|last| last.index);
-            drawn.durable_chain = log.last().map(|last| chain_text(last.chain));
+            drawn.durable_chain = log.last().map(|last| abbreviate_chain_hash(last.chain));
             drawn.snapshot = log.snapshot().map(|snapshot| snapshot.index);
             if let Some(what) = log.ends_early() {
                 drawn.note = what.to_owned();
@@ -81,7 +81,7 @@ pub fn draw(
     Picture {
         entry: entry.map(|(index, _)| index),
         term: entry.and_then(|(index, _)| view.committed().term(index)),
-        chain: entry.and_then(|(_, chain)| chain).map(chain_text),
+        chain: entry.and_then(|(_, chain)| chain).map(abbreviate_chain_hash),
         members,
     }
 }
@@ -101,7 +101,7 @@ fn member_status(configuration: Option<&Configuration>, member: MemberId) -> Sta
 }
 
 /// Returns the first digits of a chain, which are enough to tell two apart.
-pub fn chain_text(chain: Chain) -> String {
+pub fn abbreviate_chain_hash(chain: Chain) -> String {
     let text = format!("{:032x}", chain.0);
     text[..8].to_owned()
 }

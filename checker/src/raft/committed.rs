@@ -32,7 +32,7 @@ impl Invariant for CommittedOnQuorum {
                 "{node} committed entry {index} of term {term}, but an entry of term {known} was already \
                  committed at that index"
             );
-            return Some(Broken::at(index, chain, sentence));
+            return Some(Broken::at_entry(index, chain, sentence));
         }
         let member = view.node(scene.moment.node)?;
         let own = member.configuration()?;
@@ -55,6 +55,6 @@ impl Invariant for CommittedOnQuorum {
         let sentence = format!(
             "{node} committed entry {index} of term {term} before it was durable on a majority of {voters} ({who})"
         );
-        Some(Broken::at(index, chain, sentence).with_configuration(own))
+        Some(Broken::at_entry(index, chain, sentence).with_configuration(own))
     }
 }

@@ -40,7 +40,7 @@ impl Invariant for CommittedOnce {
             let node = scene.moment.node;
             let sentence =
                 format!("Operation {operation} was committed twice, as entries {first} and {index} (seen on {node})");
-            Broken::at(index, None, sentence)
+            Broken::at_entry(index, None, sentence)
         })
     }
 }

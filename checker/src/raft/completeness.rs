@@ -18,9 +18,9 @@ use super::{Broken, Invariant, Member, Scene};
 
 /// The invariant that a leader holds all entries that were committed before.
 #[derive(Default)]
-pub struct LeaderHasAll;
+pub struct LeaderCompleteness;
 
-impl Invariant for LeaderHasAll {
+impl Invariant for LeaderCompleteness {
     const ID: &'static str = "leader-completeness";
     const TITLE: &'static str = "every leader has all previously committed entries";
     const NEEDS_ONE_ORDER: bool = true;
@@ -78,5 +78,5 @@ fn missing_entry_violation(
         "{node} became leader of term {leads} without committed entry {index} of term {term}; its log ends with \
          {last}"
     );
-    Some(Broken::at(index, chain, sentence))
+    Some(Broken::at_entry(index, chain, sentence))
 }

@@ -32,7 +32,7 @@ impl Invariant for CommitsOwnTerm {
                 "{node}, the leader of term {leads}, committed entry {index} from the earlier term {term} by \
                      counting replicas"
             );
-            Broken::at(index, chain, sentence)
+            Broken::at_entry(index, chain, sentence)
         })
     }
 }

@@ -14,7 +14,7 @@ use super::{Broken, Invariant, Scene, Scope, format_voters};
 
 /// The invariant that a term has one leader, elected by a majority.
 #[derive(Default)]
-pub struct OneLeader {
+pub struct OneLeaderPerTerm {
     leaders: BTreeMap<Term, (MemberId, NodeId)>,
     /// The candidate of each durable vote of the last terms, by term and voter.
     votes: BTreeMap<(Term, MemberId), MemberId>,
@@ -23,7 +23,7 @@ pub struct OneLeader {
 /// Number of votes that are remembered; elections of older terms are over.
 const VOTES_MAX: usize = 512;
 
-impl Invariant for OneLeader {
+impl Invariant for OneLeaderPerTerm {
     const ID: &'static str = "one-leader";
     const TITLE: &'static str = "each term has at most one leader, elected by a majority";
 
@@ -53,8 +53,8 @@ impl Invariant for OneLeader {
             Some((known, said_by)) if *known != leader => {
                 return Some(Broken::new(format!(
                     "Term {term} has two leaders: {} according to {said_by}, and {} according to {node}",
-                    scene.view.name(*known),
-                    scene.view.name(leader),
+                    scene.view.member_name(*known),
+                    scene.view.member_name(leader),
                 )));
             }
             Some(_) => return None,

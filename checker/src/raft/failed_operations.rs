@@ -14,7 +14,7 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a failed operation has no effect.
 #[derive(Default)]
-pub struct FailedStaysOut {
+pub struct FailedNeverCommitted {
     failed: BTreeSet<u64>,
     /// Operations that had an effect, with the index of their entries.
     effective: BTreeMap<u64, LogIndex>,
@@ -25,7 +25,7 @@ pub struct FailedStaysOut {
 /// Number of operations that are remembered: those with the highest numbers, which are the latest.
 const OPERATIONS_MAX: usize = 1 << 20;
 
-impl Invariant for FailedStaysOut {
+impl Invariant for FailedNeverCommitted {
     const ID: &'static str = "failed-stays-out";
     const TITLE: &'static str = "failed operations are never committed";
 
@@ -65,5 +65,5 @@ fn failed_operation_violation(operation: u64, index: LogIndex) -> Broken {
     let sentence = format!(
         "Operation {operation} was committed as entry {index}, although its client was told that it had failed"
     );
-    Broken::at(index, None, sentence)
+    Broken::at_entry(index, None, sentence)
 }

@@ -19,9 +19,9 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that no committed entry is truncated, and none is purged too early.
 #[derive(Default)]
-pub struct CommittedKept;
+pub struct CommittedEntriesKept;
 
-impl Invariant for CommittedKept {
+impl Invariant for CommittedEntriesKept {
     const ID: &'static str = "committed-kept";
     const TITLE: &'static str = "committed entries are never truncated, nor purged before a snapshot covers them";
 
@@ -40,7 +40,7 @@ impl Invariant for CommittedKept {
                     );
                     let node = scene.moment.node;
                     let sentence = format!("{node} purged its log up to entry {}, but {has}", upto.index);
-                    Broken::at(upto.index, Some(upto.chain), sentence)
+                    Broken::at_entry(upto.index, Some(upto.chain), sentence)
                 })
             }
             _ => None,
@@ -57,7 +57,7 @@ fn check_truncation(scene: &Scene<'_>, after: Option<LogIndex>, checked: &mut u6
     if let Some(own) = own.into_iter().flatten().max().filter(|own| Some(*own) > after) {
         let sentence =
             format!("{node} truncated its log after {kept}, although it knew that entry {own} was committed");
-        return Some(Broken::at(own, None, sentence));
+        return Some(Broken::at_entry(own, None, sentence));
     }
     let committed = scene.view.committed();
     let (last, committed_in, _) = committed.last()?;
@@ -79,5 +79,5 @@ fn check_truncation(scene: &Scene<'_>, after: Option<LogIndex>, checked: &mut u6
     let (index, term) = cut?;
     let sentence =
         format!("{node} truncated its log after {kept}, which removed committed entry {index} of term {term}");
-    Some(Broken::at(index, committed.chain(index), sentence))
+    Some(Broken::at_entry(index, committed.chain(index), sentence))
 }

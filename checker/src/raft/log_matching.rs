@@ -55,13 +55,13 @@ impl Invariant for LogsMatch {
         };
         *checked += 1;
         (other != chain).then(|| {
-            let one = cluster_state::chain_text(chain);
-            let two = cluster_state::chain_text(other);
+            let one = cluster_state::abbreviate_chain_hash(chain);
+            let two = cluster_state::abbreviate_chain_hash(other);
             let sentence = format!(
                 "{node} and {by} both have entry {index} of term {term}, but their logs differ up to that entry \
                  (hashes {one} and {two})"
             );
-            Broken::at(index, Some(other), sentence)
+            Broken::at_entry(index, Some(other), sentence)
         })
     }
 }

@@ -103,7 +103,7 @@ pub struct Broken {
 }
 
 impl Broken {
-    fn at(entry: LogIndex, chain: Option<Chain>, sentence: String) -> Self {
+    fn at_entry(entry: LogIndex, chain: Option<Chain>, sentence: String) -> Self {
         Self {
             entry: Some((entry, chain)),
             ..Self::new(sentence)
@@ -227,17 +227,17 @@ impl Auditor {
             Box::<CountedInvariant<acknowledged::AcknowledgedOnQuorum>>::default(),
             Box::<CountedInvariant<committed::CommittedOnQuorum>>::default(),
             Box::<CountedInvariant<current_term_commit::CommitsOwnTerm>>::default(),
-            Box::<CountedInvariant<elections::OneLeader>>::default(),
-            Box::<CountedInvariant<votes::VotesKept>>::default(),
+            Box::<CountedInvariant<elections::OneLeaderPerTerm>>::default(),
+            Box::<CountedInvariant<votes::OneVotePerTerm>>::default(),
             Box::<CountedInvariant<log_matching::LogsMatch>>::default(),
-            Box::<CountedInvariant<completeness::LeaderHasAll>>::default(),
-            Box::<CountedInvariant<kept::CommittedKept>>::default(),
-            Box::<CountedInvariant<recovery::BootIsFold>>::default(),
-            Box::<CountedInvariant<applied::AppliedAgree>>::default(),
+            Box::<CountedInvariant<completeness::LeaderCompleteness>>::default(),
+            Box::<CountedInvariant<kept::CommittedEntriesKept>>::default(),
+            Box::<CountedInvariant<recovery::RecoversDurableState>>::default(),
+            Box::<CountedInvariant<applied::AppliedEntriesAgree>>::default(),
             Box::<CountedInvariant<reads::ReadIndexFresh>>::default(),
             Box::<CountedInvariant<read_confirmation::ReadsConfirmed>>::default(),
             Box::<CountedInvariant<committed_once::CommittedOnce>>::default(),
-            Box::<CountedInvariant<failed_operations::FailedStaysOut>>::default(),
+            Box::<CountedInvariant<failed_operations::FailedNeverCommitted>>::default(),
         ];
         let applicable = all.into_iter().filter(|property| property.applies(scope));
         Self {
@@ -263,7 +263,7 @@ impl Auditor {
             if let Some(found) = heard {
                 *broken += 1;
                 if *broken == 1 {
-                    let finding = finding(property.as_ref(), found, moment.time_ns, &self.view, logs);
+                    let finding = violation_to_finding(property.as_ref(), found, moment.time_ns, &self.view, logs);
                     self.findings.push(finding);
                 }
             }
@@ -273,7 +273,7 @@ impl Auditor {
 
     /// Marks a node's disk as unreliable from here on; none if it is reliable again because it was replaced.
     pub fn suspect(&mut self, node: NodeId, why: Option<String>) {
-        self.view.set_suspicion(node, why);
+        self.view.set_disk_suspicion(node, why);
     }
 
     /// Processes the completion of an operation that failed without an effect.
@@ -282,7 +282,7 @@ impl Auditor {
             if let Some(found) = property.failed(operation) {
                 *broken += 1;
                 if *broken == 1 {
-                    let finding = finding(property.as_ref(), found, time_ns, &self.view, logs);
+                    let finding = violation_to_finding(property.as_ref(), found, time_ns, &self.view, logs);
                     self.findings.push(finding);
                 }
             }
@@ -326,14 +326,25 @@ impl Auditor {
     }
 }
 
-fn finding(property: &dyn Property, broken: Broken, time_ns: u64, view: &View, logs: &mut dyn LogReader) -> Finding {
+fn violation_to_finding(
+    property: &dyn Property,
+    broken: Broken,
+    time_ns: u64,
+    view: &View,
+    logs: &mut dyn LogReader,
+) -> Finding {
     let leader = view.leader().or_else(|| Some(view.nodes().next()?.1));
     let in_force = leader.and_then(Member::configuration).cloned();
     let configuration = broken.configuration.or(in_force);
     Finding {
         context: describe_leader(view, logs),
         time_ns,
-        picture: Some(cluster_state::draw(view, logs, configuration.as_ref(), broken.entry)),
+        picture: Some(cluster_state::capture_cluster_state(
+            view,
+            logs,
+            configuration.as_ref(),
+            broken.entry,
+        )),
         ..Finding::new(property.id(), AnomalyClass::BrokenPromise, broken.sentence)
     }
 }
@@ -377,7 +388,7 @@ fn holds_durably(
 
 /// Formats a configuration for people.
 fn format_voters(view: &View, configuration: &Configuration) -> String {
-    let names = |set: &Vec<MemberId>| listed(set.iter().map(|member| view.name(*member)).sorted());
+    let names = |set: &Vec<MemberId>| listed(set.iter().map(|member| view.member_name(*member)).sorted());
     configuration.voters.iter().map(names).join(" and of ")
 }
 
@@ -385,7 +396,7 @@ fn format_voters(view: &View, configuration: &Configuration) -> String {
 fn format_holders(configuration: &Configuration, view: &View, mut holds: impl FnMut(MemberId) -> bool) -> String {
     let voters = configuration.voters.iter().flatten().copied().sorted().dedup();
     let holders = voters.filter(|member| holds(*member));
-    let names = holders.map(|member| view.name(member)).sorted().collect_vec();
+    let names = holders.map(|member| view.member_name(member)).sorted().collect_vec();
     match names.as_slice() {
         [] => "no node has it".to_owned(),
         [one] => format!("only {one} has it"),

@@ -85,7 +85,7 @@ impl ReportedLog {
         }
     }
 
-    fn configure(&mut self, index: LogIndex, configuration: &Configuration, at: u64) {
+    fn record_configuration(&mut self, index: LogIndex, configuration: &Configuration, at: u64) {
         self.configured.push(ConfigurationEntry {
             index,
             configuration: configuration.clone(),
@@ -103,7 +103,7 @@ impl ReportedLog {
         of_entry.into_iter().chain(newest).map(|one| &one.configuration)
     }
 
-    fn last(&self) -> Option<LogIndex> {
+    fn last_index(&self) -> Option<LogIndex> {
         self.claims.iter().map(|claim| claim.to).max()
     }
 
@@ -148,8 +148,8 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     let known = members.entry(own).or_default();
                     known.node = node;
                     let last = last.map(|last| last.index);
-                    if known.last() > last {
-                        let said = known.last().unwrap_or_default();
+                    if known.last_index() > last {
+                        let said = known.last_index().unwrap_or_default();
                         let had = last.map_or_else(|| "nothing".to_owned(), |last| format!("entry {last}"));
                         against(
                             "lost",
@@ -187,7 +187,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                 } => members
                     .entry(own)
                     .or_default()
-                    .configure(*index, configuration, *time_ns),
+                    .record_configuration(*index, configuration, *time_ns),
                 Evidence::Commit { index, .. } => committed = committed.max(Some(*index)),
                 Evidence::Ack {
                     operation, index, term, ..
@@ -239,14 +239,14 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
         }
         let is_proved = is_held && !early.contains(&number);
         proof.proved += u64::from(is_proved);
-        on_disks += u64::from(is_proved && is_on_disks(write, &members, disks));
+        on_disks += u64::from(is_proved && is_on_majority_of_disks(write, &members, disks));
     }
     proof.on_disks = (!disks.is_empty()).then_some(on_disks);
     proof
 }
 
 /// Returns whether a majority of the readable disks holds an entry, or a snapshot that covers it.
-fn is_on_disks(
+fn is_on_majority_of_disks(
     write: &AcknowledgedWrite,
     members: &BTreeMap<MemberId, ReportedLog>,
     disks: &BTreeMap<NodeId, DurableLog>,
@@ -399,7 +399,7 @@ mod tests {
 
     /// Three followers are a majority of five, even if only the leader knows yet that two of them vote.
     #[test]
-    fn leaders_newest_configuration_applies_before_it_persists_the_entry() {
+    fn quorum_uses_leaders_unpersisted_configuration() {
         for (knows, proved) in [(1, 1), (2, 0)] {
             let mut incarnations = Incarnations::with_three_voters();
             incarnations.boot(4, None);
@@ -484,7 +484,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_a_majority_holds_is_proved() {
+    fn write_persisted_on_majority_is_proved_durable() {
         let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(3, 1);
@@ -495,7 +495,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_one_node_holds_is_not_proved() {
+    fn write_persisted_on_one_node_is_not_proved_durable() {
         let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.commit();
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_that_answers_before_the_commit_is_reported() {
+    fn detects_ack_before_commit() {
         let mut incarnations = Incarnations::with_three_voters();
         incarnations.persist(1, 1);
         incarnations.persist(2, 1);

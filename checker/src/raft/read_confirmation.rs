@@ -110,7 +110,7 @@ impl Invariant for ReadsConfirmed {
                         "{node} served a linearizable read (operation {operation}) without getting a new read \
                          index from the leader of term {term}; it used index {read_index}"
                     );
-                    Broken::at(read_index, None, sentence)
+                    Broken::at_entry(read_index, None, sentence)
                 })
             }
             _ => None,
@@ -131,7 +131,7 @@ impl ReadsConfirmed {
         let member = scene.view.node(node)?;
         let broken = |why: String| {
             let sentence = format!("{node} approved a linearizable read as the leader of term {term} {why}");
-            Some(Broken::at(index, None, sentence))
+            Some(Broken::at_entry(index, None, sentence))
         };
         if member.leads != Some(term) {
             return broken("without having been elected since its last restart".to_owned());

@@ -80,7 +80,7 @@ impl Invariant for ReadIndexFresh {
                         "{node} served a read (operation {operation}) too early: it had to wait for entry \
                          {read_index}, but had applied {has}"
                     );
-                    return Some(Broken::at(read_index, None, sentence));
+                    return Some(Broken::at_entry(read_index, None, sentence));
                 }
                 let answer = applied.unwrap_or(read_index);
                 self.raise_minimum_index(answer, ObservingOperation::Read(operation, node));
@@ -90,7 +90,7 @@ impl Invariant for ReadIndexFresh {
                         "{node} served a linearizable read (operation {operation}) from log index {read_index}, but entry \
                      {index} was visible before the read arrived ({why})"
                     );
-                    Broken::at(index, None, sentence)
+                    Broken::at_entry(index, None, sentence)
                 })
             }
             _ => None,

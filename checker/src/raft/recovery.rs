@@ -19,16 +19,16 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a node recovers everything that it reported as durable.
 #[derive(Default)]
-pub struct BootIsFold;
+pub struct RecoversDurableState;
 
-impl Invariant for BootIsFold {
+impl Invariant for RecoversDurableState {
     const ID: &'static str = "boot-is-fold";
     const TITLE: &'static str = "nodes recover everything that they reported as durable";
 
     fn observe(&mut self, scene: &mut Scene<'_>, checked: &mut u64) -> Option<Broken> {
         let node = scene.moment.node;
         if let Evidence::Boot { vote, last, .. } = *scene.evidence
-            && let Some(broken) = differs_from_disk(scene, vote, last, checked)
+            && let Some(broken) = check_recovery_against_disk(scene, vote, last, checked)
         {
             return Some(broken);
         }
@@ -57,7 +57,7 @@ impl Invariant for BootIsFold {
                     let sentence = format!(
                         "{node} recovered a different entry {index} from the one that it had reported as durable"
                     );
-                    Broken::at(index, known.log.chain(index), sentence)
+                    Broken::at_entry(index, known.log.chain(index), sentence)
                 })
             }
             Evidence::Apply { index, term, .. } if known.applied.is_none() => {
@@ -69,7 +69,7 @@ impl Invariant for BootIsFold {
                         "{node} started applying at entry {index} of term {term} without a snapshot of the \
                          earlier entries"
                     );
-                    Broken::at(index, None, sentence)
+                    Broken::at_entry(index, None, sentence)
                 })
             }
             _ => None,
@@ -79,7 +79,7 @@ impl Invariant for BootIsFold {
 
 /// Compares the recovered state with the disk: it is durable before the node reports it, and an independent reader
 /// finds it there.
-fn differs_from_disk(
+fn check_recovery_against_disk(
     scene: &mut Scene<'_>,
     vote: Option<Ballot>,
     last: Option<Position>,
@@ -108,7 +108,7 @@ fn differs_from_disk(
             text(on_disk)
         );
         let end = last.or(on_disk)?;
-        return Some(Broken::at(end.index, None, sentence));
+        return Some(Broken::at_entry(end.index, None, sentence));
     }
     (vote != vote_on_disk).then(|| {
         let sentence = format!("{node} recovered a different vote from the one on its disk");
@@ -123,5 +123,5 @@ fn lost_entries_violation(node: NodeId, durable: Option<LogIndex>, recovered: Op
         |last| format!("a log that ends at entry {last}"),
     );
     let sentence = format!("{node} recovered {ends}, although it had reported entry {index} as durable");
-    Broken::at(index, None, sentence)
+    Broken::at_entry(index, None, sentence)
 }

@@ -314,7 +314,7 @@ fn commit_quorum_counts_only_durable_untruncated_entries() {
 }
 
 #[test]
-fn a_quorum_without_the_leaders_own_sync_suffices() {
+fn commit_quorum_need_not_include_leader() {
     let mut cluster = Cluster::bootstrapped();
     cluster.persist(2, 2, 2, 1);
     cluster.persist(3, 2, 2, 1);
@@ -383,7 +383,7 @@ fn older_term_entry_cannot_be_committed_by_counting_replicas() {
 }
 
 #[test]
-fn a_term_has_one_leader() {
+fn detects_two_leaders_in_one_term() {
     let mut cluster = Cluster::bootstrapped();
     cluster.vote(3, 3, 1, true);
     assert!(
@@ -401,7 +401,7 @@ fn a_leader_needs_durable_votes_of_a_majority() {
 }
 
 #[test]
-fn a_member_votes_once_in_a_term() {
+fn detects_two_votes_in_one_term() {
     let mut cluster = Cluster::bootstrapped();
     cluster.vote(3, 2, 2, false);
     cluster.assert_healthy();
@@ -630,7 +630,7 @@ fn read_index_must_cover_acknowledged_writes() {
 }
 
 #[test]
-fn a_read_is_not_answered_before_its_index_is_applied() {
+fn detects_read_served_before_read_index_is_applied() {
     let mut cluster = Cluster::bootstrapped();
     cluster.persist(1, 2, 2, 1);
     cluster.persist(2, 2, 2, 1);
@@ -676,7 +676,7 @@ fn restarted_leader_needs_election_before_issuing_read_index() {
 }
 
 #[test]
-fn an_operation_is_committed_once() {
+fn detects_operation_committed_twice() {
     let mut cluster = Cluster::bootstrapped();
     cluster.write();
     cluster.persist(1, 3, 3, 1);
@@ -726,7 +726,7 @@ fn recorded_evidence_skips_invariants_that_need_global_order() {
 }
 
 #[test]
-fn an_empty_disk_holds_nothing() {
+fn empty_durable_log_has_no_entries() {
     let log = DurableLog::default();
     assert_eq!(log.holds(LogIndex(0), chain(0, 0)), None);
     assert_eq!(log.last(), None);

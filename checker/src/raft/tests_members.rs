@@ -28,7 +28,7 @@ fn cluster_replacing_n4_with_n5(holders: &[u16]) -> Cluster {
 
 /// Three of the five voters that n1 counted have entry 3, but these are no majority of the voters before or after.
 #[test]
-fn an_entry_counts_under_the_configuration_that_committed_it() {
+fn ack_quorum_uses_configuration_at_commit_time() {
     let mut cluster = cluster_replacing_n4_with_n5(&[1, 4, 5]);
     cluster.assert_healthy();
     cluster.ack(1, 3, 1, 7);

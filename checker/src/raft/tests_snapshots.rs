@@ -5,7 +5,7 @@ use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision};
 
 #[test]
-fn a_purge_needs_a_snapshot() {
+fn detects_log_purge_beyond_snapshot() {
     let snapshot = |last| Evidence::Snapshot {
         origin: SnapshotOrigin::Built,
         last,
@@ -24,7 +24,7 @@ fn a_purge_needs_a_snapshot() {
 }
 
 #[test]
-fn snapshots_of_one_index_are_equal() {
+fn detects_different_snapshots_at_same_index() {
     let mut cluster = Cluster::bootstrapped();
     for (node, digest) in [(1, 1), (2, 2)] {
         cluster.emit(

@@ -51,7 +51,7 @@ impl View {
     }
 
     /// Names a member for people, by its node if that is known.
-    pub(super) fn name(&self, member: MemberId) -> String {
+    pub(super) fn member_name(&self, member: MemberId) -> String {
         let node = self.node_of(member);
         node.map_or_else(|| format!("member {member}"), |node| node.to_string())
     }
@@ -67,7 +67,7 @@ impl View {
         &self.committed
     }
 
-    pub(super) fn set_suspicion(&mut self, node: NodeId, why: Option<String>) {
+    pub(super) fn set_disk_suspicion(&mut self, node: NodeId, why: Option<String>) {
         self.nodes.entry(node).or_default().suspect = why;
     }
 

@@ -15,11 +15,11 @@ use super::{Broken, Invariant, Scene};
 
 /// The invariant that a member votes once in a term, and never in an earlier one.
 #[derive(Default)]
-pub struct VotesKept {
+pub struct OneVotePerTerm {
     votes: BTreeMap<MemberId, Ballot>,
 }
 
-impl Invariant for VotesKept {
+impl Invariant for OneVotePerTerm {
     const ID: &'static str = "votes-kept";
     const TITLE: &'static str = "members vote once per term and never forget a vote";
 
@@ -49,7 +49,7 @@ impl Invariant for VotesKept {
         }
         let before = before.filter(|_| !is_suspect)?;
         *checked += 1;
-        let text = |vote: Ballot| format!("for {} in term {}", scene.view.name(vote.voted_for), vote.term);
+        let text = |vote: Ballot| format!("for {} in term {}", scene.view.member_name(vote.voted_for), vote.term);
         let is_kept = vote.is_some_and(|vote| {
             let goes_on = vote.voted_for == before.voted_for && vote.committed >= before.committed;
             let follows = vote.committed && !before.committed;

@@ -55,7 +55,7 @@ pub enum Location {
 pub struct DurableLog {
     seen: Option<Changes>,
     /// The segment being read, with the offset and the number of its next batch.
-    segment: Option<Segment>,
+    segment: Option<SegmentCursor>,
     vote: Option<Ballot>,
     last: Option<Position>,
     purged: Option<Position>,
@@ -71,7 +71,7 @@ pub struct DurableLog {
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Segment {
+struct SegmentCursor {
     number: u64,
     at: u64,
     next_batch: u64,
@@ -232,7 +232,7 @@ impl DurableLog {
             if self.segment.is_some_and(|segment| segment.next_batch != first_batch) {
                 return Err(LogDamage::SegmentOutOfSequence(number));
             }
-            self.segment = Some(Segment {
+            self.segment = Some(SegmentCursor {
                 number,
                 at: SEGMENT_HEAD,
                 next_batch: first_batch,
@@ -273,11 +273,11 @@ impl DurableLog {
     }
 
     /// Applies the next batch. Returns false if it is another one, or incomplete.
-    fn read_batch(&mut self, segment: &mut Segment, number: u64, batch: &[u8]) -> Result<bool, LogDamage> {
+    fn read_batch(&mut self, segment: &mut SegmentCursor, number: u64, batch: &[u8]) -> Result<bool, LogDamage> {
         let records = parse_complete_batch(batch).filter(|_| number == segment.next_batch);
         let Some(records) = records else { return Ok(false) };
         for record in records {
-            self.apply(&record)?;
+            self.apply_record(&record)?;
         }
         segment.at += (BATCH_HEAD + batch.len()) as u64;
         segment.next_batch += 1;
@@ -285,7 +285,7 @@ impl DurableLog {
         Ok(true)
     }
 
-    fn apply(&mut self, record: &Record<'_>) -> Result<(), LogDamage> {
+    fn apply_record(&mut self, record: &Record<'_>) -> Result<(), LogDamage> {
         match *record {
             Record::Entry(position, payload) => {
                 if self.last.is_some_and(|last| last.index.0 + 1 != position.index.0) {
@@ -387,7 +387,7 @@ fn parse_complete_batch(batch: &[u8]) -> Option<Vec<Record<'_>>> {
         if crc32c::crc32c(body) != checksum {
             return None;
         }
-        records.push(Record::read(body)?);
+        records.push(Record::decode(body)?);
     }
     (mark == BATCH_END).then_some(records)
 }
@@ -406,25 +406,25 @@ enum Record<'a> {
 }
 
 impl<'a> Record<'a> {
-    fn read(body: &'a [u8]) -> Option<Self> {
+    fn decode(body: &'a [u8]) -> Option<Self> {
         let (&kind, rest) = body.split_first()?;
         let mut rest = ByteReader(rest);
         let record = match kind {
-            1 => Self::Entry(rest.position()?, std::mem::take(&mut rest.0)),
-            2 => Self::Vote(rest.ballot()?),
+            1 => Self::Entry(rest.read_position()?, std::mem::take(&mut rest.0)),
+            2 => Self::Vote(rest.read_ballot()?),
             3 => {
                 rest.take(16)?;
                 Self::Committed
             }
-            4 => Self::Truncate(rest.option(ByteReader::position)?),
-            5 => Self::Purge(rest.position()?),
+            4 => Self::Truncate(rest.read_option(ByteReader::read_position)?),
+            5 => Self::Purge(rest.read_position()?),
             6 => {
-                let vote = rest.option(ByteReader::ballot)?;
-                rest.option(|rest| rest.take(16).map(drop))?;
+                let vote = rest.read_option(ByteReader::read_ballot)?;
+                rest.read_option(|rest| rest.take(16).map(drop))?;
                 Self::State {
                     vote,
-                    purged: rest.option(ByteReader::position)?,
-                    last: rest.option(ByteReader::position)?,
+                    purged: rest.read_option(ByteReader::read_position)?,
+                    last: rest.read_option(ByteReader::read_position)?,
                 }
             }
             _ => return None,
@@ -491,7 +491,7 @@ impl<'a> ByteReader<'a> {
         self.take_array().map(u128::from_le_bytes)
     }
 
-    fn position(&mut self) -> Option<Position> {
+    fn read_position(&mut self) -> Option<Position> {
         Some(Position {
             index: LogIndex(self.u64()?),
             term: Term(self.u64()?),
@@ -499,7 +499,7 @@ impl<'a> ByteReader<'a> {
         })
     }
 
-    fn ballot(&mut self) -> Option<Ballot> {
+    fn read_ballot(&mut self) -> Option<Ballot> {
         Some(Ballot {
             term: Term(self.u64()?),
             voted_for: MemberId(self.u64()?),
@@ -507,7 +507,7 @@ impl<'a> ByteReader<'a> {
         })
     }
 
-    fn option<T>(&mut self, value: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
+    fn read_option<T>(&mut self, value: impl FnOnce(&mut Self) -> Option<T>) -> Option<Option<T>> {
         match self.take(1)? {
             [0] => Some(None),
             [1] => value(self).map(Some),

@@ -13,7 +13,7 @@ use tribunal_history::{Event, FaultKind, NemesisAction};
 
 use super::{History, revision_of};
 use crate::running_extrema::{PrefixMax, SuffixMin};
-use crate::spec::etcd_kv::{Answer, Refusal, Request, Txn, TxnRet};
+use crate::spec::etcd_kv::{Answer, RejectionReason, Request, Txn, TxnRet};
 
 /// A compaction request.
 #[derive(Clone, Copy, Debug)]
@@ -25,7 +25,7 @@ pub(super) struct Compaction {
     /// The time of the response; none if it is indeterminate.
     pub end: Option<u64>,
     /// The reason for the refusal, if it was refused.
-    pub refusal: Option<Refusal>,
+    pub refusal: Option<RejectionReason>,
 }
 
 /// The compactions of a history.
@@ -38,21 +38,21 @@ pub(crate) struct Compactions {
 }
 
 impl Compactions {
-    pub fn of(history: &History<'_>) -> Self {
+    pub fn from_history(history: &History<'_>) -> Self {
         let mut done = Vec::new();
         let mut begun = Vec::new();
         for one in &history.compactions {
             if one.refusal.is_none() {
                 begun.push((one.call, one.revision));
             }
-            if one.refusal.is_none_or(|refusal| refusal == Refusal::Compacted) {
+            if one.refusal.is_none_or(|refusal| refusal == RejectionReason::Compacted) {
                 done.extend(one.end.map(|end| (end, one.revision)));
             }
         }
         for refused in history
             .refused
             .iter()
-            .filter(|refused| refused.reason == Some(Refusal::Compacted))
+            .filter(|refused| refused.reason == Some(RejectionReason::Compacted))
         {
             done.extend(refused.txn.oldest_revision().map(|oldest| (refused.end, oldest + 1)));
         }
@@ -72,7 +72,7 @@ impl Compactions {
             } else if event.action == NemesisAction::Effective
                 && let Some(index) = by_step.remove(&event.step)
             {
-                begun[index].1 = shown.after(event.seq.0);
+                begun[index].1 = shown.min_after(event.seq.0);
             }
         }
         Self {
@@ -83,12 +83,12 @@ impl Compactions {
 
     /// Returns the revision before which everything had been compacted by a sequence number.
     pub fn certainly_compacted_by(&self, seq: u64) -> u64 {
-        self.done.before(seq).unwrap_or(0)
+        self.done.max_before(seq).unwrap_or(0)
     }
 
     /// Returns the revision before which everything may have been compacted by a sequence number.
     pub fn possibly_compacted_by(&self, seq: u64) -> u64 {
-        self.begun.before(seq).unwrap_or(0)
+        self.begun.max_before(seq).unwrap_or(0)
     }
 }
 
@@ -127,9 +127,9 @@ impl History<'_> {
         let end = one.end?;
         let newest = self.newest_revision_before(one.call);
         match one.refusal {
-            Some(Refusal::Compacted) => (revision > compactions.possibly_compacted_by(end))
+            Some(RejectionReason::Compacted) => (revision > compactions.possibly_compacted_by(end))
                 .then(|| format!("revision {revision} had not been compacted")),
-            Some(Refusal::Future) => {
+            Some(RejectionReason::Future) => {
                 (revision <= newest).then(|| format!("revision {newest} already existed when the request was sent"))
             }
             Some(_) => None,

@@ -6,7 +6,7 @@ use itertools::Itertools;
 use tribunal_history::Value;
 use tribunal_history::text::plural;
 
-use super::parse::Call;
+use super::parse::KvCall;
 use crate::explain::phrase_if_nonzero;
 use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Select, Target, Txn, TxnRet};
 
@@ -14,11 +14,11 @@ use crate::spec::etcd_kv::{Answer, Compare, Key, Kv, Order, Range, Request, Sele
 const SHOWN_MAX: usize = 4;
 
 /// Formats a request with its response: `txn(put k1 = 17; get k3 at revision 99)`.
-pub(super) fn label(function: &str, call: &Call) -> String {
+pub(super) fn format_call(function: &str, call: &KvCall) -> String {
     let (txn, ret) = match call {
-        Call::Keys(txn, ret) => (txn, ret.as_ref().and_then(|ret| ret.txn.as_ref())),
-        Call::Compact(revision) => return format!("compact revision {revision}"),
-        Call::Defragment => return "defragment".to_owned(),
+        KvCall::Keys(txn, ret) => (txn, ret.as_ref().and_then(|ret| ret.txn.as_ref())),
+        KvCall::Compact(revision) => return format!("compact revision {revision}"),
+        KvCall::Defragment => return "defragment".to_owned(),
     };
     let text = match function {
         "txn" => txn.to_string(),

@@ -10,7 +10,7 @@ use tribunal_history::{AnomalyClass, Event, Phase, Value};
 use super::{History, revision_of};
 use crate::explain::{Anomaly, seconds};
 use crate::linearizability::Entry;
-use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Request, Txn, TxnRet, is_within};
+use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Request, Txn, TxnRet, is_in_range};
 
 /// Maximum number of puts for which the rest of the history is searched.
 const CANDIDATES_MAX: usize = 200;
@@ -26,7 +26,7 @@ struct AcknowledgedPut<'a> {
 
 impl History<'_> {
     /// Returns a lost write, if there is one.
-    pub(super) fn lost_write(&self) -> Option<Anomaly> {
+    pub(super) fn find_lost_write(&self) -> Option<Anomaly> {
         let mut puts = Vec::new();
         for entry in &self.entries {
             if let (Some(txn), Some(ret), Some(revision)) = (entry.op.txn(), entry.response(), revision_of(entry)) {
@@ -72,7 +72,7 @@ impl History<'_> {
             put.revision,
             self.describe_completion(read.id, "responded to")
         );
-        Some(Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence).on(Some(put.key)))
+        Some(Anomaly::new(AnomalyClass::LostWrite, [put.entry.id, read.id], sentence).with_key(Some(put.key)))
     }
 
     /// Returns true if a read of a key shows a state without a put that had completed before.
@@ -81,10 +81,10 @@ impl History<'_> {
             return false;
         };
         let Some(kv) = answer.kvs().iter().find(|kv| kv.key == *put.key) else {
-            let deletes = |request: &Request| matches!(request, Request::Delete { key, end } if is_within(key, end.as_ref(), put.key));
+            let deletes = |request: &Request| matches!(request, Request::Delete { key, end } if is_in_range(key, end.as_ref(), put.key));
             let may_delete = |entry: &Entry<EtcdKv>| {
                 revision_of(entry).is_none_or(|revision| revision >= put.revision)
-                    && entry.op.txn().is_some_and(|txn| txn.has(deletes))
+                    && entry.op.txn().is_some_and(|txn| txn.any_request(deletes))
             };
             let is_absent = match read.op.txn().and_then(|txn| txn.then[0].range()) {
                 Some(range) if range.count_only => answer.count() == Some(0),
@@ -94,11 +94,11 @@ impl History<'_> {
                 && (revision_of(read) < Some(put.revision) || !put.has_lease && !self.entries.iter().any(may_delete));
         };
         // Without a mod revision, the age of the value follows from its writer.
-        let writes = |request: &Request| request.put() == Some((&kv.key, kv.value.as_ref()));
+        let writes = |request: &Request| request.as_put() == Some((&kv.key, kv.value.as_ref()));
         let writer = || {
             self.entries
                 .iter()
-                .find(|entry| entry.op.txn().is_some_and(|txn| txn.has(writes)))
+                .find(|entry| entry.op.txn().is_some_and(|txn| txn.any_request(writes)))
         };
         let modified = kv.modified.or_else(|| revision_of(writer()?));
         kv.value.as_ref() != Some(put.value) && modified.is_some_and(|modified| modified <= put.revision)
@@ -135,7 +135,7 @@ impl History<'_> {
                 self.describe_request(later.id)
             );
             let shown = [put.entry.id, later.id, read.id];
-            Some(Anomaly::new(AnomalyClass::LostWrite, shown, sentence).on(Some(put.key)))
+            Some(Anomaly::new(AnomalyClass::LostWrite, shown, sentence).with_key(Some(put.key)))
         })
     }
 }
@@ -153,7 +153,7 @@ fn is_current_read_of(entry: &Entry<EtcdKv>, key: &Key) -> bool {
     let is_filtered = matches!(request, Request::Select(select) if select.keys_only || select.bounds != [0; 4]);
     request.range().is_some_and(|range| {
         let is_whole = range.limit == 0 && !is_filtered && (range.end.is_none() || !range.count_only);
-        is_whole && range.revision == 0 && !range.serializable && is_within(&range.key, range.end.as_ref(), key)
+        is_whole && range.revision == 0 && !range.serializable && is_in_range(&range.key, range.end.as_ref(), key)
     })
 }
 

@@ -35,14 +35,14 @@ use crate::explain::{Anomaly, labelled, seconds};
 use crate::linearizability::revision_order::{self, Conflict, IsKeyUnchanged, RejectedRequest, Verdict};
 use crate::linearizability::{Entry, Partition};
 use crate::running_extrema::PrefixMax;
-use crate::sensitivity::windows::{self, around};
+use crate::sensitivity::windows::{self, window_containing};
 use crate::sensitivity::{Mutation, Sensitivity};
 use crate::spec::ParseOperation;
-use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, Refusal, Request, Txn, TxnRet};
+use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, RejectionReason, Request, Txn, TxnRet};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
 use compactions::Compaction;
 pub(crate) use compactions::Compactions;
-use parse::{Call, parse};
+use parse::{KvCall, parse_call};
 
 /// The name of the specification.
 pub const SPECIFICATION: &str = "etcd-requests";
@@ -58,23 +58,23 @@ const WRITES_MIN: usize = 20;
 
 /// How a workload records its requests.
 #[derive(Clone, Copy)]
-pub(crate) struct Format {
+pub(crate) struct RequestFormat {
     /// Parses an operation; `None` if it is not a request of the key-value API.
-    pub parse: fn(&Operation) -> Result<Option<Call>, ParseOperation>,
+    pub parse: fn(&Operation) -> Result<Option<KvCall>, ParseOperation>,
     /// Describes an operation with its response in one line.
     pub describe: fn(&Operation) -> String,
 }
 
 /// The format of the workload `requests`.
-const REQUESTS: Format = Format {
-    parse: |operation| parse(SPECIFICATION, operation).map(Some),
+const REQUESTS: RequestFormat = RequestFormat {
+    parse: |operation| parse_call(SPECIFICATION, operation).map(Some),
     describe: |operation| describe(operation).unwrap_or_default(),
 };
 
 /// Describes a request with its answer in one line, for people; none if it is not of this specification.
 pub fn describe(operation: &Operation) -> Option<String> {
-    let call = parse(SPECIFICATION, operation).ok()?;
-    Some(label::label(&operation.function, &call))
+    let call = parse_call(SPECIFICATION, operation).ok()?;
+    Some(label::format_call(&operation.function, &call))
 }
 
 /// Checks a history of such requests.
@@ -102,9 +102,10 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
             indeterminate = grouped(indeterminate)
         ),
     };
-    let decision = history.decide(&|_, _| false, options);
-    let draw = |id| labelled(&operations[id], history.label(id));
-    let finding = |anomaly: Anomaly| anomaly.finding(Consistency::Linearizable.name(), events, operations.len(), draw);
+    let decision = history.check_against_model(&|_, _| false, options);
+    let draw = |id| labelled(&operations[id], history.operation_label(id));
+    let finding =
+        |anomaly: Anomaly| anomaly.into_finding(Consistency::Linearizable.name(), events, operations.len(), draw);
     let findings = decision.violation().cloned().map(finding).into_iter().collect();
     let mut result = counted.conclude_from_findings("revisions", reads, findings, passed);
     result.findings.truncate(options.findings_max);
@@ -129,7 +130,11 @@ pub use check as judge;
 
 /// Measures sensitivity. A window cannot be replayed without the history before it, so only the order of its revisions
 /// is checked. The full check detects at least as much.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
+pub(crate) fn measure_sensitivity(
+    events: &[Event],
+    each: usize,
+    _: &Options,
+) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let is_violated = |window: &[Operation]| {
         let history = History::new(&[], window, REQUESTS)?;
@@ -143,13 +148,13 @@ pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<
         (Mutation::StaleRead, inject_stale_read),
         (Mutation::LostAcknowledgement, inject_lost_write),
     ];
-    let window = |at| around(&operations, at).to_vec();
-    windows::measure(operations.len(), each, &window, &errors, &is_violated)
+    let window = |at| window_containing(&operations, at).to_vec();
+    windows::measure_in_windows(operations.len(), each, &window, &errors, &is_violated)
 }
 
 /// Returns the first acknowledged put.
 fn first_put(window: &[Operation]) -> Option<(usize, Revision)> {
-    let put = windows::find(window, |one| one.function == "put")?;
+    let put = windows::find_injection_site(window, |one| one.function == "put")?;
     Some((put, window[put].revision?))
 }
 
@@ -202,8 +207,8 @@ fn refute_validation_error(txn: &Txn, message: &str) -> Option<&'static str> {
         "key is not provided" if txn.key_ranges().iter().all(|(key, _)| !key.is_empty()) => {
             Some("no key in the request is empty")
         }
-        "value is provided" if !txn.has(keeps_value) => Some("the request does not set ignore_value"),
-        "lease is provided" if !txn.has(keeps_lease) => Some("the request does not set ignore_lease"),
+        "value is provided" if !txn.any_request(keeps_value) => Some("the request does not set ignore_value"),
+        "lease is provided" if !txn.any_request(keeps_lease) => Some("the request does not set ignore_lease"),
         _ => None,
     }
 }
@@ -213,14 +218,14 @@ struct RejectedTxn {
     id: usize,
     txn: Txn,
     /// The reason for the refusal, if it depends on keys.
-    reason: Option<Refusal>,
+    reason: Option<RejectionReason>,
     call: u64,
     end: u64,
 }
 
 /// A parsed history.
 pub(crate) struct History<'a> {
-    format: Format,
+    format: RequestFormat,
     events: &'a [Event],
     operations: &'a [Operation],
     /// The requests that may have taken effect.
@@ -235,7 +240,7 @@ pub(crate) struct History<'a> {
 
 impl<'a> History<'a> {
     /// Parses the requests of a history.
-    pub fn new(events: &'a [Event], operations: &'a [Operation], format: Format) -> Result<Self, CheckError> {
+    pub fn new(events: &'a [Event], operations: &'a [Operation], format: RequestFormat) -> Result<Self, CheckError> {
         let mut history = Self {
             format,
             changes: Vec::new(),
@@ -253,20 +258,20 @@ impl<'a> History<'a> {
                 .completed
                 .filter(|_| operation.ending != Ending::Info)
                 .map(|seq| seq.0);
-            let refusal = operation.cause.as_ref().and_then(Refusal::of);
+            let refusal = operation.cause.as_ref().and_then(RejectionReason::from_cause);
             let is_refused = operation.ending == Ending::Fail;
             let Some(request) = (format.parse)(operation)? else {
                 continue;
             };
             match request {
-                Call::Keys(txn, _) if is_refused => history.refused.push(RejectedTxn {
+                KvCall::Keys(txn, _) if is_refused => history.refused.push(RejectedTxn {
                     id,
                     txn,
                     reason: refusal,
                     call,
                     end: end.unwrap_or(u64::MAX),
                 }),
-                Call::Keys(txn, ret) => {
+                KvCall::Keys(txn, ret) => {
                     let revision = ret.as_ref().and_then(|ret| ret.revision);
                     newest.extend(end.zip(revision));
                     history.entries.push(Entry {
@@ -278,15 +283,15 @@ impl<'a> History<'a> {
                     });
                 }
                 // A compaction that was refused for a reason other than its revision says nothing.
-                Call::Compact(_) if is_refused && refusal.is_none() => {}
-                Call::Compact(revision) => history.compactions.push(Compaction {
+                KvCall::Compact(_) if is_refused && refusal.is_none() => {}
+                KvCall::Compact(revision) => history.compactions.push(Compaction {
                     id,
                     revision,
                     call,
                     end,
                     refusal: refusal.filter(|_| is_refused),
                 }),
-                Call::Defragment => {}
+                KvCall::Defragment => {}
             }
         }
         history.newest = PrefixMax::new(newest);
@@ -298,7 +303,7 @@ impl<'a> History<'a> {
 
     /// Returns the newest revision in any answer before a sequence number.
     fn newest_revision_before(&self, seq: u64) -> u64 {
-        self.newest.before(seq).unwrap_or(0).max(1)
+        self.newest.max_before(seq).unwrap_or(0).max(1)
     }
 
     /// Returns the newest revision that can have existed by a sequence number: each change sent so far creates at most
@@ -308,7 +313,7 @@ impl<'a> History<'a> {
     }
 
     /// Checks the requests against the model. They must be all that changed the store.
-    pub fn decide(&self, unchanged: &IsKeyUnchanged<'_>, options: &Options) -> Decision {
+    pub fn check_against_model(&self, unchanged: &IsKeyUnchanged<'_>, options: &Options) -> Decision {
         let wrong = Decision::Violation;
         if let Some(broken) = self.find_effect_of_rejected_request() {
             return wrong(broken);
@@ -325,7 +330,7 @@ impl<'a> History<'a> {
                 "the request changes a key twice, so it should have been rejected",
             ));
         }
-        let compactions = Compactions::of(self);
+        let compactions = Compactions::from_history(self);
         if let Some((id, why)) = self.find_compaction_violation(&compactions) {
             return wrong(self.wrong_response_violation(id, &why));
         }
@@ -336,11 +341,11 @@ impl<'a> History<'a> {
                 return wrong(self.wrong_response_violation(one.id, why));
             }
             let Some(reason) = one.reason else { continue };
-            if reason == Refusal::Twice {
+            if reason == RejectionReason::Twice {
                 if !one.txn.changes_key_twice()
                     && !one
                         .txn
-                        .has(|request| matches!(request, Request::Delete { end: Some(_), .. }))
+                        .any_request(|request| matches!(request, Request::Delete { end: Some(_), .. }))
                 {
                     return wrong(self.wrong_response_violation(one.id, "the request does not change any key twice"));
                 }
@@ -387,17 +392,17 @@ impl<'a> History<'a> {
         refused: &[RejectedRequest<'_>],
         why: Option<String>,
     ) -> Anomaly {
-        let named = self.lost_write().or_else(|| self.find_duplicate_execution());
+        let named = self.find_lost_write().or_else(|| self.find_duplicate_execution());
         named.unwrap_or_else(|| self.explain_conflict(conflict, entries, refused, why))
     }
 
     /// Returns the request that put each value; none if several did.
-    fn writers(&self) -> BTreeMap<&str, Option<usize>> {
+    fn writers_by_value(&self) -> BTreeMap<&str, Option<usize>> {
         let mut writers: BTreeMap<&str, Option<usize>> = BTreeMap::new();
         let entries = self.entries.iter().filter_map(|one| Some((one.id, one.op.txn()?)));
         for (id, txn) in entries.chain(self.refused.iter().map(|refused| (refused.id, &refused.txn))) {
             txn.for_each_request(&mut |request| {
-                if let Some((_, Some(value))) = request.put() {
+                if let Some((_, Some(value))) = request.as_put() {
                     let writer = writers.entry(value.as_text().unwrap_or_default()).or_insert(Some(id));
                     *writer = writer.filter(|writer| *writer == id);
                 }
@@ -420,7 +425,7 @@ impl<'a> History<'a> {
 
     /// Finds the first value in a response that no request wrote, or only a refused one.
     fn find_effect_of_rejected_request(&self) -> Option<Anomaly> {
-        let writers = self.writers();
+        let writers = self.writers_by_value();
         let refused: BTreeSet<usize> = self.refused.iter().map(|refused| refused.id).collect();
         let shown = self.returned_kvs().into_iter();
         let mut values = shown.filter_map(|(id, kv)| Some((id, kv, kv.value.as_ref()?.as_text()?)));
@@ -434,7 +439,7 @@ impl<'a> History<'a> {
         let at = seconds(shows.completed_ns.unwrap_or_default());
         let seen = format!("{} returned {} = {value} at {at}", shows.node, kv.key);
         let writer = writers.get(value).copied().flatten();
-        let (class, sentence) = match writer.map(|writer| self.refusal(writer)) {
+        let (class, sentence) = match writer.map(|writer| self.describe_rejection(writer)) {
             Some(refusal) => (
                 AnomalyClass::FailedTookEffect,
                 format!("{refusal}, but {seen}, a value that only this request wrote."),
@@ -444,12 +449,12 @@ impl<'a> History<'a> {
                 format!("{seen}, but no client wrote that value."),
             ),
         };
-        Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence).on(Some(&kv.key)))
+        Some(Anomaly::new(class, writer.into_iter().chain([reader]), sentence).with_key(Some(&kv.key)))
     }
 
     /// Finds a value that a single request put and that appears with two revisions, although no request kept it.
     fn find_duplicate_execution(&self) -> Option<Anomaly> {
-        let writers = self.writers();
+        let writers = self.writers_by_value();
         let mut kept: BTreeSet<&Key> = BTreeSet::new();
         for entry in &self.entries {
             let Op::Txn(txn) = &entry.op else { continue };
@@ -481,7 +486,7 @@ impl<'a> History<'a> {
                 let late = first.0.max(modified);
                 let sentence = format!("The request {request} took effect twice, at revisions {early} and {late}.");
                 let anomaly = Anomaly::new(AnomalyClass::ExecutedTwice, [writer, first.1, reader], sentence);
-                return Some(anomaly.on(Some(&kv.key)));
+                return Some(anomaly.with_key(Some(&kv.key)));
             }
         }
         None
@@ -508,7 +513,13 @@ impl<'a> History<'a> {
         let at = |entry| seconds(operation(entry).completed_ns.unwrap_or_default());
         match conflict {
             Conflict::SameRevision { one, other } => {
-                let by = |entry| format!("{} assigned it to {}", operation(entry).node, self.label(id(entry)));
+                let by = |entry| {
+                    format!(
+                        "{} assigned it to {}",
+                        operation(entry).node,
+                        self.operation_label(id(entry))
+                    )
+                };
                 let first = by(one);
                 let second = by(other);
                 let sentence = format!("Revision {} was assigned twice: {first}, and {second}.", revision(one));
@@ -541,14 +552,14 @@ impl<'a> History<'a> {
             Conflict::Refused { refusal } => {
                 let refused = &refused[refusal as usize];
                 let why = match refused.reason {
-                    Refusal::Compacted => "the requested revision had not been compacted".to_owned(),
-                    Refusal::Future => format!(
+                    RejectionReason::Compacted => "the requested revision had not been compacted".to_owned(),
+                    RejectionReason::Future => format!(
                         "revision {} already existed when the request was sent",
                         self.newest_revision_before(refused.call)
                     ),
-                    Refusal::NoKey => "the key existed the whole time".to_owned(),
-                    Refusal::NoLease => "the request does not refer to a lease".to_owned(),
-                    Refusal::Twice => "the request does not change any key twice".to_owned(),
+                    RejectionReason::NoKey => "the key existed the whole time".to_owned(),
+                    RejectionReason::NoLease => "the request does not refer to a lease".to_owned(),
+                    RejectionReason::Twice => "the request does not change any key twice".to_owned(),
                 };
                 self.wrong_response_violation(refused.id, &why)
             }
@@ -559,7 +570,7 @@ impl<'a> History<'a> {
     fn wrong_response_violation(&self, id: usize, why: &str) -> Anomaly {
         let operation = &self.operations[id];
         let answer = match (operation.ending, operation.revision) {
-            (Ending::Fail, _) => self.refusal(id),
+            (Ending::Fail, _) => self.describe_rejection(id),
             (_, Some(revision)) => format!(
                 "{} with revision {revision}",
                 self.describe_completion(id, "responded to")
@@ -571,7 +582,7 @@ impl<'a> History<'a> {
     }
 
     /// Describes a refusal for people.
-    fn refusal(&self, id: usize) -> String {
+    fn describe_rejection(&self, id: usize) -> String {
         let cause = self.operations[id].cause.as_ref().map_or("", |cause| &cause.text);
         format!("{} ({cause})", self.describe_completion(id, "rejected"))
     }
@@ -579,10 +590,14 @@ impl<'a> History<'a> {
     /// Describes the end of a request: `n1 rejected put k1 = 17 at 0.003 s`.
     fn describe_completion(&self, id: usize, verb: &str) -> String {
         let at = seconds(self.operations[id].completed_ns.unwrap_or_default());
-        format!("{} {verb} {} at {at}", self.operations[id].node, self.label(id))
+        format!(
+            "{} {verb} {} at {at}",
+            self.operations[id].node,
+            self.operation_label(id)
+        )
     }
 
-    fn label(&self, id: usize) -> String {
+    fn operation_label(&self, id: usize) -> String {
         (self.format.describe)(&self.operations[id])
     }
 }

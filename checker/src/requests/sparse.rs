@@ -36,20 +36,20 @@ struct LastKnownState<'a> {
 
 impl History<'_> {
     /// Returns the first violation among these requests. Without revisions, only unwritten values are found.
-    pub fn decide_sparse(&self) -> Option<Anomaly> {
+    pub fn find_sparse_history_violation(&self) -> Option<Anomaly> {
         if let Some(anomaly) = self.find_effect_of_rejected_request() {
             return Some(anomaly);
         }
         let entries = Partition::new(None, &self.entries).entries;
         let (conflict, why) = match revision_order::entries_in_revision_order(&entries)? {
-            Ok(order) => self.replay(&entries, &order)?,
+            Ok(order) => self.find_replay_conflict(&entries, &order)?,
             Err(conflict) => (conflict, None),
         };
         Some(self.classify_conflict(conflict, &entries, &[], why))
     }
 
     /// Returns the first response that differs from the model's, with the reason.
-    fn replay(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> Option<(Conflict, Option<String>)> {
+    fn find_replay_conflict(&self, entries: &[&Entry<EtcdKv>], order: &[u32]) -> Option<(Conflict, Option<String>)> {
         let mut hidden = self.unacknowledged_changes(entries, order).into_iter().peekable();
         let mut state = EtcdKv::default();
         for &index in order {
@@ -61,8 +61,8 @@ impl History<'_> {
             }
             state.skip_to(before);
             if !entry.step(&mut state) {
-                state.revert(before);
-                let why = state.difference(&entry.op, entry.ret.as_ref()?);
+                state.revert_to(before);
+                let why = state.explain_mismatch(&entry.op, entry.ret.as_ref()?);
                 return Some((Conflict::Contents { entry: index }, why));
             }
         }

@@ -274,7 +274,7 @@ fn put_that_keeps_value_may_change_its_revision() {
 }
 
 #[test]
-fn a_write_that_leaves_no_trace_is_a_lost_write() {
+fn acknowledged_write_that_disappears_is_lost_write() {
     let empty = |end| ("n2", "range", r#"{"key":"k1"}"#, end);
     let reused = ("n2", "put", r#"{"key":"k2","value":"2"}"#, r#""ok","revision":2"#);
     let (class, sentence) = first_finding(&[PUT, reused, empty(r#""ok","revision":2,"output":{"kvs":[],"count":0}"#)]);
@@ -306,7 +306,7 @@ fn history_without_successful_writes_is_untested() {
 }
 
 #[test]
-fn a_validation_error_must_apply_to_the_request() {
+fn validation_error_for_valid_request_is_violation() {
     for (message, malformed) in [
         ("key is not provided", r#"{"key":"","value":"2"}"#),
         ("value is provided", r#"{"key":"k1","value":"2","ignore_value":true}"#),

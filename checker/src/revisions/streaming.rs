@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tribunal_history::operation::pair;
 use tribunal_history::{Event, Outcome, Seq};
 
-use super::{SEARCH_STEPS_MAX, default_model, verdict, verdict_with_counts};
+use super::{SEARCH_STEPS_MAX, complete_verdict, default_model, verdict_with_counts};
 use crate::entries::entries;
 use crate::linearizability::revision_order::{self, Verdict};
 use crate::linearizability::{Entry, Partition};
@@ -36,12 +36,12 @@ impl LongHistory {
     pub fn event(&mut self, event: Event) -> Result<(), CheckError> {
         self.events.push(event);
         if self.events.len() >= 2 * self.open + TOGETHER {
-            self.read(false)?;
+            self.parse_buffered_events(false)?;
         }
         Ok(())
     }
 
-    fn read(&mut self, is_over: bool) -> Result<(), CheckError> {
+    fn parse_buffered_events(&mut self, is_over: bool) -> Result<(), CheckError> {
         let mut operations = pair(&self.events)?;
         let is_open = |completed: Option<Seq>| !is_over && completed.is_none();
         let open: BTreeSet<Seq> = operations
@@ -64,7 +64,7 @@ impl LongHistory {
 
     /// Returns the verdict if the history is linearizable by its revisions; none if that is not known.
     pub fn finish(mut self, options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
-        self.read(true)?;
+        self.parse_buffered_events(true)?;
         self.events = Vec::new();
         let Partition { entries, .. } = Partition::new(None, &self.entries);
         let steps = options.steps.min(SEARCH_STEPS_MAX);
@@ -73,7 +73,7 @@ impl LongHistory {
         };
         let detail = "the revision order was verified by replay";
         let counted = self.counted.expect("the last events were just read");
-        let mut verdict = verdict(&entries, counted, Outcome::Pass, detail);
+        let mut verdict = complete_verdict(&entries, counted, Outcome::Pass, detail);
         verdict.consistency = default_model(&entries);
         Ok(Some(verdict).filter(|verdict| verdict.reads > 0))
     }

@@ -24,12 +24,12 @@ use crate::budget::Budget;
 use crate::consistency::Consistency;
 use crate::linearizability::FastHashMap;
 use crate::spec::fields;
-use crate::transactions::{Kind, check_operations};
+use crate::transactions::{ObjectKind, check_operations};
 use crate::verdict::{CheckError, Options};
 
 /// Injects up to `each` errors of each kind.
-pub(crate) fn measure(
-    kind: Kind,
+pub(crate) fn measure_transactions(
+    kind: ObjectKind,
     events: &[Event],
     each: usize,
     options: &Options,
@@ -45,12 +45,12 @@ pub(crate) fn measure(
     let outcome = |operations: &[Operation]| -> Result<Outcome, CheckError> {
         Ok(check_operations(kind, &[], operations, Consistency::StrictSerializable, &options)?.outcome)
     };
-    let mut caught = Mutation::OF_TRANSACTIONS.map(Caught::none);
+    let mut caught = Mutation::OF_TRANSACTIONS.map(Caught::new);
     let is_whole = events.len() <= 2 * WINDOW_EVENTS;
     for number in 0..if is_whole { 1 } else { each } {
         let mut operations = match is_whole {
             true => pair(events)?,
-            false => window(
+            false => self_contained_window(
                 kind,
                 &events[number * (events.len() - WINDOW_EVENTS) / each..][..WINDOW_EVENTS],
             )?,
@@ -58,7 +58,7 @@ pub(crate) fn measure(
         if !matches!(outcome(&operations)?, Outcome::Pass | Outcome::Vacuous) {
             return Ok(None);
         }
-        let writers = Writers::of(kind, &operations);
+        let writers = WritersByValue::from_operations(kind, &operations);
         let count = operations.len();
         let starts: Vec<usize> = match is_whole {
             true => (0..each).map(|due| due * count / each).collect(),
@@ -96,7 +96,11 @@ pub(crate) fn measure(
     }
     Ok(Some(Sensitivity {
         caught: caught.to_vec(),
-        keys: inputs(events).flat_map(steps).map(|step| step.key).unique().count(),
+        keys: invocation_inputs(events)
+            .flat_map(steps)
+            .map(|step| step.key)
+            .unique()
+            .count(),
         unread_after_heal: None,
     }))
 }
@@ -104,7 +108,7 @@ pub(crate) fn measure(
 /// Number of events in a window.
 const WINDOW_EVENTS: usize = 512;
 
-fn inputs(events: &[Event]) -> impl Iterator<Item = &Value> {
+fn invocation_inputs(events: &[Event]) -> impl Iterator<Item = &Value> {
     events.iter().filter_map(|event| match event {
         Event::Invoke(invocation) => Some(&invocation.input),
         _ => None,
@@ -112,7 +116,7 @@ fn inputs(events: &[Event]) -> impl Iterator<Item = &Value> {
 }
 
 /// Returns the transactions that begin among these events, without what they read from earlier ones.
-fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
+fn self_contained_window(kind: ObjectKind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
     let mut begun = HashSet::new();
     let mut operations = pair(events.iter().filter(|event| match event {
         Event::Invoke(invocation) => {
@@ -122,7 +126,7 @@ fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
         Event::Ok(end) | Event::Fail(end) | Event::Info(end) => begun.contains(&end.process),
         _ => false,
     }))?;
-    let writers = Writers::of(kind, &operations);
+    let writers = WritersByValue::from_operations(kind, &operations);
     for operation in operations.iter_mut().filter(|operation| operation.ending == Ending::Ok) {
         let kept = steps(&operation.output)
             .zip(raw_steps(&operation.output))
@@ -131,8 +135,8 @@ fn window(kind: Kind, events: &[Event]) -> Result<Vec<Operation>, CheckError> {
                 let known: Vec<Value> = step.observed_values(kind).iter().filter(is_known).cloned().collect();
                 match kind {
                     _ if step.writes || known.len() == step.observed_values(kind).len() => Some(raw.clone()),
-                    Kind::Lists => Some(Value::List(vec!["r".into(), step.key.clone(), Value::List(known)])),
-                    Kind::Registers => None,
+                    ObjectKind::Lists => Some(Value::List(vec!["r".into(), step.key.clone(), Value::List(known)])),
+                    ObjectKind::Registers => None,
                 }
             });
         operation.output = Value::List(kept.collect());
@@ -150,7 +154,7 @@ type ChangedOperations = Vec<(usize, Operation)>;
 /// Returns the first index from `from` on where the error is possible.
 fn next_injection_site(
     operations: &[Operation],
-    writers: &Writers,
+    writers: &WritersByValue,
     mutation: Mutation,
     from: usize,
 ) -> Option<(usize, ChangedOperations)> {
@@ -179,7 +183,7 @@ fn next_injection_site(
 
 /// Changes one key that a transaction read to its state before the last change that had ended when the transaction
 /// began.
-fn inject_stale_read(operation: &Operation, operations: &[Operation], writers: &Writers) -> Option<Operation> {
+fn inject_stale_read(operation: &Operation, operations: &[Operation], writers: &WritersByValue) -> Option<Operation> {
     if steps(&operation.output).any(|step| step.writes) {
         return None;
     }
@@ -194,7 +198,7 @@ fn inject_stale_read(operation: &Operation, operations: &[Operation], writers: &
 }
 
 /// Removes what the transaction at `index` wrote from all reads of others; none if it wrote nothing.
-fn inject_lost_write(index: usize, operations: &[Operation], writers: &Writers) -> Option<ChangedOperations> {
+fn inject_lost_write(index: usize, operations: &[Operation], writers: &WritersByValue) -> Option<ChangedOperations> {
     let written: Vec<Step<'_>> = steps(&operations[index].input).filter(|step| step.writes).collect();
     if written.is_empty() {
         return None;
@@ -213,14 +217,14 @@ fn inject_lost_write(index: usize, operations: &[Operation], writers: &Writers) 
     });
     let changed = readers.map(|(at, reader)| {
         let without = replace_reads(reader, |step| match writers.kind {
-            Kind::Lists => {
+            ObjectKind::Lists => {
                 let kept = step
-                    .observed_values(Kind::Lists)
+                    .observed_values(ObjectKind::Lists)
                     .iter()
                     .filter(|value| !is_lost(step.key, value));
                 Some(Value::List(kept.cloned().collect()))
             }
-            Kind::Registers => shows(step).then(|| value_before(step.key, index, operations)),
+            ObjectKind::Registers => shows(step).then(|| value_before(step.key, index, operations)),
         });
         (at, without)
     });
@@ -248,7 +252,7 @@ fn value_before(key: &Value, writer: usize, operations: &[Operation]) -> Value {
 /// Returns the operation with its reads replaced where `found` returns a value.
 fn replace_reads(operation: &Operation, found: impl Fn(Step<'_>) -> Option<Value>) -> Operation {
     let changed = raw_steps(&operation.output).iter().map(|raw| {
-        let read = Step::of(raw).filter(|step| !step.writes);
+        let read = Step::parse(raw).filter(|step| !step.writes);
         match (read.and_then(&found), raw) {
             (Some(found), Value::List(parts)) => Value::List(vec![parts[0].clone(), parts[1].clone(), found]),
             _ => raw.clone(),
@@ -269,39 +273,39 @@ struct Step<'a> {
 }
 
 impl<'a> Step<'a> {
-    fn of(raw: &'a Value) -> Option<Self> {
-        let (function, key, value) = fields::step(raw)?;
+    fn parse(raw: &'a Value) -> Option<Self> {
+        let (function, key, value) = fields::split_step(raw)?;
         let writes = function != "r";
         Some(Self { writes, key, value })
     }
 
     /// Returns the written values that a read shows.
-    fn observed_values(self, kind: Kind) -> &'a [Value] {
+    fn observed_values(self, kind: ObjectKind) -> &'a [Value] {
         match (kind, self.value) {
             (_, Value::Null) => &[],
-            (Kind::Lists, Value::List(list)) => list,
-            (Kind::Lists, _) => &[],
-            (Kind::Registers, value) => std::slice::from_ref(value),
+            (ObjectKind::Lists, Value::List(list)) => list,
+            (ObjectKind::Lists, _) => &[],
+            (ObjectKind::Registers, value) => std::slice::from_ref(value),
         }
     }
 }
 
 fn raw_steps(transaction: &Value) -> &[Value] {
-    fields::steps(transaction).unwrap_or_default()
+    fields::transaction_steps(transaction).unwrap_or_default()
 }
 
 fn steps(transaction: &Value) -> impl Iterator<Item = Step<'_>> {
-    raw_steps(transaction).iter().filter_map(Step::of)
+    raw_steps(transaction).iter().filter_map(Step::parse)
 }
 
 /// The index of the operation that wrote each value.
-struct Writers {
-    kind: Kind,
+struct WritersByValue {
+    kind: ObjectKind,
     by_key: FastHashMap<Value, FastHashMap<Value, usize>>,
 }
 
-impl Writers {
-    fn of(kind: Kind, operations: &[Operation]) -> Self {
+impl WritersByValue {
+    fn from_operations(kind: ObjectKind, operations: &[Operation]) -> Self {
         let mut by_key: FastHashMap<Value, FastHashMap<Value, usize>> = FastHashMap::default();
         for (index, operation) in operations.iter().enumerate() {
             for step in steps(&operation.input).filter(|step| step.writes) {
@@ -326,7 +330,7 @@ impl Writers {
         let found = read.observed_values(self.kind);
         let writer = |at: usize| self.writer(read.key, &found[at]);
         let last = (0..found.len()).rev().find(|&at| writer(at).is_some_and(&had_ended))?;
-        if self.kind == Kind::Registers {
+        if self.kind == ObjectKind::Registers {
             return Some(value_before(read.key, writer(last)?, operations));
         }
         // A transaction that appended several values is left out as a whole.

@@ -15,18 +15,18 @@ const WINDOW: usize = 128;
 pub type Injection = (Mutation, fn(&mut [Operation]) -> Option<()>);
 
 /// Returns true if the operations of a window show a violation.
-pub type Check<'a> = dyn Fn(&[Operation]) -> Result<bool, CheckError> + 'a;
+pub type ViolationCheck<'a> = dyn Fn(&[Operation]) -> Result<bool, CheckError> + 'a;
 
 /// Injects errors into up to `each` windows, spread evenly over the positions below `positions`. Returns `None` if a
 /// window is violated without an injected error.
-pub fn measure(
+pub fn measure_in_windows(
     positions: usize,
     each: usize,
     window: &dyn Fn(usize) -> Vec<Operation>,
     errors: &[Injection],
-    is_violated: &Check<'_>,
+    is_violated: &ViolationCheck<'_>,
 ) -> Result<Option<Sensitivity>, CheckError> {
-    let mut caught: Vec<Caught> = errors.iter().map(|(mutation, _)| Caught::none(*mutation)).collect();
+    let mut caught: Vec<Caught> = errors.iter().map(|(mutation, _)| Caught::new(*mutation)).collect();
     let count = each.min(positions);
     let mut previous = None;
     for number in 0..count {
@@ -55,12 +55,12 @@ pub fn measure(
 }
 
 /// Returns the window that contains a position. Windows do not overlap.
-pub fn around(operations: &[Operation], position: usize) -> &[Operation] {
+pub fn window_containing(operations: &[Operation], position: usize) -> &[Operation] {
     operations.chunks(WINDOW).nth(position / WINDOW).unwrap_or_default()
 }
 
 /// Returns the index of the first successful operation that matches. The first third of the window is skipped, so that
 /// there are operations on both sides of it.
-pub fn find(window: &[Operation], matches: impl Fn(&Operation) -> bool) -> Option<usize> {
+pub fn find_injection_site(window: &[Operation], matches: impl Fn(&Operation) -> bool) -> Option<usize> {
     (window.len() / 3..window.len()).find(|index| window[*index].ending == Ending::Ok && matches(&window[*index]))
 }

@@ -39,7 +39,7 @@ pub(crate) fn measure_bank(events: &[Event], each: usize, options: &Options) -> 
         }),
         (Mutation::DuplicatedEffect, |all, at| inject_scaled_transfer(all, at, 0)),
     ];
-    measure(events, each, options, &errors, &|operations| {
+    measure_with_injections(events, each, options, &errors, &|operations| {
         Ok(invariants::is_violated::<Bank>(operations)? || durability::is_violated(Bank::NAME, events, operations))
     })
 }
@@ -50,13 +50,13 @@ pub(crate) fn measure_queue(events: &[Event], each: usize, options: &Options) ->
         (Mutation::LostAcknowledgement, inject_lost_value),
         (Mutation::FalseFailure, inject_failed_enqueue),
     ];
-    measure(events, each, options, &errors, &invariants::is_violated::<TotalQueue>)
+    measure_with_injections(events, each, options, &errors, &invariants::is_violated::<TotalQueue>)
 }
 
 /// Measures a history of `unique-ids`.
 pub(crate) fn measure_unique_ids(events: &[Event], each: usize, options: &Options) -> Measurement {
     let errors: [(Mutation, InjectFn); 1] = [(Mutation::DuplicatedEffect, inject_duplicate_id)];
-    measure(events, each, options, &errors, &|operations| {
+    measure_with_injections(events, each, options, &errors, &|operations| {
         // Each id is checked separately, so only those that occur more than once can fail.
         let mut ids = std::collections::HashSet::new();
         let repeated = operations
@@ -71,7 +71,7 @@ pub(crate) fn measure_unique_ids(events: &[Event], each: usize, options: &Option
     })
 }
 
-fn measure(
+fn measure_with_injections(
     events: &[Event],
     each: usize,
     options: &Options,
@@ -87,7 +87,7 @@ fn measure(
     let each = each.min((WORK_MAX / count.max(1)).max(1));
     let mut caught = Vec::new();
     for (mutation, inject) in errors {
-        let mut result = Caught::none(*mutation);
+        let mut result = Caught::new(*mutation);
         let mut unused = 0;
         for due in 0..each {
             let from = (due * count / each).max(unused);

@@ -16,8 +16,8 @@ use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessId, Value};
 
 use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
-use crate::entries::read;
-use crate::explain::{Anomaly, capitalize, client, draw, seconds};
+use crate::entries::parse_erased_entries;
+use crate::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
 use crate::maelstrom::find_phantom_elements;
 use crate::spec::erased::reader;
 use crate::spec::{Recorded as _, Set, fields};
@@ -31,13 +31,16 @@ struct IndexedOperation<'a> {
 }
 
 /// Checks a history. Returns `None` if the model is not a session guarantee, or if an element is added twice.
-pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
+pub(super) fn check_session_guarantee(
+    events: &[Event],
+    options: &Options,
+) -> Result<Option<HistoryVerdict>, CheckError> {
     let Some(model @ (MonotonicReads | MonotonicWrites | ReadYourWrites | WritesFollowReads)) = options.consistency
     else {
         return Ok(None);
     };
     let operations = pair(events)?;
-    read(reader::<Set>(), &operations)?;
+    parse_erased_entries(reader::<Set>(), &operations)?;
     let mut added = HashSet::new();
     let mut adds = operations
         .iter()
@@ -49,7 +52,7 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
     let mut by_key: BTreeMap<&str, Vec<IndexedOperation<'_>>> = BTreeMap::new();
     for (id, op) in operations.iter().enumerate() {
         by_key
-            .entry(fields::key(op))
+            .entry(fields::operation_key(op))
             .or_default()
             .push(IndexedOperation { id, op });
     }
@@ -61,7 +64,7 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
         engine: "sessions".to_owned(),
         ..HistoryVerdict::from_counts(Set::NAME, model, &operations)
     };
-    verdict.detail = verdict.counts();
+    verdict.detail = verdict.describe_counts();
     let mut violated = 0;
     for (key, all) in &by_key {
         let Some(anomaly) = invented.remove(key).or_else(|| find_violation(all, model)) else {
@@ -70,18 +73,18 @@ pub(super) fn check(events: &[Event], options: &Options) -> Result<Option<Histor
         violated += 1;
         if verdict.findings.len() < options.findings_max {
             let anomaly = anomaly
-                .on(Some(key).filter(|key| !key.is_empty()))
+                .with_key(Some(key).filter(|key| !key.is_empty()))
                 .with_confirmation(true);
-            let draw = |id: usize| draw(reader::<Set>(), &operations[id]);
+            let draw = |id: usize| to_drawn_operation(reader::<Set>(), &operations[id]);
             verdict
                 .findings
-                .push(anomaly.finding(model.name(), events, all.len(), draw));
+                .push(anomaly.into_finding(model.name(), events, all.len(), draw));
         }
     }
     match violated {
-        0 if verdict.reads == 0 => verdict.conclude(Outcome::Vacuous, NOTHING_OBSERVED),
-        0 => verdict.conclude(Outcome::Pass, "every read has the elements that the sessions require"),
-        _ => verdict.conclude(Outcome::Fail, &format!("violated on {}", format_key_count(violated))),
+        0 if verdict.reads == 0 => verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED),
+        0 => verdict.set_outcome(Outcome::Pass, "every read has the elements that the sessions require"),
+        _ => verdict.set_outcome(Outcome::Fail, &format!("violated on {}", format_key_count(violated))),
     }
     Ok(Some(verdict))
 }
@@ -144,7 +147,7 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
             latest.into_iter().find_map(|(process, later)| {
             let mut required = sessions[&process].list.iter().take_while(|(_, by)| by.id < later.id);
             let (element, earlier) = required.find(|(element, _)| !present.contains(element))?;
-            let who = capitalize(&client(earlier.op));
+            let who = capitalize(&describe_client(earlier.op));
             let verb = if lists_reads { "read" } else { "added" };
             let first = seconds(earlier.op.invoked_ns);
             let at = seconds(read.op.invoked_ns);
@@ -152,7 +155,7 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
                 Some(next) => format!(
                     "{who} {verb} {element} at {first} and then added {next}, but the read by {} at {at} has {next} \
                      without {element}.",
-                    client(read.op)
+                    describe_client(read.op)
                 ),
                 None => format!("{who} {verb} {element} at {first}, but its read at {at} does not have it."),
             };

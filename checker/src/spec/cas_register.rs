@@ -32,7 +32,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Ending, Operation, Value, ValueView};
 
-use super::fields::key;
+use super::fields::operation_key;
 use super::words::{Request, Response, Words, Wrong};
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
@@ -66,7 +66,7 @@ pub enum Action {
 }
 
 impl Action {
-    fn request(&self) -> Request<&Value> {
+    fn as_request(&self) -> Request<&Value> {
         match self {
             Self::Read => Request::Read,
             Self::Write(value) => Request::Write(value),
@@ -180,7 +180,7 @@ impl Recorded for CasRegister {
         if !fields.is_done() {
             return Ok(None);
         }
-        let response = Self::told(&op.action.request(), (&operation.output).into());
+        let response = Self::told(&op.action.as_request(), (&operation.output).into());
         let response = response.map_err(|wrong| fields.wrong_words(wrong))?;
         Ok(Some(match response.map(ValueView::to_value) {
             Response::Value(value) => Ret::Value(value),
@@ -193,7 +193,7 @@ impl Recorded for CasRegister {
 
     fn label(operation: &Operation) -> String {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
-        let key = match key(operation) {
+        let key = match operation_key(operation) {
             "" => String::new(),
             key => format!(" {}", super::fields::key_in_label(key)),
         };

@@ -40,7 +40,7 @@ pub enum Ret {
     Sum(i128),
 }
 
-fn value_of(sum: i128) -> Value {
+fn sum_to_value(sum: i128) -> Value {
     i64::try_from(sum).map_or_else(|_| sum.to_string().into(), Value::Int)
 }
 
@@ -60,14 +60,14 @@ impl Spec for Counter {
 
     fn class(op: &Op, ret: Option<&Ret>) -> Class {
         match (op, ret) {
-            (Op::Read, Some(Ret::Sum(sum))) => Class::Read(Some(value_of(*sum))),
+            (Op::Read, Some(Ret::Sum(sum))) => Class::Read(Some(sum_to_value(*sum))),
             (Op::Read, _) => Class::Read(None),
             (Op::Add(_), _) => Class::Opaque,
         }
     }
 
     fn value(&self) -> Value {
-        value_of(self.0)
+        sum_to_value(self.0)
     }
 }
 

@@ -47,14 +47,14 @@ impl<S: Spec> Entry<S> {
     }
 
     /// Returns an entry with the same id and times, and another operation and result.
-    pub(crate) fn with<T: Spec>(&self, (op, ret): (T::Op, Option<T::Ret>)) -> Entry<T> {
+    pub(crate) fn with_operation<T: Spec>(&self, (op, ret): (T::Op, Option<T::Ret>)) -> Entry<T> {
         let Self { id, call, end, .. } = *self;
         Entry { id, op, ret, call, end }
     }
 
-    /// Restricts the entry to some parts of the object; see [`Spec::within`].
-    pub(crate) fn within(&self, kept: &BTreeSet<Value>) -> Option<Self> {
-        S::within(&self.op, self.ret.as_ref(), kept).map(|rest| self.with(rest))
+    /// Restricts the entry to some parts of the object; see [`Spec::restrict_to_parts`].
+    pub(crate) fn restrict_to_parts(&self, kept: &BTreeSet<Value>) -> Option<Self> {
+        S::within(&self.op, self.ret.as_ref(), kept).map(|rest| self.with_operation(rest))
     }
 
     /// Applies the operation to `state`, and returns whether that is legal. An unknown result always fits.

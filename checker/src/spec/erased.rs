@@ -37,7 +37,7 @@ pub type Partition<'a> = super::Partition<'a, Erased>;
 /// The state of an object of any specification. The default is an unknown object; the first operation determines its
 /// specification.
 #[derive(Default)]
-pub struct Erased(Option<Box<dyn State>>);
+pub struct Erased(Option<Box<dyn DynState>>);
 
 /// An operation of any specification.
 #[derive(Clone)]
@@ -66,7 +66,7 @@ impl Erased {
     }
 
     /// Returns the state. If it is unknown, it becomes the initial state of the object that `op` concerns.
-    fn state_or_initial(&mut self, op: &Op) -> &mut dyn State {
+    fn state_or_initial(&mut self, op: &Op) -> &mut dyn DynState {
         &mut **self.0.get_or_insert_with(|| op.0.initial())
     }
 }
@@ -115,7 +115,7 @@ pub fn erase<S: Spec>(entry: &super::Entry<S>) -> Entry {
     if let Some(erased) = (entry as &dyn Any).downcast_ref::<Entry>() {
         return erased.clone();
     }
-    entry.with((Op::new::<S>(entry.op.clone()), entry.ret.clone().map(Ret::new)))
+    entry.with_operation((Op::new::<S>(entry.op.clone()), entry.ret.clone().map(Ret::new)))
 }
 
 /// The reverse of [`erase`].
@@ -127,7 +127,7 @@ pub fn restore<S: Spec>(entry: &Entry) -> super::Entry<S> {
     if let Some(restored) = (entry as &dyn Any).downcast_ref::<super::Entry<S>>() {
         return restored.clone();
     }
-    entry.with((
+    entry.with_operation((
         entry.op.downcast::<S>().clone(),
         downcast_result::<S>(entry.ret.as_ref()).cloned(),
     ))
@@ -304,8 +304,8 @@ trait DynValue: DynEqHash + fmt::Debug {}
 impl<T: DynEqHash + fmt::Debug> DynValue for T {}
 
 /// The methods of [`Spec`] that concern a state.
-trait State: DynEqHash {
-    fn clone_box(&self) -> Box<dyn State>;
+trait DynState: DynEqHash {
+    fn clone_box(&self) -> Box<dyn DynState>;
     fn invoke(&mut self, op: &Op) -> Ret;
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool;
     fn value(&self) -> Value;
@@ -314,8 +314,8 @@ trait State: DynEqHash {
     fn fingerprint(&self) -> u128;
 }
 
-impl<S: Spec> State for S {
-    fn clone_box(&self) -> Box<dyn State> {
+impl<S: Spec> DynState for S {
+    fn clone_box(&self) -> Box<dyn DynState> {
         Box::new(self.clone())
     }
 
@@ -347,7 +347,7 @@ impl<S: Spec> State for S {
 /// The methods of [`Spec`] that concern an operation and its result.
 trait ErasedRequest: Any + Send + Sync {
     fn as_dyn_value(&self) -> &dyn DynValue;
-    fn initial(&self) -> Box<dyn State>;
+    fn initial(&self) -> Box<dyn DynState>;
     fn partition(&self) -> Option<&str>;
     fn class(&self, ret: Option<&Ret>) -> Class;
     fn is_read(&self, ret: Option<&Ret>) -> bool;
@@ -369,7 +369,7 @@ struct SpecOperation<S: Spec> {
 
 impl<S: Spec> SpecOperation<S> {
     /// Erases another operation on the same object.
-    fn erased(&self, (op, ret): (S::Op, Option<S::Ret>)) -> (Op, Option<Ret>) {
+    fn erase_on_same_object(&self, (op, ret): (S::Op, Option<S::Ret>)) -> (Op, Option<Ret>) {
         (Op::with_key::<S>(op, self.key.clone()), ret.map(Ret::new))
     }
 }
@@ -379,7 +379,7 @@ impl<S: Spec> ErasedRequest for SpecOperation<S> {
         &self.op
     }
 
-    fn initial(&self) -> Box<dyn State> {
+    fn initial(&self) -> Box<dyn DynState> {
         Box::new(S::initial(&self.op))
     }
 
@@ -400,7 +400,7 @@ impl<S: Spec> ErasedRequest for SpecOperation<S> {
     }
 
     fn weaken(&self, ret: Option<&Ret>) -> Option<(Op, Option<Ret>)> {
-        S::weaken(&self.op, downcast_result::<S>(ret)).map(|weaker| self.erased(weaker))
+        S::weaken(&self.op, downcast_result::<S>(ret)).map(|weaker| self.erase_on_same_object(weaker))
     }
 
     fn passage(&self, ret: Option<&Ret>) -> Option<Passage> {
@@ -412,7 +412,7 @@ impl<S: Spec> ErasedRequest for SpecOperation<S> {
     }
 
     fn within(&self, ret: Option<&Ret>, kept: &BTreeSet<Value>) -> Option<(Op, Option<Ret>)> {
-        S::within(&self.op, downcast_result::<S>(ret), kept).map(|weaker| self.erased(weaker))
+        S::within(&self.op, downcast_result::<S>(ret), kept).map(|weaker| self.erase_on_same_object(weaker))
     }
 
     fn looks_back(&self) -> bool {
@@ -459,7 +459,11 @@ pub fn reader<S: Recorded>() -> &'static dyn Reader {
 
 impl dyn Reader + '_ {
     /// Returns the definite failures on the object of a partition, as if they were indeterminate.
-    pub(crate) fn failures(&self, operations: &[Operation], partition: &Partition<'_>) -> impl Iterator<Item = Entry> {
+    pub(crate) fn failed_entries(
+        &self,
+        operations: &[Operation],
+        partition: &Partition<'_>,
+    ) -> impl Iterator<Item = Entry> {
         let failed = (0..).zip(operations).filter(|(_, one)| one.ending == Ending::Fail);
         failed.filter_map(|(id, operation)| {
             let entry = Entry::indeterminate(id, self.parse(operation).ok()?.0, operation.invoked.0);
@@ -471,15 +475,15 @@ impl dyn Reader + '_ {
 struct SpecReader<S>(PhantomData<fn() -> S>);
 
 /// Returns the key that the operation names.
-fn key(operation: &Operation) -> Option<&str> {
+fn operation_key(operation: &Operation) -> Option<&str> {
     operation.input.get("key").and_then(Value::as_text)
 }
 
 impl<S: Recorded> SpecReader<S> {
     /// Returns the key of the object, if the specification itself has no keys. If the specification partitions that
     /// object again, each part has a key of its own.
-    fn key(operation: &Operation, op: &S::Op) -> Option<Arc<str>> {
-        let key = key(operation).filter(|_| S::HAS_KEYS)?;
+    fn partition_key(operation: &Operation, op: &S::Op) -> Option<Arc<str>> {
+        let key = operation_key(operation).filter(|_| S::HAS_KEYS)?;
         Some(match S::partition(op) {
             None => key.into(),
             Some(part) => format!("{key}: {part}").into(),
@@ -487,7 +491,7 @@ impl<S: Recorded> SpecReader<S> {
     }
 
     /// Returns the state as one of `S`. An unknown state becomes the initial one.
-    fn state<'a>(state: &'a mut Erased, op: &Op) -> &'a mut S {
+    fn downcast_state<'a>(state: &'a mut Erased, op: &Op) -> &'a mut S {
         let state: &mut dyn Any = state.state_or_initial(op);
         state.downcast_mut().expect(ONE_SPECIFICATION)
     }
@@ -504,7 +508,7 @@ impl<S: Recorded> Reader for SpecReader<S> {
 
     fn parse(&self, operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let (op, ret) = S::parse(operation)?;
-        let key = Self::key(operation, &op);
+        let key = Self::partition_key(operation, &op);
         Ok((Op::with_key::<S>(op, key), ret.map(Ret::new)))
     }
 
@@ -518,24 +522,24 @@ impl<S: Recorded> Reader for SpecReader<S> {
 
     fn may_follow(&self, operation: &Operation) -> Option<Op> {
         S::may_follow(operation).map(|op| {
-            let key = Self::key(operation, &op);
+            let key = Self::partition_key(operation, &op);
             Op::with_key::<S>(op, key)
         })
     }
 
     fn answer_as_told(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Ret {
-        let state = Self::state(state, op);
+        let state = Self::downcast_state(state, op);
         Ret::new(state.answer_as_told(op.downcast::<S>(), recorded.downcast()))
     }
 
     fn corrected(&self, state: &mut Erased, op: &Op, recorded: &Ret) -> Option<Ret> {
-        let state = Self::state(state, op);
+        let state = Self::downcast_state(state, op);
         state.corrected(op.downcast::<S>(), recorded.downcast()).map(Ret::new)
     }
 
     fn label(&self, operation: &Operation) -> String {
         let label = S::label(operation);
-        match key(operation).filter(|_| S::HAS_KEYS) {
+        match operation_key(operation).filter(|_| S::HAS_KEYS) {
             Some(key) if !label.contains(key) => format!("{label} {key}"),
             _ => label,
         }

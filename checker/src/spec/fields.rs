@@ -18,11 +18,11 @@ pub struct Fields<'a> {
 impl<'a> Fields<'a> {
     /// The fields of `operation`, as the specification `S` reads them.
     pub fn of<S: Recorded>(operation: &'a Operation) -> Self {
-        Self::named(S::NAME, operation)
+        Self::with_specification_name(S::NAME, operation)
     }
 
     /// The fields of `operation`, as the specification with this name reads them.
-    pub(crate) fn named(specification: &'static str, operation: &'a Operation) -> Self {
+    pub(crate) fn with_specification_name(specification: &'static str, operation: &'a Operation) -> Self {
         Self {
             operation,
             specification,
@@ -45,7 +45,7 @@ impl<'a> Fields<'a> {
 
     /// Returns the required value, which must not be nil.
     pub fn value(&self) -> Result<&'a Value, ParseOperation> {
-        given(&self.operation.input, "value").ok_or_else(|| self.wrong_input("an input with \"value\""))
+        non_null_field(&self.operation.input, "value").ok_or_else(|| self.wrong_input("an input with \"value\""))
     }
 
     /// Returns an error if an operation without a result has an output.
@@ -57,7 +57,7 @@ impl<'a> Fields<'a> {
     }
 
     /// Returns an error if an operation on a lock has an output other than a fencing token or a map of details.
-    pub(crate) fn token(&self) -> Result<(), ParseOperation> {
+    pub(crate) fn validate_lock_output(&self) -> Result<(), ParseOperation> {
         match self.operation.output {
             Value::Int(_) | Value::Map(_) => Ok(()),
             _ => self.no_output(),
@@ -101,24 +101,24 @@ impl<'a> Fields<'a> {
 }
 
 /// Returns the key that an operation names; empty if it names none.
-pub fn key(operation: &Operation) -> &str {
+pub fn operation_key(operation: &Operation) -> &str {
     operation.input.get("key").and_then(Value::as_text).unwrap_or_default()
 }
 
 /// Describes an operation for people, with its arguments and, if it succeeded, its result: `enqueue 3`, `dequeue → 3`,
 /// `get k → x`.
-pub fn label(operation: &Operation) -> String {
+pub fn describe_with_result(operation: &Operation) -> String {
     let mut label = operation.function.clone();
     let value = operation.input.get("value").filter(|value| !value.is_null());
     let names = [
-        key_in_label(key(operation)),
+        key_in_label(operation_key(operation)),
         value.map_or_else(String::new, Value::to_string),
     ];
     for name in names.iter().filter(|name| !name.is_empty()) {
         label.push_str(&format!(" {name}"));
     }
     if operation.ending == Ending::Ok && (!operation.output.is_null() || value.is_none()) {
-        label.push_str(&format!(" → {}", brief(&operation.output)));
+        label.push_str(&format!(" → {}", abbreviate_value(&operation.output)));
     }
     label
 }
@@ -144,7 +144,7 @@ const SHOWN_MAX: [usize; 2] = [12, 60];
 
 /// Shortens a value for people: a long list to its first and last elements, a long string to its end, where append-only
 /// strings differ.
-pub fn brief(value: &Value) -> String {
+pub fn abbreviate_value(value: &Value) -> String {
     let [elements, letters] = SHOWN_MAX;
     match value {
         Value::List(list) | Value::Set(list) if list.len() > elements => {
@@ -162,7 +162,7 @@ pub fn brief(value: &Value) -> String {
 }
 
 /// Formats a value as the name of an object, with strings in quotes, so that `1` and `"1"` differ.
-pub fn name(value: &Value) -> String {
+pub fn format_object_name(value: &Value) -> String {
     match value {
         Value::Text(text) => format!("{text:?}"),
         _ => value.to_string(),
@@ -170,7 +170,7 @@ pub fn name(value: &Value) -> String {
 }
 
 /// Returns the elements of a list; none for any other value, including a set.
-pub fn list(value: &Value) -> Option<&[Value]> {
+pub fn as_list(value: &Value) -> Option<&[Value]> {
     match value {
         Value::List(list) => Some(list),
         _ => None,
@@ -178,22 +178,22 @@ pub fn list(value: &Value) -> Option<&[Value]> {
 }
 
 /// Returns the string in a field; empty if the field is absent.
-pub fn text<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
+pub fn text_field_or_empty<'a>(value: &'a Value, name: &str) -> Option<&'a str> {
     value.get(name).map_or(Some(""), Value::as_text)
 }
 
 /// Returns a field unless it is absent or null.
-pub fn given<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
+pub fn non_null_field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.get(name).filter(|field| !field.is_null())
 }
 
 /// Returns the steps of a transaction, which stand alone or under `"value"`.
-pub fn steps(transaction: &Value) -> Option<&[Value]> {
-    list(transaction.get("value").unwrap_or(transaction))
+pub fn transaction_steps(transaction: &Value) -> Option<&[Value]> {
+    as_list(transaction.get("value").unwrap_or(transaction))
 }
 
 /// Returns the function, the key and the value of a step of a transaction.
-pub fn step(step: &Value) -> Option<(&str, &Value, &Value)> {
-    let [function, key, value] = list(step)?.as_array()?;
+pub fn split_step(step: &Value) -> Option<(&str, &Value, &Value)> {
+    let [function, key, value] = as_list(step)?.as_array()?;
     Some((function.as_name()?, key, value))
 }

@@ -222,7 +222,7 @@ impl Class {
     }
 
     /// Returns the string that the operation read.
-    pub(crate) fn string_read(self) -> Option<String> {
+    pub(crate) fn into_read_string(self) -> Option<String> {
         match self {
             Self::Read(Some(Value::Text(string))) => Some(string),
             _ => None,
@@ -230,7 +230,7 @@ impl Class {
     }
 
     /// Returns the string that the operation writes or appends, unless it is empty.
-    pub(crate) fn token(self) -> Option<String> {
+    pub(crate) fn into_written_string(self) -> Option<String> {
         match self {
             Self::Write(Value::Text(token)) | Self::Grow(Value::Text(token)) if !token.is_empty() => Some(token),
             _ => None,
@@ -317,7 +317,7 @@ pub trait Recorded: Spec {
 
     /// Describes the operation for people, such as `read k2 → 17`.
     fn label(operation: &Operation) -> String {
-        fields::label(operation)
+        fields::describe_with_result(operation)
     }
 
     /// Explains to people why `op` with `ret` is not legal in this state; none if it is.

@@ -23,7 +23,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::{list, step};
+use super::fields::{as_list, split_step};
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The values of the registers, as far as they are known.
@@ -164,8 +164,8 @@ impl Recorded for MultiRegister {
 
 /// Parses the parts of a transaction, each with the value in it.
 fn parse_steps(steps: &Value) -> Option<Vec<(Part, &Value)>> {
-    let parts = list(steps)?.iter().map(|part| {
-        let (function, key, value) = step(part)?;
+    let parts = as_list(steps)?.iter().map(|part| {
+        let (function, key, value) = split_step(part)?;
         let write = match function {
             "read" | "r" => None,
             "write" | "w" => Some(value.clone()),

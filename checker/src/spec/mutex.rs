@@ -68,7 +68,7 @@ impl Recorded for Mutex {
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
-        fields.token()?;
+        fields.validate_lock_output()?;
         let op = match operation.function.as_str() {
             "acquire" => Op::Acquire,
             "release" => Op::Release,

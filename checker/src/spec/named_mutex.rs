@@ -54,7 +54,7 @@ impl Recorded for NamedMutex {
         if has_id || operation.input.get("key").is_some() {
             return Err(fields.wrong_input("a value that names the lock, not a client or a request"));
         }
-        let name = fields::list(value).and_then(<[Value]>::first).unwrap_or(value);
+        let name = fields::as_list(value).and_then(<[Value]>::first).unwrap_or(value);
         Ok(((name.to_string().into(), op), ret))
     }
 

@@ -79,9 +79,11 @@ impl Recorded for ReentrantMutex {
 
     fn parse(operation: &Operation) -> Result<(Op, Option<Ret>), ParseOperation> {
         let fields = Fields::of::<Self>(operation);
-        fields.token()?;
+        fields.validate_lock_output()?;
         let client = Value::Int(i64::from(operation.process.0));
-        let who = fields::given(&operation.input, "value").cloned().unwrap_or(client);
+        let who = fields::non_null_field(&operation.input, "value")
+            .cloned()
+            .unwrap_or(client);
         let op = match operation.function.as_str() {
             "acquire" => Op::Acquire(who),
             "release" => Op::Release(who),
@@ -98,7 +100,7 @@ impl Recorded for ReentrantMutex {
         match operation.input.get("value") {
             // The client is shown beside the label.
             None | Some(Value::Null) => operation.function.clone(),
-            Some(_) => fields::label(operation),
+            Some(_) => fields::describe_with_result(operation),
         }
     }
 

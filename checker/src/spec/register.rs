@@ -27,7 +27,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Ending, Operation, Value, ValueView};
 
-use super::fields::key;
+use super::fields::operation_key;
 use super::words::{Request, Response, Words, Wrong};
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
@@ -92,7 +92,7 @@ pub enum Action {
 }
 
 impl Action {
-    pub(crate) fn request(&self) -> Request<&Value> {
+    pub(crate) fn as_request(&self) -> Request<&Value> {
         match self {
             Self::Read => Request::Read,
             Self::Write(value) => Request::Write(value),
@@ -208,7 +208,7 @@ impl Recorded for Register {
         if !fields.is_done() {
             return Ok(None);
         }
-        let response = Self::told(&op.action.request(), (&operation.output).into());
+        let response = Self::told(&op.action.as_request(), (&operation.output).into());
         let response = response.map_err(|wrong| fields.wrong_words(wrong))?;
         Ok(Some(match response.map(ValueView::to_value) {
             Response::Value(value) => Ret::Value(value),
@@ -222,7 +222,7 @@ impl Recorded for Register {
 
     fn label(operation: &Operation) -> String {
         let field = |name: &str| operation.input.get(name).cloned().unwrap_or_default();
-        let key = key(operation);
+        let key = operation_key(operation);
         let value = field("value");
         let done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
@@ -277,14 +277,14 @@ impl Words for Register {
         let key = key.ok_or(Wrong::Input("an input with \"key\", a string"))?;
         let request = match function {
             "read" | "get" => Request::Read,
-            "write" | "put" => Request::Write(of(new_value(input)?)),
+            "write" | "put" => Request::Write(of(parse_new_value(input)?)),
             "cas" => {
                 let expect = input
                     .get("expect")
                     .ok_or(Wrong::Input("an input with \"expect\", a value or null"))?;
                 Request::Cas {
-                    expect: of(value_or_null(expect).ok_or(Wrong::Input("a value or null as \"expect\""))?),
-                    value: of(new_value(input)?),
+                    expect: of(as_scalar_or_null(expect).ok_or(Wrong::Input("a value or null as \"expect\""))?),
+                    value: of(parse_new_value(input)?),
                 }
             }
             "delete" => Request::Delete,
@@ -297,7 +297,7 @@ impl Words for Register {
     #[inline]
     fn told<'a, V>(request: &Request<V>, output: ValueView<'a>) -> Result<Response<ValueView<'a>>, Wrong> {
         match request {
-            Request::Read => value_or_null(output)
+            Request::Read => as_scalar_or_null(output)
                 .map(Response::Value)
                 .ok_or(Wrong::Output("a value or null as output")),
             Request::Write(_) if output.is_null() => Ok(Response::Written),
@@ -305,7 +305,7 @@ impl Words for Register {
             Request::Cas { .. } => match (output.get("swapped"), output.get("actual")) {
                 (Some(ValueView::Bool(true)), None) => Ok(Response::Swapped),
                 (Some(ValueView::Bool(false)), Some(actual)) => {
-                    let actual = value_or_null(actual).ok_or(Wrong::Output(SWAPPED))?;
+                    let actual = as_scalar_or_null(actual).ok_or(Wrong::Output(SWAPPED))?;
                     Ok(Response::Differs(Some(actual)))
                 }
                 _ => Err(Wrong::Output(SWAPPED)),
@@ -320,7 +320,7 @@ impl Words for Register {
 
 /// Returns the new value of a register.
 #[inline(always)]
-fn new_value(input: ValueView<'_>) -> Result<ValueView<'_>, Wrong> {
+fn parse_new_value(input: ValueView<'_>) -> Result<ValueView<'_>, Wrong> {
     match input.get("value") {
         Some(value @ (ValueView::Int(_) | ValueView::Text(_) | ValueView::Literal(_))) => Ok(value),
         _ => Err(Wrong::Input("an input with \"value\", an integer or a string")),
@@ -330,7 +330,7 @@ fn new_value(input: ValueView<'_>) -> Result<ValueView<'_>, Wrong> {
 /// The outputs of a compare-and-set, for error messages.
 const SWAPPED: &str = "{\"swapped\":true} or {\"swapped\":false,\"actual\":VALUE} as output";
 
-fn value_or_null(value: ValueView<'_>) -> Option<ValueView<'_>> {
+fn as_scalar_or_null(value: ValueView<'_>) -> Option<ValueView<'_>> {
     let is_single = matches!(
         value,
         ValueView::Null | ValueView::Int(_) | ValueView::Text(_) | ValueView::Literal(_)

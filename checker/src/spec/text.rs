@@ -22,7 +22,7 @@ pub struct Text(Repr);
 /// The storage of the string, which depends on nothing but its length.
 #[derive(Clone, PartialEq, Eq)]
 enum Repr {
-    Inline(Short),
+    Inline(InlineString),
     Shared(Arc<String>),
 }
 
@@ -36,7 +36,7 @@ const SHORT_MAX: usize = 20;
 /// strings fit into is read and written in whole words.
 #[derive(Clone, Copy, Eq)]
 #[repr(C, align(8))]
-struct Short {
+struct InlineString {
     bytes: [u8; SHORT_MAX],
     length: InlineLength,
 }
@@ -56,7 +56,7 @@ impl InlineLength {
     };
 }
 
-impl Short {
+impl InlineString {
     const EMPTY: Self = Self {
         bytes: [0; SHORT_MAX],
         length: InlineLength::L0,
@@ -67,21 +67,21 @@ impl Short {
     }
 
     /// Returns the first 16 bytes as a little-endian number.
-    fn first(&self) -> u128 {
+    fn prefix_as_u128(&self) -> u128 {
         let (first, _) = self.bytes.split_first_chunk().expect("there are more bytes");
         u128::from_le_bytes(*first)
     }
 
     /// Appends another string, if there is room for it.
     #[inline]
-    fn push(&mut self, more: &Self) -> bool {
+    fn try_append(&mut self, more: &Self) -> bool {
         let begin = self.length as usize;
         let end = begin + more.length as usize;
         let Some(length) = InlineLength::ALL.get(end) else {
             return false;
         };
         if end <= size_of::<u128>() {
-            let behind = more.first().checked_shl(8 * begin as u32).unwrap_or(0);
+            let behind = more.prefix_as_u128().checked_shl(8 * begin as u32).unwrap_or(0);
             let (first, _) = self.bytes.split_first_chunk_mut().expect("there are more bytes");
             *first = (u128::from_le_bytes(*first) | behind).to_le_bytes();
         } else {
@@ -92,10 +92,10 @@ impl Short {
     }
 }
 
-impl PartialEq for Short {
+impl PartialEq for InlineString {
     fn eq(&self, other: &Self) -> bool {
         self.length == other.length
-            && self.first() == other.first()
+            && self.prefix_as_u128() == other.prefix_as_u128()
             && (self.length as usize <= size_of::<u128>() || self.bytes == other.bytes)
     }
 }
@@ -113,7 +113,7 @@ impl Text {
     #[inline]
     pub fn push(&mut self, more: &Self) {
         if let (Repr::Inline(text), Repr::Inline(more)) = (&mut self.0, &more.0) {
-            if text.push(more) {
+            if text.try_append(more) {
                 return;
             }
         } else if let Repr::Shared(text) = &mut self.0
@@ -128,7 +128,7 @@ impl Text {
 
 impl Default for Text {
     fn default() -> Self {
-        Self(Repr::Inline(Short::EMPTY))
+        Self(Repr::Inline(InlineString::EMPTY))
     }
 }
 
@@ -137,7 +137,7 @@ impl From<&str> for Text {
         let Some(length) = InlineLength::ALL.get(text.len()) else {
             return Self(Repr::Shared(Arc::new(text.to_owned())));
         };
-        let mut short = Short::EMPTY;
+        let mut short = InlineString::EMPTY;
         short.bytes[..text.len()].copy_from_slice(text.as_bytes());
         short.length = *length;
         Self(Repr::Inline(short))

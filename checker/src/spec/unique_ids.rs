@@ -19,7 +19,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::name;
+use super::fields::format_object_name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The state of one id.
@@ -35,7 +35,7 @@ pub struct Op(Option<Arc<str>>);
 impl Op {
     /// Creates a request that returned this id.
     pub fn generate(id: Value) -> Self {
-        Self(Some(name(&id).into()))
+        Self(Some(format_object_name(&id).into()))
     }
 }
 

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use tribunal_history::{Operation, Value};
 
-use super::fields::name;
+use super::fields::format_object_name;
 use super::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// The number of copies of one value in the queue.
@@ -43,7 +43,7 @@ impl Op {
     /// Adds this value.
     pub fn enqueue(value: Value) -> Self {
         Self {
-            value: Some(name(&value).into()),
+            value: Some(format_object_name(&value).into()),
             goes_in: true,
         }
     }
@@ -51,7 +51,7 @@ impl Op {
     /// Removes a value, which was this one.
     pub fn dequeue(value: Value) -> Self {
         Self {
-            value: Some(name(&value).into()),
+            value: Some(format_object_name(&value).into()),
             goes_in: false,
         }
     }

@@ -32,7 +32,11 @@ impl Accesses {
     }
 
     /// Appends a transaction, which has at most one read of each key.
-    pub(super) fn push(&mut self, reads: impl Iterator<Item = (u32, u32)>, writes: impl Iterator<Item = u32>) {
+    pub(super) fn push_transaction(
+        &mut self,
+        reads: impl Iterator<Item = (u32, u32)>,
+        writes: impl Iterator<Item = u32>,
+    ) {
         let first_read = self.reads.len();
         let first_write = self.writes.len();
         self.reads.extend(reads);
@@ -56,7 +60,7 @@ impl Accesses {
     }
 
     /// Returns the number of keys.
-    pub(super) fn keys(&self) -> usize {
+    pub(super) fn key_count(&self) -> usize {
         self.keys
     }
 
@@ -76,7 +80,7 @@ impl Accesses {
     }
 
     /// Returns the versions that a transaction wrote, each with its key.
-    pub(super) fn versions(&self, node: u32) -> impl Iterator<Item = (u32, u32)> {
+    pub(super) fn written_versions(&self, node: u32) -> impl Iterator<Item = (u32, u32)> {
         (self.begins[node as usize].1..).zip(self.writes(node).iter().copied())
     }
 
@@ -104,7 +108,7 @@ impl Accesses {
                 INITIAL => Some((index(&keys, key)?, INITIAL)),
                 writer => Some((index(&keys, key)?, index(kept, writer)?)),
             });
-            only.push(reads, self.writes(node).iter().filter_map(|key| index(&keys, *key)));
+            only.push_transaction(reads, self.writes(node).iter().filter_map(|key| index(&keys, *key)));
         }
         only
     }

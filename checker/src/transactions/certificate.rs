@@ -3,8 +3,8 @@
 use tribunal_history::{Seq, Value};
 
 use super::cycles::TransactionTimes;
-use super::nodes::Nodes;
-use super::parse::{Kind, Step, Transactions};
+use super::nodes::CommittedTransactions;
+use super::parse::{ObjectKind, Step, Transactions};
 
 /// The reason why an order does not explain the history.
 #[derive(Debug, thiserror::Error)]
@@ -25,9 +25,9 @@ pub(super) enum ReplayError {
 /// commits (`2 * node + 1`) later; otherwise it is atomic. Every read must return what it returned, no transaction may
 /// follow one that began after it had ended, and of two that write a key, one must have committed before the other
 /// begins.
-pub(super) fn replay(
+pub(super) fn verify_order_by_replay(
     parsed: &Transactions<'_>,
-    nodes: &Nodes,
+    nodes: &CommittedTransactions,
     order: &[u32],
     is_split: bool,
     times: Option<&TransactionTimes>,
@@ -53,8 +53,8 @@ pub(super) fn replay(
                     Step::Read { key, value: Some(read) } => {
                         let mut values = written[key as usize].0.iter().copied();
                         let fits = match parsed.kind {
-                            Kind::Lists => values.eq(read.elements),
-                            Kind::Registers => values.next_back().unwrap_or(&Value::Null) == read.value(),
+                            ObjectKind::Lists => values.eq(read.elements),
+                            ObjectKind::Registers => values.next_back().unwrap_or(&Value::Null) == read.value(),
                         };
                         if !fits {
                             return Err(ReplayError::WrongRead(operation.invoked));

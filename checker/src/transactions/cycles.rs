@@ -1,7 +1,7 @@
 //! Finds the shortest cycle of each kind in a dependency graph.
 //!
 //! The existence of a cycle is decided exactly, in linear time, by the strongly connected components of the graph
-//! ([`super::graph::components`]). The shortest cycle of a component is found by a breadth-first search from each of
+//! ([`super::graph::strongly_connected_components`]). The shortest cycle of a component is found by a breadth-first search from each of
 //! its transactions, no deeper than the best result so far. If that costs too much, any cycle will do.
 //!
 //! ```text
@@ -18,7 +18,7 @@ use std::collections::VecDeque;
 
 use tribunal_history::AnomalyClass;
 
-use super::graph::{Components, Graph, GraphView, NO_KEY, components, kind};
+use super::graph::{Components, Graph, GraphView, NO_KEY, kind, strongly_connected_components};
 use crate::consistency::Consistency;
 
 /// The times at which transactions began and ended, by node.
@@ -31,7 +31,7 @@ pub(super) struct TransactionTimes {
 
 /// An edge of a cycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Step {
+pub(super) struct CycleEdge {
     /// The earlier transaction, as a node.
     pub from: u32,
     /// The later transaction.
@@ -48,7 +48,7 @@ pub(super) struct Cycle {
     /// The name of the anomaly.
     pub class: AnomalyClass,
     /// The edges.
-    pub steps: Vec<Step>,
+    pub steps: Vec<CycleEdge>,
 }
 
 /// A restriction on the anti-dependencies (rw edges) in a cycle.
@@ -80,7 +80,7 @@ struct SearchStage {
     rule: CycleRule,
 }
 
-fn stages() -> impl Iterator<Item = SearchStage> {
+fn search_stages() -> impl Iterator<Item = SearchStage> {
     // Real time implies the order of each client.
     let by_time = kind::TIME | kind::BY_TIME | kind::BY_PROCESS;
     let levels = [0, kind::PROCESS | kind::BY_PROCESS, by_time];
@@ -130,7 +130,7 @@ pub(super) fn view_for_model(model: Consistency) -> GraphView {
 
 /// Returns whether the graph has no cycle that the model forbids.
 pub(super) fn has_no_forbidden_cycle(graph: &Graph, model: Consistency) -> bool {
-    components(graph, view_for_model(model)).is_acyclic()
+    strongly_connected_components(graph, view_for_model(model)).is_acyclic()
 }
 
 /// A finding that is known already: its class, and its transactions.
@@ -138,7 +138,7 @@ pub(super) type ReportedAnomaly = (AnomalyClass, Vec<u32>);
 
 /// Returns at most `max` cycles that the model forbids, and the number of further components that have one. Components
 /// explained by a `known` finding or by an earlier cycle are skipped.
-pub(super) fn find_forbidden(
+pub(super) fn find_forbidden_cycles(
     graph: &Graph,
     times: &TransactionTimes,
     model: Consistency,
@@ -151,7 +151,7 @@ pub(super) fn find_forbidden(
     let mut more = 0;
     let mut last: Option<(GraphView, Components)> = None;
 
-    for stage in stages().filter(|stage| model.forbids(stage.class)) {
+    for stage in search_stages().filter(|stage| model.forbids(stage.class)) {
         let view = GraphView {
             kinds: stage.kinds,
             is_split: matches!(stage.rule, CycleRule::AtMostOne | CycleRule::NoneAdjacent),
@@ -159,12 +159,13 @@ pub(super) fn find_forbidden(
         // Consecutive stages may have the same view, and then share its components.
         let sccs = match last.take() {
             Some((same, sccs)) if same == view => sccs,
-            _ => components(graph, view),
+            _ => strongly_connected_components(graph, view),
         };
 
-        for (component, members) in sccs.members() {
+        for (component, members) in sccs.cyclic_component_members() {
             let is_explained = known.iter().any(|(class, transactions)| {
-                is_at_least_as_severe(*class, stage.class) && transactions.iter().all(|node| sccs.has(component, *node))
+                is_at_least_as_severe(*class, stage.class)
+                    && transactions.iter().all(|node| sccs.contains_node(component, *node))
             });
             if is_explained {
                 continue;
@@ -222,8 +223,8 @@ impl<'a> CycleSearch<'a> {
         Self {
             graph,
             times,
-            seen: vec![0; 2 * graph.nodes()],
-            parents: vec![ParentEdge::default(); 2 * graph.nodes()],
+            seen: vec![0; 2 * graph.node_count()],
+            parents: vec![ParentEdge::default(); 2 * graph.node_count()],
             stamp: 0,
             queue: VecDeque::new(),
             helper_stack: Vec::new(),
@@ -239,7 +240,7 @@ impl<'a> CycleSearch<'a> {
         component: u32,
         members: &[u32],
     ) -> Option<Cycle> {
-        let mut best: Option<Vec<Step>> = None;
+        let mut best: Option<Vec<CycleEdge>> = None;
         // Short cycles first, so that no search goes deep if there is a short cycle elsewhere.
         let mut max_length = 2;
         loop {
@@ -283,7 +284,7 @@ impl<'a> CycleSearch<'a> {
         component: u32,
         start: u32,
         limit: u32,
-    ) -> Option<Vec<Step>> {
+    ) -> Option<Vec<CycleEdge>> {
         let is_timed = stage.kinds & kind::TIME != 0;
         self.stamp += 1;
         self.queue.clear();
@@ -306,12 +307,12 @@ impl<'a> CycleSearch<'a> {
                 let by_itself = node == start && (stage.rule != CycleRule::NoneAdjacent || flag == 0);
                 let length = cost + u32::from(by_time);
                 if (by_time || by_itself) && length <= limit {
-                    return Some(self.path(first, state, by_time));
+                    return Some(self.reconstruct_path(first, state, by_time));
                 }
             }
 
             if (is_first || node != start) && cost < limit {
-                self.expand(stage, sccs, component, state, cost + 1);
+                self.enqueue_successors(stage, sccs, component, state, cost + 1);
             }
             is_first = false;
             at = self.queue.pop_front()?;
@@ -319,16 +320,16 @@ impl<'a> CycleSearch<'a> {
     }
 
     /// Queues the states that are one step away. Helper nodes are passed at once, since they cost nothing.
-    fn expand(&mut self, stage: &SearchStage, sccs: &Components, component: u32, state: u32, cost: u32) {
+    fn enqueue_successors(&mut self, stage: &SearchStage, sccs: &Components, component: u32, state: u32, cost: u32) {
         let kinds = stage.kinds & !kind::TIME;
         let view = GraphView { kinds, is_split: false };
         self.helper_stack.clear();
         self.helper_stack.push(state);
         while let Some(state) = self.helper_stack.pop() {
             let flag = state % 2;
-            for edge in self.graph.edges(state / 2) {
+            for edge in self.graph.outgoing_edges(state / 2) {
                 self.steps_left = self.steps_left.saturating_sub(1);
-                if !view.has(edge.kind) || !sccs.has(component, edge.to) {
+                if !view.includes_edge_kind(edge.kind) || !sccs.contains_node(component, edge.to) {
                     continue;
                 }
 
@@ -362,15 +363,15 @@ impl<'a> CycleSearch<'a> {
     }
 
     /// Returns the edges on the path from the first state to the last, with a real-time edge back if `is_timed`.
-    fn path(&self, first: u32, last: u32, is_timed: bool) -> Vec<Step> {
-        let mut steps: Vec<Step> = Vec::new();
+    fn reconstruct_path(&self, first: u32, last: u32, is_timed: bool) -> Vec<CycleEdge> {
+        let mut steps: Vec<CycleEdge> = Vec::new();
         let mut state = last;
         let mut to = last / 2;
         loop {
             let parent = self.parents[state as usize];
             state = parent.from;
             if !self.graph.is_helper(state / 2) {
-                steps.push(Step {
+                steps.push(CycleEdge {
                     from: state / 2,
                     to,
                     kind: parent.kind,
@@ -385,7 +386,7 @@ impl<'a> CycleSearch<'a> {
 
         steps.reverse();
         if is_timed {
-            steps.push(Step {
+            steps.push(CycleEdge {
                 from: last / 2,
                 to: first / 2,
                 kind: kind::TIME,
@@ -397,8 +398,8 @@ impl<'a> CycleSearch<'a> {
 }
 
 /// Merges consecutive edges of one client.
-pub(super) fn merge_session_edges(steps: Vec<Step>) -> Vec<Step> {
-    let mut merged: Vec<Step> = Vec::with_capacity(steps.len());
+pub(super) fn merge_session_edges(steps: Vec<CycleEdge>) -> Vec<CycleEdge> {
+    let mut merged: Vec<CycleEdge> = Vec::with_capacity(steps.len());
     for step in steps {
         match merged.last_mut() {
             Some(last) if last.kind == kind::PROCESS && step.kind == kind::PROCESS => last.to = step.to,
@@ -418,8 +419,8 @@ pub(super) fn merge_session_edges(steps: Vec<Step>) -> Vec<Step> {
 }
 
 /// Names a cycle by its edges, whatever the search was for.
-fn classify_cycle(steps: &[Step]) -> AnomalyClass {
-    let is_rw = |step: &Step| step.kind & (kind::RW | kind::RW_ON) != 0;
+fn classify_cycle(steps: &[CycleEdge]) -> AnomalyClass {
+    let is_rw = |step: &CycleEdge| step.kind & (kind::RW | kind::RW_ON) != 0;
     let rw_count = steps.iter().filter(|step| is_rw(step)).count();
     let adjacent = (0..steps.len()).any(|at| is_rw(&steps[at]) && is_rw(&steps[(at + 1) % steps.len()]));
     let rests_on = |kinds: u16| steps.iter().any(|step| step.kind & kinds != 0);

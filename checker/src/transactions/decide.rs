@@ -16,13 +16,13 @@ use super::certificate;
 use super::cycles::{self, Cycle, ReportedAnomaly, view_for_model};
 use super::direct_anomalies::DirectAnomalies;
 use super::graph::{Graph, GraphBuilder, NO_KEY, kind, topological_order_by};
-use super::lists::Lists;
-use super::nodes::Nodes;
+use super::lists::ListObservations;
+use super::nodes::CommittedTransactions;
 use super::order::{OrderResult, Refutation};
-use super::parse::{Kind, RecordedValues, Transactions};
-use super::registers::Registers;
-use super::versions::{Counterexample, Versions, searched_models};
-use super::visibility::Visibility;
+use super::parse::{ObjectKind, RecordedValues, Transactions};
+use super::registers::RegisterObservations;
+use super::versions::{Counterexample, VersionedTransactions, searched_models};
+use super::visibility::VisibilityRelation;
 use crate::budget::Budget;
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::explain::phrase_if_nonzero;
@@ -35,31 +35,31 @@ pub(crate) fn short_search_steps(transactions: usize) -> u64 {
 
 /// What the reads of a history show.
 pub(super) enum Observations<'a, 'p> {
-    Lists(Lists<'a, 'p>),
-    Registers(Registers<'a, 'p>),
+    Lists(ListObservations<'a, 'p>),
+    Registers(RegisterObservations<'a, 'p>),
 }
 
 impl<'a, 'p> Observations<'a, 'p> {
     /// Checks all reads, and adds what is wrong with them to `anomalies`.
     pub(super) fn new(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         match parsed.kind {
-            Kind::Lists => Self::Lists(Lists::read(parsed, anomalies)),
-            Kind::Registers => Self::Registers(Registers::read(parsed, anomalies)),
+            ObjectKind::Lists => Self::Lists(ListObservations::from_transactions(parsed, anomalies)),
+            ObjectKind::Registers => Self::Registers(RegisterObservations::from_transactions(parsed, anomalies)),
         }
     }
 
     /// Returns the transactions that took effect.
-    pub(super) fn nodes(&self, operations: &[Operation]) -> Nodes {
+    pub(super) fn committed_transactions(&self, operations: &[Operation]) -> CommittedTransactions {
         match self {
-            Self::Lists(lists) => Nodes::new(operations, &lists.seen),
-            Self::Registers(registers) => Nodes::new(operations, &registers.seen),
+            Self::Lists(lists) => CommittedTransactions::new(operations, &lists.seen),
+            Self::Registers(registers) => CommittedTransactions::new(operations, &registers.seen),
         }
     }
 
     fn read_count(&self) -> usize {
         match self {
-            Self::Lists(lists) => lists.reads(),
-            Self::Registers(registers) => registers.reads(),
+            Self::Lists(lists) => lists.external_read_count(),
+            Self::Registers(registers) => registers.external_read_count(),
         }
     }
 }
@@ -73,7 +73,7 @@ pub(super) struct TransactionCheck<'a, 'p> {
     pub parsed: &'p Transactions<'a>,
     pub observations: &'p Observations<'a, 'p>,
     pub anomalies: &'p DirectAnomalies<'p>,
-    pub nodes: &'p Nodes,
+    pub nodes: &'p CommittedTransactions,
     /// The model, or read committed if the model adds rules of visibility to it.
     pub model: Consistency,
     pub options: &'p Options,
@@ -81,23 +81,24 @@ pub(super) struct TransactionCheck<'a, 'p> {
 
 impl<'a> TransactionCheck<'a, '_> {
     /// Checks a basic model.
-    pub(super) fn decide(&self) -> HistoryVerdict {
+    pub(super) fn check_basic_model(&self) -> HistoryVerdict {
         let model = self.model;
         let options = self.options;
         let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
-        let versions = LazyCell::new(|| self.versions());
+        let versions = LazyCell::new(|| self.build_versions());
         let has_no_direct_anomaly = self.anomalies.forbidden_by(model).is_empty();
 
         // A short search settles most valid histories of registers, and costs less than their dependency graph. A long
         // one waits for the graph, since a cycle in it would make the search pointless.
         let is_searched_first =
-            has_no_direct_anomaly && self.parsed.kind == Kind::Registers && self.needs_search(model);
-        let mut order = is_searched_first.then(|| versions.order(model, &mut self.short_search_budget(&budget)));
+            has_no_direct_anomaly && self.parsed.kind == ObjectKind::Registers && self.needs_search(model);
+        let mut order =
+            is_searched_first.then(|| versions.find_legal_order(model, &mut self.short_search_budget(&budget)));
         if let Some(OrderResult::Found(order)) = &order {
             return self.certify_pass(Some(order));
         }
 
-        let graph = self.graph();
+        let graph = self.build_graph();
         if has_no_direct_anomaly && !self.needs_search(model) && model.implies(Consistency::Serializable) {
             // The graph is complete here, so any topological order of it is a serial order.
             if let Some(states) = topological_order_by(&graph, view_for_model(model), u64::from) {
@@ -107,7 +108,7 @@ impl<'a> TransactionCheck<'a, '_> {
             }
         } else if has_no_direct_anomaly && cycles::has_no_forbidden_cycle(&graph, model) {
             if self.needs_search(model) && !matches!(order, Some(OrderResult::Refuted(_))) {
-                order = Some(versions.order(model, &mut budget));
+                order = Some(versions.find_legal_order(model, &mut budget));
             }
             match &order {
                 None => return self.certify_pass(None),
@@ -143,7 +144,7 @@ impl<'a> TransactionCheck<'a, '_> {
     }
 
     /// Checks a model that adds rules of visibility to read committed.
-    pub(super) fn decide_visibility(&self, model: ConsistencyModel) -> HistoryVerdict {
+    pub(super) fn check_visibility_model(&self, model: ConsistencyModel) -> HistoryVerdict {
         // These models require repeatable reads. A non-repeatable read is recorded as an internal anomaly that snapshot
         // isolation forbids and read committed allows.
         let forbidden = self.anomalies.forbidden_by(Consistency::SnapshotIsolation);
@@ -160,7 +161,7 @@ impl<'a> TransactionCheck<'a, '_> {
             };
 
             let memory = self.options.memory_bytes;
-            let visibility = Visibility::new(
+            let visibility = VisibilityRelation::new(
                 model,
                 self.operations,
                 self.nodes,
@@ -168,14 +169,14 @@ impl<'a> TransactionCheck<'a, '_> {
                 previous.as_deref(),
                 memory,
             );
-            violation = visibility.check(self.dependencies());
+            violation = visibility.find_violation(self.direct_dependencies());
             if violation.is_none() {
                 return self.passing_verdict("no read missed a write that was visible to it");
             }
         }
 
         // The model is violated. If read committed is violated too, report that, since it is the stronger statement.
-        let committed = self.decide();
+        let committed = self.check_basic_model();
         if committed.outcome == Outcome::Fail {
             return committed;
         }
@@ -197,8 +198,8 @@ impl<'a> TransactionCheck<'a, '_> {
         match self.parsed.kind {
             // Only the variants of snapshot isolation have a split view. They forbid overlapping appends to a key even
             // if no read shows them, and the graph leaves the order of such appends open.
-            Kind::Lists => view_for_model(model).is_split,
-            Kind::Registers => model.implies(Consistency::SnapshotIsolation),
+            ObjectKind::Lists => view_for_model(model).is_split,
+            ObjectKind::Registers => model.implies(Consistency::SnapshotIsolation),
         }
     }
 
@@ -210,16 +211,16 @@ impl<'a> TransactionCheck<'a, '_> {
         budget.share(short_search_steps(self.nodes.operations.len()))
     }
 
-    fn versions(&self) -> Versions<'a> {
+    fn build_versions(&self) -> VersionedTransactions<'a> {
         let accesses = match self.observations {
             Observations::Lists(lists) => lists.accesses(self.nodes, true),
             Observations::Registers(registers) => registers.accesses(self.nodes),
         };
-        Versions::new(self.operations, self.nodes.clone(), accesses)
+        VersionedTransactions::new(self.operations, self.nodes.clone(), accesses)
     }
 
     /// Returns the dependencies that follow from single observations.
-    fn dependencies(&self) -> GraphBuilder {
+    fn direct_dependencies(&self) -> GraphBuilder {
         let mut builder = GraphBuilder::new(self.nodes.operations.len());
         match self.observations {
             Observations::Lists(lists) => lists.add_dependencies(self.nodes, self.model, &mut builder),
@@ -229,8 +230,8 @@ impl<'a> TransactionCheck<'a, '_> {
     }
 
     /// Returns the dependencies, with sessions and real time if the model has them.
-    fn graph(&self) -> Graph {
-        let mut builder = self.dependencies();
+    fn build_graph(&self) -> Graph {
+        let mut builder = self.direct_dependencies();
         if self.model.implies(Consistency::StrongSessionSnapshotIsolation) {
             for (before, node) in self.nodes.session_pairs(self.operations, |_| true) {
                 builder.add_edge(before, node, kind::PROCESS, NO_KEY);
@@ -248,7 +249,7 @@ impl<'a> TransactionCheck<'a, '_> {
     fn check_weaker_models<'v>(
         &self,
         graph: &Graph,
-        versions: &dyn Fn() -> &'v Versions<'v>,
+        versions: &dyn Fn() -> &'v VersionedTransactions<'v>,
         mut refutation: Option<Refutation>,
         budget: &Budget,
     ) -> (BTreeMap<Consistency, bool>, Vec<Counterexample>) {
@@ -273,13 +274,13 @@ impl<'a> TransactionCheck<'a, '_> {
                 continue;
             }
 
-            let search = || versions().order(model, &mut self.short_search_budget(budget));
+            let search = || versions().find_legal_order(model, &mut self.short_search_budget(budget));
             match known.map_or_else(search, OrderResult::Refuted) {
                 OrderResult::Found(_) => satisfied.push(model),
                 OrderResult::Undecided(_) => drop(holds.remove(&model)),
                 OrderResult::Refuted(refutation) => {
                     let budget = Budget::new(self.options.minimise_steps, budget.time_left(), u64::MAX);
-                    let counterexample = versions().counterexample(refutation, model, &budget);
+                    let counterexample = versions().shrink_to_counterexample(refutation, model, &budget);
                     let violated = holds
                         .iter_mut()
                         .filter(|(other, _)| other.implies(counterexample.model));
@@ -309,10 +310,15 @@ impl<'a> TransactionCheck<'a, '_> {
 
         // A lost update also forms a cycle, which should not be reported a second time.
         let lost_updates = direct().filter(|direct| direct.class == AnomalyClass::LostUpdate);
-        let nodes = |operations: &[u32]| operations.iter().filter_map(|index| self.nodes.of(*index)).collect();
+        let nodes = |operations: &[u32]| {
+            operations
+                .iter()
+                .filter_map(|index| self.nodes.node_of_operation(*index))
+                .collect()
+        };
         let known: Vec<ReportedAnomaly> = lost_updates.map(|lost| (lost.class, nodes(&lost.operations))).collect();
         let times = self.nodes.times(self.operations);
-        let (cycles, more) = cycles::find_forbidden(
+        let (cycles, more) = cycles::find_forbidden_cycles(
             graph,
             &times,
             model,
@@ -337,7 +343,10 @@ impl<'a> TransactionCheck<'a, '_> {
         let more = phrase_if_nonzero(more, |n| format!(" and {}", plural(n, "more cycle")));
         HistoryVerdict {
             findings,
-            ..self.verdict_with_outcome(Outcome::Fail, &format!("{}; found {found}{more}", summarize(holds)))
+            ..self.verdict_with_outcome(
+                Outcome::Fail,
+                &format!("{}; found {found}{more}", summarize_models(holds)),
+            )
         }
     }
 
@@ -370,7 +379,7 @@ impl<'a> TransactionCheck<'a, '_> {
         let times = self.needs_real_time().then(|| self.nodes.times(self.operations));
         let is_split = view_for_model(self.model).is_split;
         let mut verdict = self.initial_verdict();
-        match certificate::replay(self.parsed, self.nodes, order, is_split, times.as_ref()) {
+        match certificate::verify_order_by_replay(self.parsed, self.nodes, order, is_split, times.as_ref()) {
             Err(error) => verdict.record_internal_disagreement(&error.to_string()),
             Ok(()) => {
                 verdict.certificates_verified = 1;
@@ -392,14 +401,14 @@ impl<'a> TransactionCheck<'a, '_> {
 
     fn verdict_with_outcome(&self, outcome: Outcome, why: &str) -> HistoryVerdict {
         let mut verdict = self.initial_verdict();
-        verdict.conclude(outcome, why);
+        verdict.set_outcome(outcome, why);
         verdict
     }
 
     /// Returns a passing verdict with the counts as its detail.
     fn initial_verdict(&self) -> HistoryVerdict {
         let reads = self.observations.read_count();
-        let counted = HistoryVerdict::from_counts(self.parsed.kind.name(), self.model, self.operations);
+        let counted = HistoryVerdict::from_counts(self.parsed.kind.specification_name(), self.model, self.operations);
         HistoryVerdict {
             partitions: self.parsed.keys.len(),
             reads,
@@ -418,7 +427,7 @@ impl<'a> TransactionCheck<'a, '_> {
 }
 
 /// Names the weakest models that are violated, and the strongest that hold.
-fn summarize(holds: &BTreeMap<Consistency, bool>) -> String {
+fn summarize_models(holds: &BTreeMap<Consistency, bool>) -> String {
     let models_where = |wanted: bool| {
         holds
             .iter()

@@ -6,9 +6,9 @@ use itertools::Itertools;
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Operation, Value};
 
-use super::parse::{Kind, Transactions};
+use super::parse::{ObjectKind, Transactions};
 use crate::consistency::Consistency;
-use crate::explain::{client, phrase_if_nonzero, seconds};
+use crate::explain::{describe_client, phrase_if_nonzero, seconds};
 
 /// An anomaly without a cycle.
 #[derive(Clone, Debug)]
@@ -64,7 +64,7 @@ impl<'p> DirectAnomalies<'p> {
     pub(super) fn add(&mut self, class: AnomalyClass, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
         let mut models = Consistency::OF_TRANSACTIONS.into_iter();
         let weakest = models.find(|model| model.forbids(class));
-        self.push(
+        self.add_with_weakest_model(
             (class, weakest.expect("some model forbids it")),
             key,
             operations,
@@ -75,7 +75,7 @@ impl<'p> DirectAnomalies<'p> {
     /// Adds a read that contradicts the order of a transaction's own steps: it misses an earlier write of the same
     /// transaction, or shows a later one. Read committed allows two reads to differ, but not this (Adya 1999).
     pub(super) fn add_own_write_anomaly(&mut self, key: u32, operations: &[u32], sentence: impl FnOnce() -> String) {
-        self.push(
+        self.add_with_weakest_model(
             (AnomalyClass::Internal, Consistency::ReadCommitted),
             key,
             operations,
@@ -83,13 +83,13 @@ impl<'p> DirectAnomalies<'p> {
         );
     }
 
-    /// Like [`Self::add_own_write_anomaly`], for a read by that same transaction. The sentence goes on as in [`Self::read`].
+    /// Like [`Self::add_own_write_anomaly`], for a read by that same transaction. The sentence goes on as in [`Self::add_read_anomaly`].
     pub(super) fn add_internal_read_anomaly(&mut self, key: u32, reader: u32, rest: impl FnOnce() -> String) {
         let parsed = self.parsed;
         self.add_own_write_anomaly(key, &[reader], || describe_read(parsed, reader, key, &rest()));
     }
 
-    fn push(
+    fn add_with_weakest_model(
         &mut self,
         (class, weakest): (AnomalyClass, Consistency),
         key: u32,
@@ -110,7 +110,13 @@ impl<'p> DirectAnomalies<'p> {
     }
 
     /// Adds a wrong read by the last of `operations`. The sentence names it and the key, and goes on with `rest`.
-    pub(super) fn read(&mut self, class: AnomalyClass, key: u32, operations: &[u32], rest: impl FnOnce() -> String) {
+    pub(super) fn add_read_anomaly(
+        &mut self,
+        class: AnomalyClass,
+        key: u32,
+        operations: &[u32],
+        rest: impl FnOnce() -> String,
+    ) {
         let parsed = self.parsed;
         let reader = operations[operations.len() - 1];
         self.add(class, key, operations, || describe_read(parsed, reader, key, &rest()));
@@ -125,13 +131,13 @@ impl<'p> DirectAnomalies<'p> {
             let both = format!(
                 "{} and {} both",
                 describe_capitalized(parsed, one),
-                describe(parsed, other)
+                describe_transaction(parsed, other)
             );
             let name = parsed.keys[key as usize];
             let state = state();
             let did = match parsed.kind {
-                Kind::Lists => "appended",
-                Kind::Registers => "wrote",
+                ObjectKind::Lists => "appended",
+                ObjectKind::Registers => "wrote",
             };
             let more = phrase_if_nonzero(operations.len() - 2, |n| {
                 format!(" So did {n}.", n = plural(n, "other transaction"))
@@ -150,13 +156,13 @@ fn describe_read(parsed: &Transactions<'_>, reader: u32, key: u32, rest: &str) -
 }
 
 /// Describes a transaction for people.
-pub(super) fn describe(parsed: &Transactions<'_>, operation: u32) -> String {
+pub(super) fn describe_transaction(parsed: &Transactions<'_>, operation: u32) -> String {
     let operation = &parsed.operations[operation as usize];
     match transaction_number_label(operation) {
-        Some(number) => format!("{number} by {}", client(operation)),
+        Some(number) => format!("{number} by {}", describe_client(operation)),
         None => format!(
             "the transaction by {} {}",
-            client(operation),
+            describe_client(operation),
             describe_position(operation)
         ),
     }
@@ -177,9 +183,9 @@ pub(super) fn describe_position(operation: &Operation) -> String {
     }
 }
 
-/// Like [`describe`], for the beginning of a sentence.
+/// Like [`describe_transaction`], for the beginning of a sentence.
 pub(super) fn describe_capitalized(parsed: &Transactions<'_>, operation: u32) -> String {
-    describe(parsed, operation).replacen('t', "T", 1)
+    describe_transaction(parsed, operation).replacen('t', "T", 1)
 }
 
 /// Maximum number of list elements that are shown.

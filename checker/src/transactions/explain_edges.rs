@@ -6,10 +6,10 @@
 use tribunal_history::text::plural;
 use tribunal_history::{Ending, Operation, Value};
 
-use super::direct_anomalies::{describe, format_value};
+use super::direct_anomalies::{describe_transaction, format_value};
 use super::graph::kind;
 use super::nodes::completion_position;
-use super::parse::{Kind, Read, Step, Transactions};
+use super::parse::{ObjectKind, ReadResult, Step, Transactions};
 use crate::explain::phrase_if_nonzero;
 
 /// The source of the explanations.
@@ -41,20 +41,20 @@ impl<'a> EdgeExplainer<'a, '_> {
     }
 
     /// Returns a value that `writer` wrote to a key and that `reader` did not read, with what it read instead.
-    pub(super) fn missed_value(&self, reader: u32, writer: u32, key: u32) -> Option<(Read<'a>, &'a Value)> {
+    pub(super) fn missed_value(&self, reader: u32, writer: u32, key: u32) -> Option<(ReadResult<'a>, &'a Value)> {
         let read = self.reads(reader, key).next()?;
         let missed = self.writes(writer, key).filter(|value| !read.elements.contains(value));
         Some((read, missed.last()?))
     }
 
     /// Returns the values that a transaction read from a key.
-    pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = Read<'a>> {
+    pub(super) fn reads(&self, index: u32, key: u32) -> impl Iterator<Item = ReadResult<'a>> {
         let reads = self.parsed.reads(index);
         reads.filter_map(move |(read, value)| (read == key).then_some(value))
     }
 
     /// Returns the first read of a key, unless the transaction wrote to the key before.
-    fn first_read(&self, index: u32, key: u32) -> Option<Read<'a>> {
+    fn first_read(&self, index: u32, key: u32) -> Option<ReadResult<'a>> {
         let mut steps = self.parsed.steps(index as usize).iter().copied();
         match steps.find(|step| step.key() == key) {
             Some(Step::Read { value, .. }) => value,
@@ -64,7 +64,7 @@ impl<'a> EdgeExplainer<'a, '_> {
 
     /// Like [`first_read`](Self::first_read), for a register.
     fn external_register_read(&self, index: u32, key: u32) -> Option<&'a Value> {
-        self.first_read(index, key).map(Read::value)
+        self.first_read(index, key).map(ReadResult::value)
     }
 
     /// Returns the values that a transaction wrote to a key.
@@ -74,7 +74,14 @@ impl<'a> EdgeExplainer<'a, '_> {
     }
 
     /// Explains why `from`, called `a`, comes before `to`, called `b`.
-    pub(super) fn reason(&self, from: u32, to: u32, of: u16, key: u32, [a, b]: [&str; 2]) -> Option<EdgeExplanation> {
+    pub(super) fn explain_edge(
+        &self,
+        from: u32,
+        to: u32,
+        of: u16,
+        key: u32,
+        [a, b]: [&str; 2],
+    ) -> Option<EdgeExplanation> {
         let earlier = self.operation(from);
         let later = self.operation(to);
         if of & kind::PROCESS != 0 {
@@ -100,8 +107,8 @@ impl<'a> EdgeExplainer<'a, '_> {
             return self.explain_by_session(from, to, of, key, [a, b]);
         }
         match (self.parsed.kind, of & !(kind::BY_TIME | kind::BY_LATER_READ)) {
-            (Kind::Lists, kind::WW) => self.explain_list_ww(from, to, key, [a, b]),
-            (Kind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
+            (ObjectKind::Lists, kind::WW) => self.explain_list_ww(from, to, key, [a, b]),
+            (ObjectKind::Lists, kind::WR) => self.reads(to, key).find_map(|read| {
                 let is_written = |element: &&Value| self.writes(from, key).any(|value| value == *element);
                 let last = read.elements.iter().rfind(is_written)?;
                 let has = match read.elements.last() == Some(last) {
@@ -112,21 +119,21 @@ impl<'a> EdgeExplainer<'a, '_> {
                     "{b} read {name} as {read}, {has} the {last} that {a} appended"
                 )))
             }),
-            (Kind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
+            (ObjectKind::Lists, kind::RW) => self.reads(from, key).find_map(|read| {
                 let missed = self.writes(to, key).find(|value| !read.elements.contains(value))?;
                 Some(EdgeExplanation::new(format!(
                     "{a} read {name} as {read}, without the {missed} that {b} appended"
                 )))
             }),
-            (Kind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
+            (ObjectKind::Registers, kind::WR) => self.reads(to, key).find_map(|read| {
                 let value = self.writes(from, key).find(|value| *value == read.value())?;
                 Some(EdgeExplanation::new(format!(
                     "{b} read {name} as {}, which {a} wrote",
                     format_value(value)
                 )))
             }),
-            (Kind::Registers, kind::RW) => self.explain_register_rw(from, to, key, [a, b]),
-            (Kind::Registers, kind::WW) => self.explain_register_ww(from, to, key, [a, b]),
+            (ObjectKind::Registers, kind::RW) => self.explain_register_rw(from, to, key, [a, b]),
+            (ObjectKind::Registers, kind::WW) => self.explain_register_ww(from, to, key, [a, b]),
             _ => None,
         }
     }
@@ -146,7 +153,7 @@ impl<'a> EdgeExplainer<'a, '_> {
         });
         Some(EdgeExplanation::new(format!(
             "{} read {name} as {read} from {b}, although it had seen {a}{through}, which also wrote {name}",
-            describe(self.parsed, reader)
+            describe_transaction(self.parsed, reader)
         )))
     }
 
@@ -205,8 +212,8 @@ impl<'a> EdgeExplainer<'a, '_> {
         let (read_name, read, missed) = self.parsed.reads(from).find_map(|(read_key, _)| {
             let read = self.first_read(from, read_key)?;
             let missed = self.writes(to, read_key).find(|value| match self.parsed.kind {
-                Kind::Lists => !read.elements.contains(value),
-                Kind::Registers => read.elements.is_empty(),
+                ObjectKind::Lists => !read.elements.contains(value),
+                ObjectKind::Registers => read.elements.is_empty(),
             })?;
             Some((self.parsed.keys[read_key as usize], read, missed))
         })?;

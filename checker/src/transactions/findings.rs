@@ -9,14 +9,14 @@ use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, V
 
 use super::cycles::{self, Cycle};
 use super::decide::TransactionCheck;
-use super::direct_anomalies::{DirectAnomaly, describe, describe_capitalized, describe_position};
+use super::direct_anomalies::{DirectAnomaly, describe_capitalized, describe_position, describe_transaction};
 use super::explain_edges::EdgeExplainer;
 use super::graph::{NO_KEY, kind};
 use super::parse::Step;
 use super::versions::Counterexample;
 use super::visibility::{self, VisibilityViolation, VisibleWrite};
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::explain::{Anomaly, capitalize, client, labelled, phrase_if_nonzero, seconds};
+use crate::explain::{Anomaly, capitalize, describe_client, labelled, phrase_if_nonzero, seconds};
 
 /// Maximum number of transactions without a legal order that a sentence spells out.
 const DESCRIBED_MAX: usize = 12;
@@ -32,12 +32,12 @@ impl TransactionCheck<'_, '_> {
             | AnomalyClass::Internal => direct.sentence.clone(),
             class => format!("{} Anomaly: {}.", direct.sentence, class.title()),
         };
-        let mut finding = self.finding(direct.class, [direct.key], sentence, &direct.operations);
+        let mut finding = self.build_finding(direct.class, [direct.key], sentence, &direct.operations);
         // The transaction that saw the anomaly comes last. If two contradict each other, it is not known which one is
         // wrong.
         let is_one_wrong = !matches!(direct.class, AnomalyClass::LostUpdate | AnomalyClass::IncompatibleOrder);
         let wrong = direct.operations.last().filter(|_| is_one_wrong);
-        if let Some(operation) = wrong.and_then(|wrong| self.position(&finding, *wrong)) {
+        if let Some(operation) = wrong.and_then(|wrong| self.index_in_finding(&finding, *wrong)) {
             let why = phantom::title(&finding).to_owned();
             finding.blocked.push(Blocked { operation, why });
         }
@@ -67,7 +67,7 @@ impl TransactionCheck<'_, '_> {
             describe_capitalized(self.parsed, reader),
             self.parsed.keys[missed.key as usize],
             self.parsed.kind.write_noun(),
-            describe(self.parsed, writer),
+            describe_transaction(self.parsed, writer),
         ))
     }
 
@@ -76,7 +76,7 @@ impl TransactionCheck<'_, '_> {
         &self,
         cycle: &Cycle,
         model: ConsistencyModel,
-        reasons: &[Vec<cycles::Step>],
+        reasons: &[Vec<cycles::CycleEdge>],
         lead: Option<String>,
     ) -> Finding {
         let nodes = self.nodes;
@@ -103,7 +103,7 @@ impl TransactionCheck<'_, '_> {
             indexes.extend(&path);
             let reason = match path.last() {
                 Some(reader) => explainer.explain_by_visibility(*reader, step.key, path.len(), [a, b]),
-                None => explainer.reason(from, to, step.kind, step.key, [a, b]),
+                None => explainer.explain_edge(from, to, step.kind, step.key, [a, b]),
             };
             let words = match reason {
                 Some(reason) => {
@@ -125,7 +125,11 @@ impl TransactionCheck<'_, '_> {
         }
         let introduce = |(index, name): (u32, &String)| {
             let operation = &self.operations[index as usize];
-            format!("{name} ({} {})", client(operation), describe_position(operation))
+            format!(
+                "{name} ({} {})",
+                describe_client(operation),
+                describe_position(operation)
+            )
         };
         let sentence = self.describe_stale_read(cycle).unwrap_or_else(|| {
             let consequence = match self.model.implies(Consistency::Serializable) {
@@ -141,11 +145,11 @@ impl TransactionCheck<'_, '_> {
             )
         });
         let keys = cycle.steps.iter().map(|step| step.key).filter(|key| *key != NO_KEY);
-        let mut finding = self.finding(cycle.class, keys, sentence, &indexes);
+        let mut finding = self.build_finding(cycle.class, keys, sentence, &indexes);
         finding.minimised.proved_again = is_proved;
         // Each transaction carries its name and its outgoing edge, from which the report draws the graph.
         for ((index, name), edge) in named.zip(edges) {
-            if let Some(operation) = self.position(&finding, index) {
+            if let Some(operation) = self.index_in_finding(&finding, index) {
                 finding.operations[operation].label.insert_str(0, &format!("{name}: "));
                 let why = edge.to_string();
                 finding.blocked.push(Blocked { operation, why });
@@ -176,7 +180,7 @@ impl TransactionCheck<'_, '_> {
         let late = &self.operations[reader as usize];
         let early = &self.operations[writer as usize];
         let who = match before.kind & kind::PROCESS {
-            0 => client(early),
+            0 => describe_client(early),
             _ => "the same client".to_owned(),
         };
         // In a file that only lists sessions, a transaction has one place, and no separate completion.
@@ -186,7 +190,7 @@ impl TransactionCheck<'_, '_> {
         };
         Some(format!(
             "{} read {} as {read} {}, although the {what} of {} by {who} {completed}. This is a stale read.",
-            capitalize(&client(late)),
+            capitalize(&describe_client(late)),
             self.parsed.keys[missed.key as usize],
             describe_position(late),
             explainer.writes(writer, missed.key).join(" and "),
@@ -205,8 +209,8 @@ impl TransactionCheck<'_, '_> {
             let operation = &self.operations[*index as usize];
             format!(
                 "{} ran {} {}",
-                client(operation),
-                self.label(*index),
+                describe_client(operation),
+                self.describe_steps(*index),
                 describe_position(operation)
             )
         });
@@ -219,13 +223,13 @@ impl TransactionCheck<'_, '_> {
             described.join("; "),
             class.title()
         );
-        let mut finding = self.finding(*class, steps.map(Step::key), sentence, indexes);
+        let mut finding = self.build_finding(*class, steps.map(Step::key), sentence, indexes);
         finding.minimised.proved_again = counterexample.is_proved;
         finding
     }
 
     /// Returns a finding about the operations at `indexes`. It names a key if all of `keys` are the same.
-    fn finding(
+    fn build_finding(
         &self,
         class: AnomalyClass,
         keys: impl IntoIterator<Item = u32>,
@@ -236,25 +240,27 @@ impl TransactionCheck<'_, '_> {
         let concerns = |index: &usize| self.parsed.steps(*index).iter().any(|step| Some(step.key()) == key);
         let from = (0..self.operations.len()).filter(|index| key.is_none() || concerns(index));
         Anomaly::new(class, indexes.iter().map(|index| *index as usize), sentence)
-            .on(key.map(|key| self.parsed.keys[key as usize]))
+            .with_key(key.map(|key| self.parsed.keys[key as usize]))
             .with_confirmation(true)
-            .finding(self.model.name(), self.events, from.count(), |id| self.draw(id as u32))
+            .into_finding(self.model.name(), self.events, from.count(), |id| {
+                self.drawn_operation(id as u32)
+            })
     }
 
     /// Returns the position of an operation among those of a finding.
-    fn position(&self, finding: &Finding, index: u32) -> Option<usize> {
+    fn index_in_finding(&self, finding: &Finding, index: u32) -> Option<usize> {
         let invoked = self.operations[index as usize].invoked;
         finding.operations.iter().position(|drawn| drawn.invoked == invoked)
     }
 
-    fn draw(&self, index: u32) -> DrawnOperation {
+    fn drawn_operation(&self, index: u32) -> DrawnOperation {
         let operation = &self.operations[index as usize];
         let steps = self.parsed.steps(index as usize).iter();
         let recorded = |is_output| {
             Value::List(
                 steps
                     .clone()
-                    .map(|step| self.parsed.recorded(step, is_output))
+                    .map(|step| self.parsed.step_to_value(step, is_output))
                     .collect(),
             )
         };
@@ -266,16 +272,16 @@ impl TransactionCheck<'_, '_> {
         DrawnOperation {
             input,
             output,
-            ..labelled(operation, self.label(index))
+            ..labelled(operation, self.describe_steps(index))
         }
     }
 
     /// Describes the steps for people, such as `append x 3, r y → [1 2]`.
-    fn label(&self, index: u32) -> String {
+    fn describe_steps(&self, index: u32) -> String {
         let mut steps = self.parsed.steps(index as usize).iter().map(|step| {
             let name = self.parsed.keys[step.key() as usize];
             match *step {
-                Step::Write { value, .. } => format!("{} {name} {value}", self.parsed.kind.writes()),
+                Step::Write { value, .. } => format!("{} {name} {value}", self.parsed.kind.write_function()),
                 Step::Read { value: None, .. } => format!("r {name}"),
                 Step::Read { value: Some(read), .. } => format!("r {name} → {read}"),
             }

@@ -14,7 +14,7 @@ use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 use std::iter;
 
-use super::groups::Groups;
+use super::groups::GroupedItems;
 
 /// Kinds of edges.
 pub(crate) mod kind {
@@ -116,7 +116,7 @@ impl GraphBuilder {
     pub(crate) fn build(&self) -> Graph {
         Graph {
             transactions: self.transactions,
-            edges: Groups::new(self.nodes as usize, || self.edges.iter().copied()),
+            edges: GroupedItems::new(self.nodes as usize, || self.edges.iter().copied()),
         }
     }
 }
@@ -125,17 +125,17 @@ impl GraphBuilder {
 pub(crate) struct Graph {
     /// The number of nodes that are transactions; they come first.
     pub transactions: u32,
-    edges: Groups<Edge>,
+    edges: GroupedItems<Edge>,
 }
 
 impl Graph {
     /// Returns the number of nodes, including helpers.
-    pub(crate) fn nodes(&self) -> usize {
+    pub(crate) fn node_count(&self) -> usize {
         self.edges.len()
     }
 
     /// Returns the edges that leave a node.
-    pub(crate) fn edges(&self, node: u32) -> &[Edge] {
+    pub(crate) fn outgoing_edges(&self, node: u32) -> &[Edge] {
         self.edges.get(node)
     }
 
@@ -159,7 +159,7 @@ pub(crate) struct GraphView {
 
 impl GraphView {
     /// Returns whether an edge of this kind counts.
-    pub(crate) fn has(self, kind: u16) -> bool {
+    pub(crate) fn includes_edge_kind(self, kind: u16) -> bool {
         let flags = kind & kind::FLAGS;
         (kind & !flags) & self.kinds != 0 && self.kinds & flags == flags
     }
@@ -187,7 +187,7 @@ impl Components {
     }
 
     /// Returns whether a node, or one half of it, is in the component.
-    pub(crate) fn has(&self, component: u32, node: u32) -> bool {
+    pub(crate) fn contains_node(&self, component: u32, node: u32) -> bool {
         self.components_of_node(node).contains(&component)
     }
 
@@ -198,7 +198,7 @@ impl Components {
     }
 
     /// Returns the transactions of each component that has a cycle.
-    pub(crate) fn members(&self) -> Vec<(u32, Vec<u32>)> {
+    pub(crate) fn cyclic_component_members(&self) -> Vec<(u32, Vec<u32>)> {
         let mut at = vec![u32::MAX; self.sizes.len()];
         let mut members: Vec<(u32, Vec<u32>)> = Vec::new();
         for component in self.cyclic_components() {
@@ -220,10 +220,10 @@ impl Components {
 }
 
 /// Finds the strongly connected components (Tarjan 1972), without recursion.
-pub(crate) fn components(graph: &Graph, view: GraphView) -> Components {
+pub(crate) fn strongly_connected_components(graph: &Graph, view: GraphView) -> Components {
     const UNSET: u32 = u32::MAX;
     let halves = if view.is_split { 2 } else { 1 };
-    let states = graph.nodes() * halves;
+    let states = graph.node_count() * halves;
     let is_transaction = |state: u32| state / (halves as u32) < graph.transactions;
 
     let mut index = vec![UNSET; states];
@@ -294,7 +294,7 @@ pub(crate) fn components(graph: &Graph, view: GraphView) -> Components {
 /// Returns all states in a topological order (Kahn 1962); none if there is a cycle. Where the edges leave a choice, the
 /// state with the lower `priority` comes first.
 pub(super) fn topological_order_by(graph: &Graph, view: GraphView, priority: impl Fn(u32) -> u64) -> Option<Vec<u32>> {
-    let mut in_degree = vec![0u32; graph.nodes() * if view.is_split { 2 } else { 1 }];
+    let mut in_degree = vec![0u32; graph.node_count() * if view.is_split { 2 } else { 1 }];
     let states = 0..in_degree.len() as u32;
     for state in states.clone() {
         successors(graph, view, state).for_each(|to| in_degree[to as usize] += 1);
@@ -330,10 +330,10 @@ pub(super) fn successors(graph: &Graph, view: GraphView, state: u32) -> impl Ite
 /// node`) or its commit (`2 * node + 1`).
 fn next_successor(graph: &Graph, view: GraphView, state: u32, next: &mut u32) -> Option<u32> {
     if !view.is_split {
-        let edges = graph.edges(state);
+        let edges = graph.outgoing_edges(state);
         while let Some(edge) = edges.get(*next as usize) {
             *next += 1;
-            if view.has(edge.kind) {
+            if view.includes_edge_kind(edge.kind) {
                 return Some(edge.to);
             }
         }
@@ -355,11 +355,11 @@ fn next_successor(graph: &Graph, view: GraphView, state: u32, next: &mut u32) ->
         return None;
     }
 
-    let edges = graph.edges(node);
+    let edges = graph.outgoing_edges(node);
     while let Some(edge) = edges.get(*next as usize - 1) {
         *next += 1;
         let is_rw = edge.kind & (kind::RW | kind::RW_ON) != 0;
-        if view.has(edge.kind) && (is_helper || is_rw != is_commit) {
+        if view.includes_edge_kind(edge.kind) && (is_helper || is_rw != is_commit) {
             let to_commit = is_rw && !graph.is_helper(edge.to);
             return Some(2 * edge.to + u32::from(to_commit));
         }
@@ -380,11 +380,11 @@ mod tests {
             kinds: kind::DEPENDENCIES,
             is_split,
         };
-        components(&builder.build(), view).is_acyclic()
+        strongly_connected_components(&builder.build(), view).is_acyclic()
     }
 
     #[test]
-    fn split_view_ignores_only_cycles_with_adjacent_rw_edges() {
+    fn split_graph_ignores_only_cycles_with_adjacent_rw_edges() {
         use kind::{RW, WR, WW};
         assert!(is_acyclic(&[(0, 1, WW), (1, 2, WR), (0, 3, RW)], false));
         assert!(!is_acyclic(&[(0, 1, WW), (1, 2, WR), (2, 0, RW)], false));

@@ -1,12 +1,12 @@
 //! Many short lists in one allocation.
 
 /// Items that are grouped by a small number. Within a group, they keep the order in which they were given.
-pub(super) struct Groups<T> {
+pub(super) struct GroupedItems<T> {
     begins: Vec<u32>,
     items: Vec<T>,
 }
 
-impl<T: Copy + Default> Groups<T> {
+impl<T: Copy + Default> GroupedItems<T> {
     /// Sorts items into `count` groups, by counting. `items` is called twice, and must return the same both times.
     pub(super) fn new<I: Iterator<Item = (u32, T)>>(count: usize, items: impl Fn() -> I) -> Self {
         // While items are placed, the entry after a group's begin is its cursor. It stops at the next group's begin.

@@ -19,10 +19,10 @@ use tribunal_history::{AnomalyClass, Ending, Value};
 
 use super::accesses::{Accesses, INITIAL};
 use super::direct_anomalies::{
-    DirectAnomalies, ELEMENTS_MAX, describe, describe_capitalized, format_list, format_value,
+    DirectAnomalies, ELEMENTS_MAX, describe_capitalized, describe_transaction, format_list, format_value,
 };
 use super::graph::{GraphBuilder, kind};
-use super::nodes::Nodes;
+use super::nodes::CommittedTransactions;
 use super::parse::{Step, Transactions};
 use crate::consistency::Consistency;
 
@@ -55,7 +55,7 @@ struct ExternalRead {
 }
 
 /// The lists of a history.
-pub(super) struct Lists<'a, 'p> {
+pub(super) struct ListObservations<'a, 'p> {
     parsed: &'p Transactions<'a>,
     keys: Vec<KeyAccesses<'a>>,
     external: Vec<ExternalRead>,
@@ -66,9 +66,9 @@ pub(super) struct Lists<'a, 'p> {
     pub seen: Vec<bool>,
 }
 
-impl<'a, 'p> Lists<'a, 'p> {
+impl<'a, 'p> ListObservations<'a, 'p> {
     /// Checks all reads.
-    pub(super) fn read(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
+    pub(super) fn from_transactions(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         let mut lists = Self {
             parsed,
             keys: longest_reads(parsed),
@@ -131,11 +131,11 @@ impl<'a, 'p> Lists<'a, 'p> {
                 format!(
                     "{} failed, but {} appended {} to {} after the failed transaction's element {}: {} read {}.",
                     describe_capitalized(parsed, aborted),
-                    describe(parsed, writer),
+                    describe_transaction(parsed, writer),
                     key.longest[later],
                     parsed.keys[key_id],
                     key.longest[at],
-                    describe(parsed, key.read_by),
+                    describe_transaction(parsed, key.read_by),
                     format_prefix(key.longest, later + 1)
                 )
             });
@@ -147,12 +147,14 @@ impl<'a, 'p> Lists<'a, 'p> {
         let parsed = self.parsed;
         for step in parsed.steps(operation as usize) {
             match *step {
-                Step::Write { key, value } => views[key as usize].append(parsed, anomalies, operation, (key, value)),
+                Step::Write { key, value } => {
+                    views[key as usize].record_append(parsed, anomalies, operation, (key, value))
+                }
                 Step::Read { key, value } => {
                     let list = value.map_or(&[][..], |read| read.elements);
                     let view = &mut views[key as usize];
                     let is_external = view.known.is_none() && view.appended.is_empty();
-                    let is_new = view.read(anomalies, operation, (key, list));
+                    let is_new = view.record_read(anomalies, operation, (key, list));
                     self.compare_with_longest_read(operation, key, list, anomalies);
                     if is_external {
                         self.external.push(ExternalRead {
@@ -194,16 +196,19 @@ impl<'a, 'p> Lists<'a, 'p> {
                 };
 
                 let key = &self.keys[key_id as usize];
-                let Some(at) = parsed.position(key_id, value).filter(|_| !key.is_inconsistent) else {
+                let Some(at) = parsed.position_in_list(key_id, value).filter(|_| !key.is_inconsistent) else {
                     continue;
                 };
-                if parsed.position(key_id, earlier).is_none_or(|earlier| earlier > at) {
+                if parsed
+                    .position_in_list(key_id, earlier)
+                    .is_none_or(|earlier| earlier > at)
+                {
                     anomalies.add_own_write_anomaly(key_id, &[operation, key.read_by], || {
                         format!(
                             "{} appended {earlier} to {} before {value}, but {} read {}.",
                             describe_capitalized(parsed, operation),
                             parsed.keys[key_id as usize],
-                            describe(parsed, key.read_by),
+                            describe_transaction(parsed, key.read_by),
                             format_prefix(key.longest, key.longest.len())
                         )
                     });
@@ -248,7 +253,7 @@ impl<'a, 'p> Lists<'a, 'p> {
                              lists.",
                             describe_capitalized(parsed, key.read_by),
                             format_prefix(longest, differs + 1),
-                            describe(parsed, operation),
+                            describe_transaction(parsed, operation),
                             format_prefix(list, differs + 1)
                         )
                     },
@@ -282,13 +287,13 @@ impl<'a, 'p> Lists<'a, 'p> {
                     list[at]
                 )
             };
-            anomalies.read(AnomalyClass::PhantomValue, key_id, &[operation], rest);
+            anomalies.add_read_anomaly(AnomalyClass::PhantomValue, key_id, &[operation], rest);
         }
         if let Some((at, writer)) = aborted.and_then(|at| Some((at, parsed.writer(key_id, &list[at])?))) {
-            anomalies.read(AnomalyClass::G1a, key_id, &[writer.operation, operation], || {
+            anomalies.add_read_anomaly(AnomalyClass::G1a, key_id, &[writer.operation, operation], || {
                 let read = format_prefix(list, at + 1);
                 let element = &list[at];
-                let writer = describe(parsed, writer.operation);
+                let writer = describe_transaction(parsed, writer.operation);
                 format!(
                     "as {read}, which includes {element} from {writer}, although that transaction had definitely \
                      failed"
@@ -315,9 +320,9 @@ impl<'a, 'p> Lists<'a, 'p> {
             self.repeated.push((operation, key_id, writer.operation));
         }
         if !writer.is_final && !writer.has_failed {
-            anomalies.read(AnomalyClass::G1b, key_id, &[writer.operation, operation], || {
+            anomalies.add_read_anomaly(AnomalyClass::G1b, key_id, &[writer.operation, operation], || {
                 let read = format_prefix(list, list.len());
-                let writer = describe(parsed, writer.operation);
+                let writer = describe_transaction(parsed, writer.operation);
                 format!("as {read}, which includes only some of the elements appended by {writer}")
             });
         }
@@ -348,19 +353,30 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Adds the dependencies that matter to a model to the graph.
-    pub(super) fn add_dependencies(&self, nodes: &Nodes, model: Consistency, builder: &mut GraphBuilder) {
+    pub(super) fn add_dependencies(
+        &self,
+        nodes: &CommittedTransactions,
+        model: Consistency,
+        builder: &mut GraphBuilder,
+    ) {
         let has_snapshots = model.implies(Consistency::SnapshotIsolation);
         let mut readers: Vec<Vec<(usize, u32)>> = vec![Vec::new(); self.keys.len()];
         for read in &self.external {
-            if let Some(node) = nodes.of(read.operation) {
+            if let Some(node) = nodes.node_of_operation(read.operation) {
                 readers[read.key as usize].push((read.length, node));
             }
         }
 
         // By key: the transactions whose appends no read shows.
-        let unobserved_writers = nodes.writers(self.parsed, |key, value| self.parsed.position(key, value).is_none());
+        let unobserved_writers = nodes.writers_by_key(self.parsed, |key, value| {
+            self.parsed.position_in_list(key, value).is_none()
+        });
         for (key_id, key) in self.keys.iter().enumerate() {
-            let writers = key.writers.iter().map(|writer| nodes.of((*writer)?)).collect_vec();
+            let writers = key
+                .writers
+                .iter()
+                .map(|writer| nodes.node_of_operation((*writer)?))
+                .collect_vec();
             if key.is_inconsistent {
                 continue;
             }
@@ -403,7 +419,7 @@ impl<'a, 'p> Lists<'a, 'p> {
         }
 
         for &(reader, key, writer) in &self.repeated {
-            if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
+            if let (Some(reader), Some(writer)) = (nodes.node_of_operation(reader), nodes.node_of_operation(writer)) {
                 builder.add_edge(writer, reader, kind::WR | kind::BY_LATER_READ, key);
             }
         }
@@ -418,14 +434,14 @@ impl<'a, 'p> Lists<'a, 'p> {
     /// missed a write of another came first, since it would have seen it otherwise.
     fn add_first_committer_wins_edges(
         &self,
-        nodes: &Nodes,
+        nodes: &CommittedTransactions,
         unobserved_writers: &[Vec<u32>],
         builder: &mut GraphBuilder,
     ) {
         let parsed = self.parsed;
         let has_unobserved_append = |key: u32, node: u32| unobserved_writers[key as usize].binary_search(&node).is_ok();
         for read in &self.external {
-            let (Some(reader), key) = (nodes.of(read.operation), &self.keys[read.key as usize]) else {
+            let (Some(reader), key) = (nodes.node_of_operation(read.operation), &self.keys[read.key as usize]) else {
                 continue;
             };
             if key.is_inconsistent {
@@ -438,7 +454,7 @@ impl<'a, 'p> Lists<'a, 'p> {
 
                 let shown = key.writers[read.length..]
                     .iter()
-                    .filter_map(|writer| nodes.of((*writer)?));
+                    .filter_map(|writer| nodes.node_of_operation((*writer)?));
                 // Concurrent transactions have adjacent numbers.
                 let others = &unobserved_writers[read.key as usize];
                 let near = others
@@ -498,7 +514,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Adds the wr dependencies of keys whose reads contradict each other.
-    fn add_inconsistent_key_edges(&self, nodes: &Nodes, builder: &mut GraphBuilder) {
+    fn add_inconsistent_key_edges(&self, nodes: &CommittedTransactions, builder: &mut GraphBuilder) {
         let parsed = self.parsed;
         for read in &self.external {
             if !self.keys[read.key as usize].is_inconsistent {
@@ -507,8 +523,8 @@ impl<'a, 'p> Lists<'a, 'p> {
             let first = parsed.reads(read.operation).find(|(key, _)| *key == read.key);
             let last = first.and_then(|(_, list)| list.elements.last());
             let writer = last.and_then(|last| parsed.writer(read.key, last));
-            let from = writer.and_then(|writer| nodes.of(writer.operation));
-            if let (Some(from), Some(reader)) = (from, nodes.of(read.operation)) {
+            let from = writer.and_then(|writer| nodes.node_of_operation(writer.operation));
+            if let (Some(from), Some(reader)) = (from, nodes.node_of_operation(read.operation)) {
                 builder.add_edge(from, reader, kind::WR, read.key);
             }
         }
@@ -518,7 +534,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     ///
     /// If `appends_read`, an append that some read shows counts as a read of the version before it. Under snapshot
     /// isolation it has seen that version, and this is how the search learns the order of the lists.
-    pub(super) fn accesses(&self, nodes: &Nodes, appends_read: bool) -> Accesses {
+    pub(super) fn accesses(&self, nodes: &CommittedTransactions, appends_read: bool) -> Accesses {
         let mut accesses = Accesses::new(self.keys.len());
         let mut reads: Vec<(u32, u32)> = Vec::new();
         for &operation in &nodes.operations {
@@ -528,27 +544,37 @@ impl<'a, 'p> Lists<'a, 'p> {
                 .iter()
                 .filter_map(|step| match *step {
                     Step::Read { key, value } => Some((key, value?.elements.len())),
-                    Step::Write { key, value } => Some((key, appends_read.then(|| self.parsed.position(key, value))??)),
+                    Step::Write { key, value } => {
+                        Some((key, appends_read.then(|| self.parsed.position_in_list(key, value))??))
+                    }
                 });
             reads.extend(lengths.map(|(key, length)| {
                 let writers = self.keys[key as usize].writers.iter().take(length).flatten();
                 let source = writers.rev().find(|writer| **writer != operation);
-                (key, source.and_then(|source| nodes.of(*source)).unwrap_or(INITIAL))
+                (
+                    key,
+                    source
+                        .and_then(|source| nodes.node_of_operation(*source))
+                        .unwrap_or(INITIAL),
+                )
             }));
 
             // The sort is stable, so the first access to each key is kept.
             reads.sort_by_key(|(key, _)| *key);
             reads.dedup_by_key(|(key, _)| *key);
-            accesses.push(reads.drain(..), self.parsed.writes(operation).map(|(key, _)| key));
+            accesses.push_transaction(reads.drain(..), self.parsed.writes(operation).map(|(key, _)| key));
         }
         accesses
     }
 
     /// Returns the writer of the version before each one; [`INITIAL`] for the first, and for those that no read shows.
-    pub(super) fn previous_writers(&self, nodes: &Nodes, accesses: &Accesses) -> Vec<u32> {
+    pub(super) fn previous_writers(&self, nodes: &CommittedTransactions, accesses: &Accesses) -> Vec<u32> {
         let mut previous = vec![INITIAL; accesses.version_count()];
         for (key_id, key) in (0..).zip(&self.keys) {
-            let writers = key.writers.iter().filter_map(|writer| nodes.of((*writer)?));
+            let writers = key
+                .writers
+                .iter()
+                .filter_map(|writer| nodes.node_of_operation((*writer)?));
             for (before, writer) in writers.dedup().tuple_windows() {
                 if let Some(version) = accesses.version(key_id, writer) {
                     previous[version as usize] = before;
@@ -559,7 +585,7 @@ impl<'a, 'p> Lists<'a, 'p> {
     }
 
     /// Returns the number of reads that are their transaction's first access to the key.
-    pub(super) fn reads(&self) -> usize {
+    pub(super) fn external_read_count(&self) -> usize {
         self.external.len()
     }
 }
@@ -582,7 +608,7 @@ fn longest_reads<'a>(parsed: &Transactions<'a>) -> Vec<KeyAccesses<'a>> {
 
 fn report_duplicate(anomalies: &mut DirectAnomalies, key: u32, reader: u32, element: &Value) {
     let rest = || format!("with {element} in it more than once, although that element was appended at most once");
-    anomalies.read(AnomalyClass::DuplicateElements, key, &[reader], rest);
+    anomalies.add_read_anomaly(AnomalyClass::DuplicateElements, key, &[reader], rest);
 }
 
 /// Formats the first `length` elements for people, or the whole list if it is short.
@@ -611,7 +637,7 @@ struct KeyView<'a> {
 
 impl<'a> KeyView<'a> {
     /// Records an append, and reports it if the transaction has already read the element.
-    fn append(
+    fn record_append(
         &mut self,
         parsed: &Transactions<'_>,
         anomalies: &mut DirectAnomalies,
@@ -620,7 +646,7 @@ impl<'a> KeyView<'a> {
     ) {
         let list = self.longest;
         // A read that has the element at another position is not a prefix of the longest one, which is reported too.
-        if !list.is_empty() && parsed.position(key, value).and_then(|at| list.get(at)) == Some(value) {
+        if !list.is_empty() && parsed.position_in_list(key, value).and_then(|at| list.get(at)) == Some(value) {
             anomalies.add_internal_read_anomaly(key, operation, || {
                 let list = format_prefix(list, list.len());
                 format!("as {list}, which already includes the {value} that the same transaction appended later")
@@ -630,7 +656,12 @@ impl<'a> KeyView<'a> {
     }
 
     /// Records a read, and reports it if it disagrees with earlier steps. Returns false if it shows nothing new.
-    fn read(&mut self, anomalies: &mut DirectAnomalies, operation: u32, (key, list): (u32, &'a [Value])) -> bool {
+    fn record_read(
+        &mut self,
+        anomalies: &mut DirectAnomalies,
+        operation: u32,
+        (key, list): (u32, &'a [Value]),
+    ) -> bool {
         let (others, own) = list.split_at(list.len().saturating_sub(self.appended.len()));
         let lacks_own = self.appended.iter().copied().ne(own);
         let differs = self.known.is_some_and(|known| known != others);
@@ -647,7 +678,7 @@ impl<'a> KeyView<'a> {
         if lacks_own {
             anomalies.add_internal_read_anomaly(key, operation, rest);
         } else if differs {
-            anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
+            anomalies.add_read_anomaly(AnomalyClass::Internal, key, &[operation], rest);
         }
 
         if list.len() > self.longest.len() {

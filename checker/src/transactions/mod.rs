@@ -53,9 +53,9 @@ mod visibility;
 pub(crate) use decide::short_search_steps;
 use decide::{Observations, TransactionCheck};
 use direct_anomalies::DirectAnomalies;
-pub(crate) use parse::Kind;
+pub(crate) use parse::ObjectKind;
 use parse::{RecordedValues, Transactions};
-use recording::Recording;
+use recording::PackedTransactions;
 pub use streaming::LongHistory;
 
 /// The name of the specification for lists.
@@ -68,12 +68,12 @@ pub(crate) const LONG_FORK: &str = "long-fork";
 
 /// Checks transactions over lists.
 pub(crate) fn check_lists(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    check(Kind::Lists, events, options)
+    check_transactions(ObjectKind::Lists, events, options)
 }
 
 /// Checks transactions over registers.
 pub(crate) fn check_registers(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    check(Kind::Registers, events, options)
+    check_transactions(ObjectKind::Registers, events, options)
 }
 
 /// Checks transactions over registers by snapshot isolation, unless another model is requested.
@@ -82,7 +82,7 @@ pub(crate) fn check_long_fork(events: &[Event], options: &Options) -> Result<His
         consistency: options.consistency.or(Some(Consistency::SnapshotIsolation)),
         ..options.clone()
     };
-    let result = check(Kind::Registers, events, &options).map_err(|error| match error {
+    let result = check_transactions(ObjectKind::Registers, events, &options).map_err(|error| match error {
         CheckError::Parse(error) => CheckError::Parse(ParseOperation {
             specification: LONG_FORK,
             ..error
@@ -105,8 +105,8 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
     let mut found = None;
     for event in events {
         let Event::Invoke(invocation) = event else { continue };
-        for step in fields::steps(&invocation.input)? {
-            let specification = match fields::step(step)?.0 {
+        for step in fields::transaction_steps(&invocation.input)? {
+            let specification = match fields::split_step(step)?.0 {
                 "append" => LIST_APPEND,
                 "w" => RW_REGISTER,
                 "read" | "write" => MultiRegister::NAME,
@@ -122,59 +122,59 @@ pub fn recognise(events: &[Event]) -> Option<&'static str> {
     found
 }
 
-fn check(kind: Kind, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+fn check_transactions(kind: ObjectKind, events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
     let model = options.consistency.unwrap_or(Consistency::StrictSerializable);
     let per_key = [Consistency::SerializableLinearizablePerKey];
     let models = [&Consistency::OF_TRANSACTIONS[..], &per_key].concat();
-    ensure_supported_model(&models, kind.name(), options)?;
+    ensure_supported_model(&models, kind.specification_name(), options)?;
 
-    let values = RecordedValues::in_events(events, &operations);
+    let values = RecordedValues::from_events(events, &operations);
     if model == Consistency::SerializableLinearizablePerKey {
-        return per_key::check(kind, events, (&operations, &values), options);
+        return per_key::check_each_key(kind, events, (&operations, &values), options);
     }
     check_parsed(kind, events, (&operations, &values), model, options)
 }
 
 /// Checks transactions against a model that is not basic.
-pub(crate) fn check_under(
-    kind: Kind,
+pub(crate) fn check_extended_model(
+    kind: ObjectKind,
     events: &[Event],
     model: ConsistencyModel,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let operations = pair_without_values(events)?;
-    let values = RecordedValues::in_events(events, &operations);
-    let mut recording = Recording::of(kind, &operations, &values)?;
+    let values = RecordedValues::from_events(events, &operations);
+    let mut recording = PackedTransactions::from_operations(kind, &operations, &values)?;
     recording.allow_phantoms(model);
     check_recording(&recording, events, (&operations, &values), model, options)
 }
 
 /// Checks operations as transactions. They may differ from the recorded ones.
 pub(crate) fn check_operations(
-    kind: Kind,
+    kind: ObjectKind,
     events: &[Event],
     operations: &[Operation],
     model: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    let values = RecordedValues::of(operations);
+    let values = RecordedValues::from_operations(operations);
     check_parsed(kind, events, (operations, &values), model, options)
 }
 
 fn check_parsed(
-    kind: Kind,
+    kind: ObjectKind,
     events: &[Event],
     (operations, values): (&[Operation], &[RecordedValues<'_>]),
     model: Consistency,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    let recording = Recording::of(kind, operations, values)?;
+    let recording = PackedTransactions::from_operations(kind, operations, values)?;
     check_recording(&recording, events, (operations, values), model.into(), options)
 }
 
 fn check_recording(
-    recording: &Recording,
+    recording: &PackedTransactions,
     events: &[Event],
     (operations, values): (&[Operation], &[RecordedValues<'_>]),
     requested: ConsistencyModel,
@@ -189,7 +189,7 @@ fn check_recording(
         operations,
         values,
         parsed: &parsed,
-        nodes: &observations.nodes(operations),
+        nodes: &observations.committed_transactions(operations),
         observations: &observations,
         anomalies: &anomalies,
         model: requested.nearest(),
@@ -198,9 +198,9 @@ fn check_recording(
 
     let verdict = match requested {
         ConsistencyModel::ReadAtomic | ConsistencyModel::StrongSessionReadAtomic | ConsistencyModel::Causal => {
-            check.decide_visibility(requested)
+            check.check_visibility_model(requested)
         }
-        _ => check.decide(),
+        _ => check.check_basic_model(),
     };
     Ok(verdict.for_model(requested))
 }

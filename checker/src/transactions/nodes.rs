@@ -11,7 +11,7 @@ use crate::linearizability::FastHashMap;
 /// The transactions that took effect, numbered in the order in which they began: those that succeeded, and indeterminate
 /// ones whose effect was seen. All others can be assumed not to have happened.
 #[derive(Clone)]
-pub(super) struct Nodes {
+pub(super) struct CommittedTransactions {
     of: Vec<u32>,
     /// The operation of each node.
     pub operations: Vec<u32>,
@@ -19,7 +19,7 @@ pub(super) struct Nodes {
 
 const NONE: u32 = u32::MAX;
 
-impl Nodes {
+impl CommittedTransactions {
     /// Numbers the transactions that took effect.
     pub(super) fn new(operations: &[Operation], seen: &[bool]) -> Self {
         let mut nodes = Self {
@@ -49,12 +49,16 @@ impl Nodes {
     }
 
     /// Returns the node of an operation.
-    pub(super) fn of(&self, operation: u32) -> Option<u32> {
+    pub(super) fn node_of_operation(&self, operation: u32) -> Option<u32> {
         self.of.get(operation as usize).copied().filter(|node| *node != NONE)
     }
 
     /// Returns for each key the nodes that wrote a value to it that `counts`, in order.
-    pub(super) fn writers(&self, parsed: &Transactions<'_>, counts: impl Fn(u32, &Value) -> bool) -> Vec<Vec<u32>> {
+    pub(super) fn writers_by_key(
+        &self,
+        parsed: &Transactions<'_>,
+        counts: impl Fn(u32, &Value) -> bool,
+    ) -> Vec<Vec<u32>> {
         let mut writers = vec![Vec::new(); parsed.keys.len()];
         for (node, operation) in (0..).zip(&self.operations) {
             for (key, _) in parsed.writes(*operation).filter(|(key, value)| counts(*key, value)) {

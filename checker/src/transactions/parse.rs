@@ -8,22 +8,22 @@ use std::hash::BuildHasher as _;
 use tribunal_history::{Ending, Event, Operation, Seq, Value};
 
 use super::direct_anomalies::{format_list, format_value};
-use super::groups::Groups;
-use super::recording::{Reader, Recording};
+use super::groups::GroupedItems;
+use super::recording::{PackedTransactions, StepParser};
 use crate::spec::ParseOperation;
 
 /// The type of the objects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum ObjectKind {
     /// Lists: append and read.
     Lists,
     /// Registers: write and read.
     Registers,
 }
 
-impl Kind {
+impl ObjectKind {
     /// Returns the name of the specification.
-    pub(super) fn name(self) -> &'static str {
+    pub(super) fn specification_name(self) -> &'static str {
         match self {
             Self::Lists => "list-append",
             Self::Registers => "rw-register",
@@ -39,7 +39,7 @@ impl Kind {
     }
 
     /// Returns the function of a step that writes.
-    pub(super) fn writes(self) -> &'static str {
+    pub(super) fn write_function(self) -> &'static str {
         match self {
             Self::Lists => "append",
             Self::Registers => "w",
@@ -58,7 +58,7 @@ pub(super) struct RecordedValues<'a> {
 
 impl<'a> RecordedValues<'a> {
     /// Returns the values of operations that have them.
-    pub(super) fn of(operations: &'a [Operation]) -> Vec<Self> {
+    pub(super) fn from_operations(operations: &'a [Operation]) -> Vec<Self> {
         let of = |operation: &'a Operation| Self {
             input: &operation.input,
             output: &operation.output,
@@ -67,7 +67,7 @@ impl<'a> RecordedValues<'a> {
     }
 
     /// Returns the values of operations that were paired from `events`, borrowed from these.
-    pub(super) fn in_events(events: &'a [Event], operations: &[Operation]) -> Vec<Self> {
+    pub(super) fn from_events(events: &'a [Event], operations: &[Operation]) -> Vec<Self> {
         // Pairing has checked that the events are sorted.
         let at = |seq: Seq| {
             let index = events.binary_search_by_key(&seq, Event::seq);
@@ -102,20 +102,20 @@ pub(super) enum Step<'a> {
         /// Index of the key in [`Transactions::keys`].
         key: u32,
         /// The value read; none if it is not known.
-        value: Option<Read<'a>>,
+        value: Option<ReadResult<'a>>,
     },
 }
 
 /// The result of a read.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Read<'a> {
+pub(super) struct ReadResult<'a> {
     /// The type of the object.
-    pub kind: Kind,
+    pub kind: ObjectKind,
     /// The elements of a list, or the value of a register unless it is null.
     pub elements: &'a [Value],
 }
 
-impl<'a> Read<'a> {
+impl<'a> ReadResult<'a> {
     /// Returns the value of a register.
     pub(super) fn value(self) -> &'a Value {
         self.elements.first().unwrap_or(&Value::Null)
@@ -123,11 +123,11 @@ impl<'a> Read<'a> {
 }
 
 /// For people; of a long list, its end.
-impl fmt::Display for Read<'_> {
+impl fmt::Display for ReadResult<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&match self.kind {
-            Kind::Lists => format_list(self.elements),
-            Kind::Registers => format_value(self.value()),
+            ObjectKind::Lists => format_list(self.elements),
+            ObjectKind::Registers => format_value(self.value()),
         })
     }
 }
@@ -155,7 +155,7 @@ pub(super) struct Writer {
 /// All transactions of a history, with the writer of each value.
 pub(super) struct Transactions<'a> {
     /// The type of the objects.
-    pub kind: Kind,
+    pub kind: ObjectKind,
     /// The recorded operations.
     pub operations: &'a [Operation],
     /// The keys, in the order of their first use.
@@ -164,7 +164,7 @@ pub(super) struct Transactions<'a> {
     /// The index of the first step of each operation, and the number of all steps.
     begins: &'a [u32],
     /// By key: its writes, sorted by the codes of their values.
-    writes: Groups<IndexedWrite>,
+    writes: GroupedItems<IndexedWrite>,
     /// For lists, in the order of `writes`: the position of each value in the reads of its key, or [`NOWHERE`].
     positions: Vec<Cell<u32>>,
 }
@@ -194,7 +194,7 @@ fn value_fingerprint(value: &Value) -> u64 {
 
 impl<'a> Transactions<'a> {
     /// Finds the writer of each value, which must be the only one.
-    pub(super) fn new(recording: &'a Recording, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
+    pub(super) fn new(recording: &'a PackedTransactions, operations: &'a [Operation]) -> Result<Self, ParseOperation> {
         let steps: Vec<Step<'a>> = recording.steps().collect();
         let begins = &recording.begins[..];
         let all_writes = || {
@@ -221,7 +221,7 @@ impl<'a> Transactions<'a> {
                 })
             })
         };
-        let mut writes = Groups::new(recording.keys.len(), all_writes);
+        let mut writes = GroupedItems::new(recording.keys.len(), all_writes);
         for key in 0..writes.len() as u32 {
             let of_key = writes.get_mut(key);
             for at in 1..of_key.len() {
@@ -230,8 +230,8 @@ impl<'a> Transactions<'a> {
             of_key.sort_by_key(|write| write.code);
         }
         let positions = match recording.kind {
-            Kind::Lists => vec![Cell::new(NOWHERE); writes.offset(writes.len() as u32)],
-            Kind::Registers => Vec::new(),
+            ObjectKind::Lists => vec![Cell::new(NOWHERE); writes.offset(writes.len() as u32)],
+            ObjectKind::Registers => Vec::new(),
         };
         let parsed = Self {
             kind: recording.kind,
@@ -245,13 +245,13 @@ impl<'a> Transactions<'a> {
         let Some(repeated) = parsed.first_repeated_write() else {
             return Ok(parsed);
         };
-        let reader = Reader {
+        let reader = StepParser {
             kind: parsed.kind,
             operation: &operations[repeated.operation as usize],
         };
         let expected = "a value that is written to this key only once (use multi-register if values repeat)";
-        let step = parsed.recorded(&parsed.steps[repeated.step as usize], false);
-        Err(reader.wrong(false, expected, (&step).into()))
+        let step = parsed.step_to_value(&parsed.steps[repeated.step as usize], false);
+        Err(reader.parse_error(false, expected, (&step).into()))
     }
 
     fn first_repeated_write(&self) -> Option<&IndexedWrite> {
@@ -272,7 +272,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the write of a value with its index among those of all keys.
-    fn find(&self, key: u32, value: &Value) -> Option<(usize, &IndexedWrite)> {
+    fn find_write(&self, key: u32, value: &Value) -> Option<(usize, &IndexedWrite)> {
         self.find_by_fingerprint(key, (value_fingerprint(value), value.as_int().is_some()), || value)
     }
 
@@ -292,12 +292,12 @@ impl<'a> Transactions<'a> {
     /// Returns an item for each step of each operation: the writer of the value, if the step read one from a register.
     ///
     /// The reads are looked up key by key. In the order of the history, nearly every lookup would miss the cache.
-    pub(super) fn sources(&self) -> impl Iterator<Item = Option<Writer>> + use<> {
+    pub(super) fn read_sources(&self) -> impl Iterator<Item = Option<Writer>> + use<> {
         let value = |step: u32| match self.steps[step as usize] {
             Step::Read { value, .. } => value?.elements.first(),
             Step::Write { .. } => None,
         };
-        let reads = Groups::new(self.keys.len(), || {
+        let reads = GroupedItems::new(self.keys.len(), || {
             (0..).zip(&self.steps).filter_map(|(index, step)| {
                 let value = value(index)?;
                 Some((step.key(), (value_fingerprint(value), value.as_int().is_some(), index)))
@@ -314,13 +314,13 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns a step as it is recorded in an input or an output.
-    pub(super) fn recorded(&self, step: &Step<'_>, is_output: bool) -> Value {
+    pub(super) fn step_to_value(&self, step: &Step<'_>, is_output: bool) -> Value {
         let (function, value) = match (*step, self.kind) {
-            (Step::Write { value, .. }, kind) => (kind.writes(), value.clone()),
-            (Step::Read { value: Some(read), .. }, Kind::Lists) if is_output => {
+            (Step::Write { value, .. }, kind) => (kind.write_function(), value.clone()),
+            (Step::Read { value: Some(read), .. }, ObjectKind::Lists) if is_output => {
                 ("r", Value::List(read.elements.to_vec()))
             }
-            (Step::Read { value: Some(read), .. }, Kind::Registers) if is_output => ("r", read.value().clone()),
+            (Step::Read { value: Some(read), .. }, ObjectKind::Registers) if is_output => ("r", read.value().clone()),
             (Step::Read { .. }, _) => ("r", Value::Null),
         };
         Value::List(vec![function.into(), self.keys[step.key() as usize].clone(), value])
@@ -340,7 +340,7 @@ impl<'a> Transactions<'a> {
     }
 
     /// Returns the keys and values that an operation read; nothing unless it succeeded.
-    pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, Read<'a>)> {
+    pub(super) fn reads(&self, operation: u32) -> impl Iterator<Item = (u32, ReadResult<'a>)> {
         self.steps(operation as usize).iter().filter_map(|step| match *step {
             Step::Read { key, value } => Some((key, value?)),
             Step::Write { .. } => None,
@@ -349,18 +349,18 @@ impl<'a> Transactions<'a> {
 
     /// Returns the writer of `value` to `key`.
     pub(super) fn writer(&self, key: u32, value: &Value) -> Option<Writer> {
-        self.find(key, value).map(|(_, write)| write.into())
+        self.find_write(key, value).map(|(_, write)| write.into())
     }
 
     /// Records the position of a value in the reads of its list. Returns the previous position, if there is one.
     pub(super) fn record_position(&self, key: u32, value: &Value, position: usize) -> Option<usize> {
-        let before = self.positions[self.find(key, value)?.0].replace(position as u32);
+        let before = self.positions[self.find_write(key, value)?.0].replace(position as u32);
         (before != NOWHERE).then_some(before as usize)
     }
 
     /// Returns the position of a value in the reads of its list.
-    pub(super) fn position(&self, key: u32, value: &Value) -> Option<usize> {
-        let position = self.positions[self.find(key, value)?.0].get();
+    pub(super) fn position_in_list(&self, key: u32, value: &Value) -> Option<usize> {
+        let position = self.positions[self.find_write(key, value)?.0].get();
         (position != NOWHERE).then_some(position as usize)
     }
 }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use tribunal_history::text::plural;
 use tribunal_history::{Event, Operation, Outcome, Value};
 
-use super::parse::{Kind, RecordedValues};
+use super::parse::{ObjectKind, RecordedValues};
 use super::{check_operations, check_parsed};
 use crate::consistency::Consistency;
 use crate::spec::fields;
@@ -18,8 +18,8 @@ use crate::verdict::{CheckError, HistoryVerdict, Options};
 const MODEL: Consistency = Consistency::SerializableLinearizablePerKey;
 
 /// Checks the operations of the events.
-pub(super) fn check(
-    kind: Kind,
+pub(super) fn check_each_key(
+    kind: ObjectKind,
     events: &[Event],
     (operations, values): (&[Operation], &[RecordedValues<'_>]),
     options: &Options,
@@ -66,8 +66,8 @@ fn split_by_key<'a>(
         let under = values.input.get("key");
         let mut on_keys: BTreeMap<&Value, [Vec<Value>; 2]> = BTreeMap::new();
         for (which, value) in [values.input, values.output].into_iter().enumerate() {
-            for step in fields::steps(value).unwrap_or_default() {
-                if let Some((_, key, _)) = fields::step(step) {
+            for step in fields::transaction_steps(value).unwrap_or_default() {
+                if let Some((_, key, _)) = fields::split_step(step) {
                     on_keys.entry(key).or_default()[which].push(step.clone());
                 }
             }

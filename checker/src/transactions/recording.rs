@@ -14,14 +14,14 @@ use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::nodes::completion_position;
-use super::parse::{Kind, Read, RecordedValues, Step};
+use super::parse::{ObjectKind, ReadResult, RecordedValues, Step};
 use crate::consistency::ConsistencyModel;
 use crate::linearizability::FastHashMap;
 use crate::spec::{Fields, ParseOperation};
 
 /// The steps of all transactions of a history.
-pub(super) struct Recording {
-    pub kind: Kind,
+pub(super) struct PackedTransactions {
+    pub kind: ObjectKind,
     /// The keys, in the order of their first use.
     pub keys: Vec<Key>,
     /// The index of the first step of each operation, and the number of all steps.
@@ -39,7 +39,7 @@ pub(super) struct Recording {
     small_numbers: Vec<Option<NonZeroU32>>,
 }
 
-/// Largest integer key in [`Recording::small_numbers`], which holds each number plus one.
+/// Largest integer key in [`PackedTransactions::small_numbers`], which holds each number plus one.
 const SMALL_KEY_MAX: i64 = 1 << 20;
 
 fn small_integer_key(name: ValueView<'_>) -> Option<usize> {
@@ -74,9 +74,9 @@ enum StepContent {
     Values(u32, u32),
 }
 
-impl Recording {
+impl PackedTransactions {
     /// Creates an empty recording.
-    pub fn new(kind: Kind) -> Self {
+    pub fn new(kind: ObjectKind) -> Self {
         Self {
             kind,
             keys: Vec::new(),
@@ -90,12 +90,16 @@ impl Recording {
     }
 
     /// Parses all operations.
-    pub fn of(kind: Kind, operations: &[Operation], values: &[RecordedValues<'_>]) -> Result<Self, ParseOperation> {
+    pub fn from_operations(
+        kind: ObjectKind,
+        operations: &[Operation],
+        values: &[RecordedValues<'_>],
+    ) -> Result<Self, ParseOperation> {
         let mut recording = Self::new(kind);
         for (index, (operation, values)) in operations.iter().zip(values).enumerate() {
-            recording.invoke(operation, values.input.into())?;
+            recording.add_invocation(operation, values.input.into())?;
             if operation.ending == Ending::Ok {
-                recording.complete(index, operation, values.output.into())?;
+                recording.add_completion(index, operation, values.output.into())?;
             }
         }
         Ok(recording)
@@ -111,16 +115,16 @@ impl Recording {
     }
 
     /// Adds the next operation, with the steps that it requested.
-    pub fn invoke(&mut self, operation: &Operation, input: ValueView<'_>) -> Result<(), ParseOperation> {
-        let reader = Reader {
+    pub fn add_invocation(&mut self, operation: &Operation, input: ValueView<'_>) -> Result<(), ParseOperation> {
+        let reader = StepParser {
             kind: self.kind,
             operation,
         };
         let object = input.get("key").map(ValueView::to_value);
         let is_cached = object.is_none();
         let numbers = self.numbers.entry(object).or_default();
-        for step in reader.steps(input, false)? {
-            let (writes, name, value) = reader.step(step, false)?;
+        for step in reader.parse_steps(input, false)? {
+            let (writes, name, value) = reader.parse_step(step, false)?;
             let index = small_integer_key(name).filter(|_| is_cached);
             let cached = index.and_then(|index| *self.small_numbers.get(index)?);
             let key = cached.map(|number| number.get() - 1).unwrap_or_else(|| {
@@ -151,23 +155,23 @@ impl Recording {
     }
 
     /// Adds the results of the operation at `index`, which succeeded.
-    pub fn complete(
+    pub fn add_completion(
         &mut self,
         index: usize,
         operation: &Operation,
         output: ValueView<'_>,
     ) -> Result<(), ParseOperation> {
-        let reader = Reader {
+        let reader = StepParser {
             kind: self.kind,
             operation,
         };
         let requested = &mut self.steps[self.begins[index] as usize..self.begins[index + 1] as usize];
-        let returned = reader.steps(output, true)?;
+        let returned = reader.parse_steps(output, true)?;
         if returned.len() != requested.len() {
-            return Err(reader.wrong(true, "as many steps as were requested", output));
+            return Err(reader.parse_error(true, "as many steps as were requested", output));
         }
         for (packed, step) in requested.iter_mut().zip(returned) {
-            let (writes, name, value) = reader.step(step, true)?;
+            let (writes, name, value) = reader.parse_step(step, true)?;
             let key = &mut self.keys[packed.key as usize];
             let is_requested = match packed.content {
                 StepContent::Write(at) => writes && value.equals(&self.values[at as usize]),
@@ -175,19 +179,19 @@ impl Recording {
             };
             let cached = small_integer_key(name).and_then(|index| *self.small_numbers.get(index)?);
             if !is_requested || cached != NonZeroU32::new(packed.key + 1) && !name.equals(&key.name) {
-                return Err(reader.wrong(true, "the steps that were requested", output));
+                return Err(reader.parse_error(true, "the steps that were requested", output));
             }
             let begin = self.values.len() as u32;
             packed.content = match self.kind {
                 _ if writes => continue,
                 _ if value.is_null() => StepContent::Prefix(0),
-                Kind::Registers => {
+                ObjectKind::Registers => {
                     self.values.push(value.to_value());
                     StepContent::Values(begin, begin + 1)
                 }
-                Kind::Lists => {
+                ObjectKind::Lists => {
                     let Some(mut elements) = value.as_list() else {
-                        return Err(reader.wrong(true, "a list, or null for an empty one", output));
+                        return Err(reader.parse_error(true, "a list, or null for an empty one", output));
                     };
                     let length = elements.len() as u32;
                     if key
@@ -248,7 +252,7 @@ impl Recording {
     }
 
     /// Returns the number of different `"key"` fields.
-    pub fn objects(&self) -> usize {
+    pub fn object_count(&self) -> usize {
         self.numbers.len()
     }
 
@@ -266,7 +270,7 @@ impl Recording {
                 StepContent::Prefix(length) => Some(&self.keys[key as usize].longest[..length as usize]),
                 StepContent::Values(begin, end) => Some(&self.values[begin as usize..end as usize]),
             };
-            let value = elements.map(|elements| Read {
+            let value = elements.map(|elements| ReadResult {
                 kind: self.kind,
                 elements,
             });
@@ -276,16 +280,16 @@ impl Recording {
 }
 
 /// Parses the steps of one operation.
-pub(super) struct Reader<'a> {
-    pub kind: Kind,
+pub(super) struct StepParser<'a> {
+    pub kind: ObjectKind,
     pub operation: &'a Operation,
 }
 
-impl Reader<'_> {
+impl StepParser<'_> {
     /// Returns the error for a malformed input or output.
     #[cold]
-    pub fn wrong(&self, is_output: bool, expected: &'static str, found: ValueView<'_>) -> ParseOperation {
-        let fields = Fields::named(self.kind.name(), self.operation);
+    pub fn parse_error(&self, is_output: bool, expected: &'static str, found: ValueView<'_>) -> ParseOperation {
+        let fields = Fields::with_specification_name(self.kind.specification_name(), self.operation);
         let error = match is_output {
             true => fields.wrong_output(expected),
             false => fields.wrong_input(expected),
@@ -294,7 +298,7 @@ impl Reader<'_> {
         ParseOperation { found, ..error }
     }
 
-    fn steps<'v>(
+    fn parse_steps<'v>(
         &self,
         value: ValueView<'v>,
         is_output: bool,
@@ -304,31 +308,33 @@ impl Reader<'_> {
             true => "the list of steps with the values read as output",
         };
         let steps = value.get("value").unwrap_or(value);
-        steps.as_list().ok_or_else(|| self.wrong(is_output, expected, steps))
+        steps
+            .as_list()
+            .ok_or_else(|| self.parse_error(is_output, expected, steps))
     }
 
     /// Returns whether a step writes, its key and its value.
     #[inline(always)]
-    fn step<'v>(
+    fn parse_step<'v>(
         &self,
         step: ValueView<'v>,
         is_output: bool,
     ) -> Result<(bool, ValueView<'v>, ValueView<'v>), ParseOperation> {
         let expected = match self.kind {
-            Kind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
-            Kind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
+            ObjectKind::Lists => "a step [\"append\", key, value] or [\"r\", key, list]",
+            ObjectKind::Registers => "a step [\"w\", key, value] or [\"r\", key, value]",
         };
         let parts = step.as_list().filter(|parts| parts.len() == 3).and_then(|mut parts| {
             let writes = match (self.kind, parts.next()?.as_name()?) {
-                (_, "r") | (Kind::Registers, "read") => false,
-                (Kind::Lists, "append") | (Kind::Registers, "w" | "write") => true,
+                (_, "r") | (ObjectKind::Registers, "read") => false,
+                (ObjectKind::Lists, "append") | (ObjectKind::Registers, "w" | "write") => true,
                 _ => return None,
             };
             Some((writes, parts.next()?, parts.next()?))
         });
-        let (writes, key, value) = parts.ok_or_else(|| self.wrong(is_output, expected, step))?;
+        let (writes, key, value) = parts.ok_or_else(|| self.parse_error(is_output, expected, step))?;
         if writes && value.is_null() {
-            return Err(self.wrong(is_output, "a value other than null to write", step));
+            return Err(self.parse_error(is_output, "a value other than null to write", step));
         }
         Ok((writes, key, value))
     }

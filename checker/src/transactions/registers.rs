@@ -25,9 +25,9 @@ use tribunal_history::{AnomalyClass, Ending, ProcessId, Value};
 
 use super::accesses::{Accesses, INITIAL};
 use super::cycles::TransactionTimes;
-use super::direct_anomalies::{DirectAnomalies, describe, format_value};
+use super::direct_anomalies::{DirectAnomalies, describe_transaction, format_value};
 use super::graph::{GraphBuilder, kind};
-use super::nodes::Nodes;
+use super::nodes::CommittedTransactions;
 use super::parse::{Step, Transactions, Writer};
 use crate::consistency::Consistency;
 
@@ -53,7 +53,7 @@ struct KeyView<'a> {
 }
 
 /// The registers of a history.
-pub(super) struct Registers<'a, 'p> {
+pub(super) struct RegisterObservations<'a, 'p> {
     parsed: &'p Transactions<'a>,
     external: Vec<ExternalRead<'a>>,
     /// Later reads of a transaction that differ from the first: the reader, the key, and the writer.
@@ -62,9 +62,9 @@ pub(super) struct Registers<'a, 'p> {
     pub seen: Vec<bool>,
 }
 
-impl<'a, 'p> Registers<'a, 'p> {
+impl<'a, 'p> RegisterObservations<'a, 'p> {
     /// Checks all reads.
-    pub(super) fn read(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
+    pub(super) fn from_transactions(parsed: &'p Transactions<'a>, anomalies: &mut DirectAnomalies) -> Self {
         let mut registers = Self {
             parsed,
             external: Vec::new(),
@@ -73,7 +73,7 @@ impl<'a, 'p> Registers<'a, 'p> {
         };
 
         let mut views = vec![KeyView::default(); parsed.keys.len()];
-        let mut sources = parsed.sources();
+        let mut sources = parsed.read_sources();
         for (index, operation) in (0..).zip(parsed.operations) {
             let sources = sources.by_ref().take(parsed.steps(index as usize).len());
             match operation.ending {
@@ -134,7 +134,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             if view.is_written {
                 anomalies.add_internal_read_anomaly(key, operation, rest);
             } else {
-                anomalies.read(AnomalyClass::Internal, key, &[operation], rest);
+                anomalies.add_read_anomaly(AnomalyClass::Internal, key, &[operation], rest);
             }
 
             let is_own = source.is_some_and(|writer| writer.operation == operation);
@@ -170,7 +170,7 @@ impl<'a, 'p> Registers<'a, 'p> {
                 }
                 _ => format!("as {}, but no client wrote that value", format_value(value)),
             };
-            anomalies.read(AnomalyClass::PhantomValue, key, &[operation], rest);
+            anomalies.add_read_anomaly(AnomalyClass::PhantomValue, key, &[operation], rest);
             return None;
         };
 
@@ -194,10 +194,10 @@ impl<'a, 'p> Registers<'a, 'p> {
             format!(
                 "as {}, which was written by {}, {what}",
                 format_value(value),
-                describe(parsed, writer)
+                describe_transaction(parsed, writer)
             )
         };
-        anomalies.read(class, key, &[writer, operation], rest);
+        anomalies.add_read_anomaly(class, key, &[writer, operation], rest);
         Some(writer)
     }
 
@@ -221,7 +221,12 @@ impl<'a, 'p> Registers<'a, 'p> {
     }
 
     /// Adds the dependencies that matter to a model to the graph.
-    pub(super) fn add_dependencies(&self, nodes: &Nodes, model: Consistency, builder: &mut GraphBuilder) {
+    pub(super) fn add_dependencies(
+        &self,
+        nodes: &CommittedTransactions,
+        model: Consistency,
+        builder: &mut GraphBuilder,
+    ) {
         let first = self
             .external
             .iter()
@@ -231,7 +236,7 @@ impl<'a, 'p> Registers<'a, 'p> {
             .iter()
             .map(|&(reader, key, writer)| (reader, key, writer, kind::WR | kind::BY_LATER_READ));
         for (reader, key, writer, kind) in first.chain(later) {
-            if let (Some(reader), Some(writer)) = (nodes.of(reader), nodes.of(writer)) {
+            if let (Some(reader), Some(writer)) = (nodes.node_of_operation(reader), nodes.node_of_operation(writer)) {
                 builder.add_edge(writer, reader, kind, key);
             }
         }
@@ -245,13 +250,13 @@ impl<'a, 'p> Registers<'a, 'p> {
             writers,
             ..KeyAccesses::default()
         };
-        let writers = nodes.writers(self.parsed, |_, _| true);
+        let writers = nodes.writers_by_key(self.parsed, |_, _| true);
         let mut keys = writers.into_iter().map(key).collect_vec();
         for read in &self.external {
-            let Some(reader) = nodes.of(read.operation) else {
+            let Some(reader) = nodes.node_of_operation(read.operation) else {
                 continue;
             };
-            let from = read.writer.and_then(|writer| nodes.of(writer));
+            let from = read.writer.and_then(|writer| nodes.node_of_operation(writer));
             let key = &mut keys[read.key as usize];
             if read.value.is_null() {
                 key.nil_readers.push(reader);
@@ -280,7 +285,12 @@ impl<'a, 'p> Registers<'a, 'p> {
 
     /// Adds the dependencies that follow from sessions: a version that a client had read or written comes before one
     /// that it reads later, and every reader of the earlier version missed the later one.
-    fn add_session_dependencies(&self, nodes: &Nodes, keys: &[KeyAccesses], builder: &mut GraphBuilder) {
+    fn add_session_dependencies(
+        &self,
+        nodes: &CommittedTransactions,
+        keys: &[KeyAccesses],
+        builder: &mut GraphBuilder,
+    ) {
         let parsed = self.parsed;
         // The writer of the version that each client saw last, by key.
         let mut known: BTreeMap<(ProcessId, u32), u32> = BTreeMap::new();
@@ -290,7 +300,7 @@ impl<'a, 'p> Registers<'a, 'p> {
                 continue;
             }
             while let Some(read) = reads.next_if(|read| read.operation == index) {
-                let Some(writer) = read.writer.and_then(|writer| nodes.of(writer)) else {
+                let Some(writer) = read.writer.and_then(|writer| nodes.node_of_operation(writer)) else {
                     continue;
                 };
                 let before = known.insert((operation.process, read.key), writer);
@@ -305,7 +315,7 @@ impl<'a, 'p> Registers<'a, 'p> {
                 }
             }
 
-            if let Some(node) = nodes.of(index) {
+            if let Some(node) = nodes.node_of_operation(index) {
                 known.extend(parsed.writes(index).map(|(key, _)| ((operation.process, key), node)));
             }
         }
@@ -313,9 +323,14 @@ impl<'a, 'p> Registers<'a, 'p> {
 
     /// Orders transactions that wrote the same key. Under snapshot isolation, one that missed a write of the other came
     /// first.
-    fn add_first_committer_wins_edges(&self, nodes: &Nodes, keys: &[KeyAccesses], builder: &mut GraphBuilder) {
+    fn add_first_committer_wins_edges(
+        &self,
+        nodes: &CommittedTransactions,
+        keys: &[KeyAccesses],
+        builder: &mut GraphBuilder,
+    ) {
         for read in self.external.iter().filter(|read| read.value.is_null()) {
-            let Some(reader) = nodes.of(read.operation) else {
+            let Some(reader) = nodes.node_of_operation(read.operation) else {
                 continue;
             };
             let writers = &keys[read.key as usize].writers;
@@ -338,7 +353,7 @@ impl<'a, 'p> Registers<'a, 'p> {
     }
 
     /// Returns the reads and writes of the transactions that took effect, by node.
-    pub(super) fn accesses(&self, nodes: &Nodes) -> Accesses {
+    pub(super) fn accesses(&self, nodes: &CommittedTransactions) -> Accesses {
         let mut accesses = Accesses::new(self.parsed.keys.len());
         let mut reads = self.external.iter().peekable();
         for &index in &nodes.operations {
@@ -347,16 +362,16 @@ impl<'a, 'p> Registers<'a, 'p> {
             let own = reads
                 .peeking_take_while(|read| read.operation == index)
                 .filter_map(|read| match read.writer {
-                    Some(writer) => Some((read.key, nodes.of(writer)?)),
+                    Some(writer) => Some((read.key, nodes.node_of_operation(writer)?)),
                     None => read.value.is_null().then_some((read.key, INITIAL)),
                 });
-            accesses.push(own, self.parsed.writes(index).map(|(key, _)| key));
+            accesses.push_transaction(own, self.parsed.writes(index).map(|(key, _)| key));
         }
         accesses
     }
 
     /// Returns the number of reads that are their transaction's first access to the key.
-    pub(super) fn reads(&self) -> usize {
+    pub(super) fn external_read_count(&self) -> usize {
         self.external.len()
     }
 }

@@ -4,8 +4,8 @@ use tribunal_history::operation::{PairError, continued_session};
 use tribunal_history::view::ValueView;
 use tribunal_history::{Ending, Event, Operation, Outcome, ProcessId, Seq, Value};
 
-use super::parse::{Kind, Step};
-use super::recording::Recording;
+use super::parse::{ObjectKind, Step};
+use super::recording::PackedTransactions;
 use super::{LIST_APPEND, RW_REGISTER, check_recording};
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::linearizability::FastHashMap;
@@ -27,7 +27,7 @@ const SAMPLE_OPERATIONS: usize = 1 << 12;
 pub struct LongHistory {
     is_multi_register: bool,
     model: ConsistencyModel,
-    recording: Recording,
+    recording: PackedTransactions,
     /// The operations, without their inputs and outputs.
     operations: Vec<Operation>,
     open: FastHashMap<ProcessId, usize>,
@@ -38,8 +38,8 @@ impl LongHistory {
     /// Creates an empty history, or returns `None` if this specification and model need the events.
     pub fn new(specification: &str, model: Option<ConsistencyModel>) -> Option<Self> {
         let kind = match specification {
-            LIST_APPEND => Kind::Lists,
-            RW_REGISTER => Kind::Registers,
+            LIST_APPEND => ObjectKind::Lists,
+            RW_REGISTER => ObjectKind::Registers,
             MultiRegister::NAME if model.is_none_or(|model| model == Consistency::Linearizable.into()) => {
                 let is_multi_register = true;
                 return Self::new(RW_REGISTER, None).map(|long| Self {
@@ -53,7 +53,7 @@ impl LongHistory {
         Consistency::OF_TRANSACTIONS.contains(&model.nearest()).then(|| Self {
             is_multi_register: false,
             model,
-            recording: Recording::new(kind),
+            recording: PackedTransactions::new(kind),
             operations: Vec::new(),
             open: FastHashMap::default(),
             previous: None,
@@ -108,7 +108,7 @@ impl LongHistory {
                 if index == SAMPLE_OPERATIONS {
                     self.recording.reserve(self.operations.capacity());
                 }
-                return Ok(self.recording.invoke(&self.operations[index], steps)?);
+                return Ok(self.recording.add_invocation(&self.operations[index], steps)?);
             }
             Event::Ok(completion) => (Ending::Ok, completion),
             Event::Fail(completion) => (Ending::Fail, completion),
@@ -128,7 +128,7 @@ impl LongHistory {
         operation.revision = completion.revision;
         operation.term = completion.term;
         if ending == Ending::Ok {
-            self.recording.complete(index, operation, steps)?;
+            self.recording.add_completion(index, operation, steps)?;
         }
         Ok(())
     }
@@ -137,7 +137,7 @@ impl LongHistory {
     /// and leaders of their time. Returns `None` if the events are needed after all.
     pub fn finish(mut self, marks: &[Event], options: &Options) -> Result<Option<HistoryVerdict>, CheckError> {
         self.recording.allow_phantoms(self.model);
-        let check = |recording: &Recording, options: &Options| {
+        let check = |recording: &PackedTransactions, options: &Options| {
             check_recording(recording, marks, (&self.operations, &[]), self.model, options)
         };
         if !self.is_multi_register {
@@ -166,7 +166,7 @@ impl LongHistory {
             HistoryVerdict {
                 specification: MultiRegister::NAME.to_owned(),
                 consistency: Consistency::Linearizable,
-                partitions: self.recording.objects(),
+                partitions: self.recording.object_count(),
                 ..verdict
             }
         }))

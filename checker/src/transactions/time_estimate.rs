@@ -28,7 +28,7 @@ pub(super) fn estimate_times(sessions: &[usize], accesses: &Accesses) -> Vec<u64
     }
     times.extend([0.0, 1.0]);
 
-    let mut versions = vec![1_u32; accesses.keys()];
+    let mut versions = vec![1_u32; accesses.key_count()];
     for key in accesses.nodes().flat_map(|node| accesses.writes(node)) {
         versions[*key as usize] += 1;
     }

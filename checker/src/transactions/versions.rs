@@ -7,16 +7,16 @@ use tribunal_history::{AnomalyClass, Operation};
 use super::accesses::Accesses;
 use super::cycles::view_for_model;
 use super::graph::{GraphBuilder, GraphView, NO_KEY, kind};
-use super::nodes::Nodes;
-use super::order::{OrderResult, Refutation, search};
+use super::nodes::CommittedTransactions;
+use super::order::{OrderResult, Refutation, find_order};
 use crate::budget::Budget;
 use crate::consistency::Consistency;
 use crate::minimise;
 
 /// The transactions that took effect, with the versions that they read and wrote.
-pub(super) struct Versions<'a> {
+pub(super) struct VersionedTransactions<'a> {
     operations: &'a [Operation],
-    nodes: Nodes,
+    nodes: CommittedTransactions,
     accesses: Accesses,
 }
 
@@ -35,8 +35,8 @@ pub(super) struct Counterexample {
 /// Number of transactions on each side of a refutation that lose their session order in the first round.
 const FIRST_MARGIN: usize = 8;
 
-impl<'a> Versions<'a> {
-    pub(super) fn new(operations: &'a [Operation], nodes: Nodes, accesses: Accesses) -> Self {
+impl<'a> VersionedTransactions<'a> {
+    pub(super) fn new(operations: &'a [Operation], nodes: CommittedTransactions, accesses: Accesses) -> Self {
         Self {
             operations,
             nodes,
@@ -50,7 +50,7 @@ impl<'a> Versions<'a> {
     /// session anyway, and an order that keeps it is still a witness. So sessions are assumed. If that leads to a
     /// refutation that depends on them, they are dropped around it. The margin doubles each time, so after a
     /// logarithmic number of rounds no assumption is left.
-    pub(super) fn order(&self, model: Consistency, budget: &mut Budget) -> OrderResult {
+    pub(super) fn find_legal_order(&self, model: Consistency, budget: &mut Budget) -> OrderResult {
         let view = view_for_model(model);
         let with_sessions = GraphView {
             kinds: view.kinds | kind::PROCESS,
@@ -62,7 +62,7 @@ impl<'a> Versions<'a> {
         let mut margin = FIRST_MARGIN;
 
         loop {
-            let result = self.search(with_sessions, &in_session, &mut priority, budget);
+            let result = self.search_in_view(with_sessions, &in_session, &mut priority, budget);
             let refutation = match &result {
                 OrderResult::Refuted(refutation) if view != with_sessions && in_session.contains(&true) => refutation,
                 _ => return result,
@@ -94,7 +94,12 @@ impl<'a> Versions<'a> {
     }
 
     /// Shrinks the refutation of a model within a budget, and names it after the weakest model that it violates.
-    pub(super) fn counterexample(&self, refutation: Refutation, model: Consistency, budget: &Budget) -> Counterexample {
+    pub(super) fn shrink_to_counterexample(
+        &self,
+        refutation: Refutation,
+        model: Consistency,
+        budget: &Budget,
+    ) -> Counterexample {
         let shrink = |nodes: Vec<u32>, model: Consistency| {
             let mut budget = budget.clone();
             minimise::smallest(nodes, |fewer| {
@@ -130,7 +135,7 @@ impl<'a> Versions<'a> {
             .map_or(refutation.anti_dependencies, |one| one.anti_dependencies);
         Counterexample {
             model: weakest,
-            class: class_of(weakest, anti_dependencies),
+            class: anomaly_class(weakest, anti_dependencies),
             operations: self.nodes.restrict_to(&nodes).operations,
             is_proved: confirmed.is_some(),
         }
@@ -145,10 +150,10 @@ impl<'a> Versions<'a> {
         );
         let estimates = few.nodes.estimate_order(self.operations, &few.accesses);
         let mut priority = estimates.into_iter().map(|estimate| [estimate; 2]).collect_vec();
-        few.search(view_for_model(model), &vec![true; kept.len()], &mut priority, budget)
+        few.search_in_view(view_for_model(model), &vec![true; kept.len()], &mut priority, budget)
     }
 
-    fn search(
+    fn search_in_view(
         &self,
         view: GraphView,
         in_session: &[bool],
@@ -162,11 +167,11 @@ impl<'a> Versions<'a> {
         {
             builder.add_edge(before, node, kind::PROCESS, NO_KEY);
         }
-        if view.has(kind::TIME) {
+        if view.includes_edge_kind(kind::TIME) {
             self.nodes
                 .add_real_time_edges(&self.nodes.times(self.operations), &mut builder);
         }
-        search(&self.accesses, &builder.build(), view, priority, budget)
+        find_order(&self.accesses, &builder.build(), view, priority, budget)
     }
 }
 
@@ -178,7 +183,7 @@ pub(super) fn searched_models(model: Consistency) -> impl DoubleEndedIterator<It
 
 /// Names the anomaly of transactions that violate `model` and no weaker one: every version order gives them a cycle
 /// with at most this many read-write dependencies.
-fn class_of(model: Consistency, anti_dependencies: usize) -> AnomalyClass {
+fn anomaly_class(model: Consistency, anti_dependencies: usize) -> AnomalyClass {
     match (model, anti_dependencies) {
         (Consistency::SnapshotIsolation, ..=1) => AnomalyClass::GSingle,
         (Consistency::SnapshotIsolation, _) => AnomalyClass::GNonadjacent,

@@ -4,10 +4,10 @@
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Atomic". Evidence: the events of one
 //! watch, and any write, read or other watch that shows a change of the same revision.
 
-use super::read::{Changes, Response, Watch};
+use super::read::{KnownChanges, Response, Watch};
 use super::{GuaranteeViolation, describe_change, missed_changes};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_revisions_not_split(watch: &Watch, known: &KnownChanges) -> Option<GuaranteeViolation> {
     let mut last = None;
     for response in &watch.responses {
         let Response::Events(events) = response else { continue };

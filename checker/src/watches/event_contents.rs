@@ -4,10 +4,10 @@
 //! watch. Evidence: any write, read or other watch that shows the change, and all changes by the request that made the
 //! revision.
 
-use super::read::{Changes, Watch};
+use super::read::{KnownChanges, Watch};
 use super::{GuaranteeViolation, describe_change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_event_contents(watch: &Watch, known: &KnownChanges) -> Option<GuaranteeViolation> {
     if let Some(event) = &watch.after_cancel {
         let what = format!("received {event} after the server had confirmed that the watch was canceled");
         return Some(GuaranteeViolation::new(event.revision, what));
@@ -28,7 +28,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
             let what = format!("{received}, but that revision only changed {}", changed.join(", "));
             return Some(GuaranteeViolation::shown_by(*operation, revision, what));
         }
-        let fact = known.at(key, revision);
+        let fact = known.change_at(key, revision);
         if let Some(fact) = fact.filter(|fact| fact.value != event.value) {
             let what = describe_change(key, fact.value.as_ref());
             return Some(GuaranteeViolation::shown_by(

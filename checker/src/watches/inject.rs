@@ -7,7 +7,7 @@ use tribunal_history::{Operation, Value};
 
 use crate::sensitivity::Mutation;
 use crate::sensitivity::windows::{self, Injection};
-use crate::spec::fields::list;
+use crate::spec::fields::as_list;
 
 /// All errors.
 pub(super) const ALL: [Injection; 3] = [
@@ -24,14 +24,20 @@ pub(super) const ALL: [Injection; 3] = [
 
 /// Replaces each put event of one acknowledged revision.
 fn replace_put_events(window: &mut [Operation], replace: fn(Value) -> Vec<Value>) -> Option<()> {
-    let revision = window[windows::find(window, is_successful_put)?].revision?.0;
-    let is_chosen = |event: &Value| event.get("put").and_then(list).and_then(|kv| kv.get(3)) == Some(&revision.into());
+    let revision = window[windows::find_injection_site(window, is_successful_put)?]
+        .revision?
+        .0;
+    let is_chosen =
+        |event: &Value| event.get("put").and_then(as_list).and_then(|kv| kv.get(3)) == Some(&revision.into());
     for stream in window.iter_mut().filter(|operation| operation.function == "watch") {
         edit_list(&mut stream.output, "responses", &|mut response| {
             edit_list(&mut response, "events", &|event| {
                 if is_chosen(&event) { replace(event) } else { vec![event] }
             });
-            let is_emptied = response.get("events").and_then(list).is_some_and(<[Value]>::is_empty);
+            let is_emptied = response
+                .get("events")
+                .and_then(as_list)
+                .is_some_and(<[Value]>::is_empty);
             if is_emptied { Vec::new() } else { vec![response] }
         });
     }
@@ -41,7 +47,7 @@ fn replace_put_events(window: &mut [Operation], replace: fn(Value) -> Vec<Value>
 /// Returns true if a successful operation put a key.
 fn is_successful_put(operation: &Operation) -> bool {
     let succeeded = operation.output.get("succeeded") == Some(&true.into());
-    let mut then = operation.input.get("then").and_then(list).into_iter().flatten();
+    let mut then = operation.input.get("then").and_then(as_list).into_iter().flatten();
     operation.function == "put" || succeeded && then.any(|request| request.get("put").is_some())
 }
 
@@ -56,7 +62,7 @@ fn edit_list(map: &mut Value, name: &str, replace: &dyn Fn(Value) -> Vec<Value>)
 
 /// Gives a put event the previous value of its key, or an empty one if the event has none.
 fn with_old_value(mut event: Value) -> Value {
-    let old = event.get("prev").and_then(list).and_then(|kv| kv.get(1)).cloned();
+    let old = event.get("prev").and_then(as_list).and_then(|kv| kv.get(1)).cloned();
     if let Value::Map(fields) = &mut event
         && let Some(Value::List(mut kv)) = fields.remove("put")
     {

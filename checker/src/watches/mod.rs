@@ -38,9 +38,9 @@ use crate::consistency::Consistency;
 use crate::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
 use crate::requests::{Compactions, Decision};
 use crate::sensitivity::Sensitivity;
-use crate::sensitivity::windows::{self, around};
+use crate::sensitivity::windows::{self, window_containing};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
-use read::{Changes, KnownChange, Response, Watch};
+use read::{KnownChange, KnownChanges, Response, Watch};
 
 /// The name of the specification and of the property.
 pub const SPECIFICATION: &str = "watch";
@@ -52,20 +52,20 @@ pub const SUMMARY: &str = "etcd watches deliver every change exactly once, in or
 pub const TITLE: &str = "Watches deliver every change exactly once and in order";
 
 /// The check of a guarantee of a single watch.
-type GuaranteeCheck = fn(&Watch, &Changes) -> Option<GuaranteeViolation>;
+type GuaranteeCheck = fn(&Watch, &KnownChanges) -> Option<GuaranteeViolation>;
 
 /// The guarantees. Only the first violation of a watch is reported, since the others mostly follow from it.
 const GUARANTEES: [(AnomalyClass, GuaranteeCheck); 10] = [
-    (AnomalyClass::WatchBeforeStart, start_revision::check),
-    (AnomalyClass::WatchRepeatedEvent, unique::check),
-    (AnomalyClass::WatchOutOfOrder, ordered::check),
-    (AnomalyClass::WatchSplitRevision, atomic::check),
-    (AnomalyClass::WatchNotResumed, resumable::check),
-    (AnomalyClass::WatchMissedEvent, complete::check),
-    (AnomalyClass::WatchProgressAhead, progress::check),
-    (AnomalyClass::WatchWrongPrevious, prev_kv::check),
-    (AnomalyClass::WrongAnswer, event_contents::check),
-    (AnomalyClass::WatchWrongPrevious, prev_kv::check_present),
+    (AnomalyClass::WatchBeforeStart, start_revision::check_start_revision),
+    (AnomalyClass::WatchRepeatedEvent, unique::check_no_duplicate_events),
+    (AnomalyClass::WatchOutOfOrder, ordered::check_revision_order),
+    (AnomalyClass::WatchSplitRevision, atomic::check_revisions_not_split),
+    (AnomalyClass::WatchNotResumed, resumable::check_resumable),
+    (AnomalyClass::WatchMissedEvent, complete::check_no_missed_events),
+    (AnomalyClass::WatchProgressAhead, progress::check_progress_notifications),
+    (AnomalyClass::WatchWrongPrevious, prev_kv::check_prev_kv_correct),
+    (AnomalyClass::WrongAnswer, event_contents::check_event_contents),
+    (AnomalyClass::WatchWrongPrevious, prev_kv::check_prev_kv_present),
 ];
 
 /// A violation of a guarantee by a watch.
@@ -102,33 +102,34 @@ impl GuaranteeViolation {
 pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
     ensure_supported_model(&[Consistency::Invariant], SPECIFICATION, options)?;
     let operations = pair(events)?;
-    let (mut known, mut watches) = read::read(&operations)?;
+    let (mut known, mut watches) = read::parse_changes_and_watches(&operations)?;
     let mut history = model::parse_history(events, &operations)?;
     if let Some(history) = &history {
-        let compactions = Compactions::of(history);
+        let compactions = Compactions::from_history(history);
         for watch in &mut watches {
             let end = operations[watch.operation].completed.map_or(u64::MAX, |seq| seq.0);
             watch.compacted_max = i64::try_from(compactions.possibly_compacted_by(end)).unwrap_or(i64::MAX);
         }
     }
-    let (mut found, compared) = violations(&watches, &known);
+    let (mut found, compared) = find_violations(&watches, &known);
     let mut decision = None;
     if let Some(history) = &mut history {
         if found.is_empty() {
-            found = timing::violations(events, &operations, &watches, &known);
+            found = timing::find_timing_violations(events, &operations, &watches, &known);
         }
         // Events that violate a guarantee would only hide whether the requests are right.
         let observed = if found.is_empty() { &watches[..] } else { &[] };
-        let (decided, is_extended) = model::decide(history, &operations, observed, &mut known, options);
+        let (decided, is_extended) =
+            model::check_requests_with_watches(history, &operations, observed, &mut known, options);
         if is_extended {
-            found = violations(&watches, &known).0;
+            found = find_violations(&watches, &known).0;
         }
         decision = Some(decided);
     }
-    let final_watches = timing::final_watches(&operations);
+    let final_watches = timing::check_final_watches(&operations);
     let of_watches = found
         .iter()
-        .map(|(class, broken)| anomaly(&operations, &watches, *class, broken));
+        .map(|(class, broken)| violations_to_anomaly(&operations, &watches, *class, broken));
     let finding = |anomaly: Anomaly| {
         // The label of a stream names only the watch that is at fault, if there is one.
         let blamed = anomaly
@@ -140,10 +141,10 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
             let is_named = |watch: &&Watch| watch.operation == index && only.is_none_or(|id| id == watch.id);
             labelled(
                 &operations[index],
-                label(&operations[index], watches.iter().filter(is_named)),
+                describe_operation(&operations[index], watches.iter().filter(is_named)),
             )
         };
-        anomaly.finding(SPECIFICATION, events, operations.len(), draw)
+        anomaly.into_finding(SPECIFICATION, events, operations.len(), draw)
     };
     let mut findings: Vec<Finding> = of_watches.chain(final_watches.stuck).map(finding).collect();
     findings.sort_by_key(|finding| finding.time_ns);
@@ -154,7 +155,12 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     );
 
     let received: usize = watches.iter().map(|watch| watch.events().count()).sum();
-    let covering = |watch: &Watch| watch.progress().filter(|revision| *revision >= watch.first).count();
+    let covering = |watch: &Watch| {
+        watch
+            .progress_revisions()
+            .filter(|revision| *revision >= watch.first)
+            .count()
+    };
     let checked = received + watches.iter().map(covering).sum::<usize>();
     let mut passed = format!(
         "{} received {received} in order, with no duplicates or split revisions",
@@ -202,21 +208,25 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
 pub use check as judge;
 
 /// Measures sensitivity: the event of an acknowledged put is altered, dropped or repeated in every watch that got it.
-pub(crate) fn sensitivity(events: &[Event], each: usize, _: &Options) -> Result<Option<Sensitivity>, CheckError> {
+pub(crate) fn measure_sensitivity(
+    events: &[Event],
+    each: usize,
+    _: &Options,
+) -> Result<Option<Sensitivity>, CheckError> {
     let operations = pair(events)?;
     let is_violated = |window: &[Operation]| {
-        let (known, watches) = read::read(window)?;
-        Ok(!violations(&watches, &known).0.is_empty())
+        let (known, watches) = read::parse_changes_and_watches(window)?;
+        Ok(!find_violations(&watches, &known).0.is_empty())
     };
-    let window = |at| around(&operations, at).to_vec();
-    windows::measure(operations.len(), each, &window, &inject::ALL, &is_violated)
+    let window = |at| window_containing(&operations, at).to_vec();
+    windows::measure_in_windows(operations.len(), each, &window, &inject::ALL, &is_violated)
 }
 
 /// Violations by class, each with the index of its watch. The first one of a class is shown, the others are counted.
 type Violations = BTreeMap<AnomalyClass, Vec<(usize, GuaranteeViolation)>>;
 
 /// Checks every guarantee of every watch. Also returns the number of lists that were compared with views.
-fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
+fn find_violations(watches: &[Watch], known: &KnownChanges) -> (Violations, usize) {
     let mut found = Violations::new();
     for (index, watch) in watches.iter().enumerate() {
         let broken = GUARANTEES
@@ -226,7 +236,7 @@ fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
             found.entry(class).or_default().push((index, broken));
         }
     }
-    let (views, compared) = view::check(watches, known);
+    let (views, compared) = view::compare_watch_views_with_lists(watches, known);
     if found.is_empty() && !views.is_empty() {
         found.insert(AnomalyClass::WatchMissedEvent, views);
     }
@@ -234,7 +244,10 @@ fn violations(watches: &[Watch], known: &Changes) -> (Violations, usize) {
 }
 
 /// Returns the changes that a watch requested and did not receive, up to the last revision that it received.
-fn missed_changes<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Item = (i64, &'a str, &'a KnownChange)> {
+fn missed_changes<'a>(
+    watch: &'a Watch,
+    known: &'a KnownChanges,
+) -> impl Iterator<Item = (i64, &'a str, &'a KnownChange)> {
     let received: BTreeSet<(i64, &str)> = watch
         .events()
         .map(|event| (event.revision, event.key.as_str()))
@@ -243,7 +256,7 @@ fn missed_changes<'a>(watch: &'a Watch, known: &'a Changes) -> impl Iterator<Ite
     // The missing fragments of a response may hold more events of its last revision.
     let last = if watch.is_cut { last - 1 } else { last };
     known
-        .changes(&watch.range, watch.first, last)
+        .changes_in_range(&watch.range, watch.first, last)
         .filter(move |(revision, key, fact)| {
             watch.passes_filters(fact.value.as_ref()) && !received.contains(&(*revision, *key))
         })
@@ -281,7 +294,7 @@ fn range_as_prefix<'a>(key: &'a str, end: &str) -> Option<&'a str> {
     (stem == same && last.checked_add(1) == Some(*next)).then_some(prefix)
 }
 
-fn anomaly(
+fn violations_to_anomaly(
     operations: &[Operation],
     watches: &[Watch],
     class: AnomalyClass,
@@ -312,7 +325,7 @@ fn anomaly(
 const NAMED_MAX: usize = 3;
 
 /// Describes an operation in one line. `watches` are those of its stream, if it opened one.
-fn label<'a>(operation: &Operation, watches: impl Iterator<Item = &'a Watch>) -> String {
+fn describe_operation<'a>(operation: &Operation, watches: impl Iterator<Item = &'a Watch>) -> String {
     if operation.function != "watch" {
         return crate::requests::describe(operation).unwrap_or_default();
     }

@@ -10,18 +10,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{Ending, Event, Operation};
 
 use super::SPECIFICATION;
-use super::read::{self, Changes, Watch, WatchEvent};
+use super::read::{self, KnownChanges, Watch, WatchEvent};
 use crate::linearizability::{Entry, FastHashMap};
-use crate::requests::parse::parse;
-use crate::requests::{Decision, Format, History, describe, revision_of};
+use crate::requests::parse::parse_call;
+use crate::requests::{Decision, History, RequestFormat, describe, revision_of};
 use crate::spec::etcd_kv::{Answer, EtcdKv, Few, Key, Kv, Op, Ret, Txn, TxnRet};
 use crate::verdict::{CheckError, Options};
 
 /// The format of the workloads `watch` and `kubernetes`.
-const FORMAT: Format = Format {
+const FORMAT: RequestFormat = RequestFormat {
     parse: |operation| match operation.function.as_str() {
         "watch" => Ok(None),
-        _ => parse(SPECIFICATION, operation).map(Some),
+        _ => parse_call(SPECIFICATION, operation).map(Some),
     },
     describe: |operation| describe(operation).unwrap_or_else(|| "a watch".to_owned()),
 };
@@ -46,23 +46,23 @@ pub(super) fn parse_history<'a>(
 
 /// Checks the requests together with the events of `watches`. Changes that only the model knows are added to `known`,
 /// and then the second result is true: the caller must check the guarantees again, to find the watch that missed one.
-pub(super) fn decide(
+pub(super) fn check_requests_with_watches(
     history: &mut History<'_>,
     operations: &[Operation],
     watches: &[Watch],
-    known: &mut Changes,
+    known: &mut KnownChanges,
     options: &Options,
 ) -> (Decision, bool) {
     let requests = history.entries.len();
     let gaps = unacknowledged_revisions(&history.entries);
-    history.entries.extend(observations(operations, watches));
+    history.entries.extend(watch_events_as_reads(operations, watches));
     let silence = UnchangedKeys::new(watches, &gaps);
-    let mut decision = history.decide(&|key, revision| silence.covers(key, revision), options);
+    let mut decision = history.check_against_model(&|key, revision| silence.is_unchanged_at(key, revision), options);
     // Changes before the first gap are the same in every order.
     let mut certain_before = gaps.first().copied().unwrap_or(u64::MAX);
     if decision.violation().is_some() && !silence.watches.is_empty() {
         // If an order fits all events, then every such order has a change that some watch missed.
-        match history.decide(&|_, _| false, options) {
+        match history.check_against_model(&|_, _| false, options) {
             Decision::Unknown(_) => {}
             relaxed => (decision, certain_before) = (relaxed, u64::MAX),
         }
@@ -74,7 +74,7 @@ pub(super) fn decide(
         }
         Decision::Violation(mut anomaly) if !watches.is_empty() => {
             history.entries.truncate(requests);
-            match history.decide(&|_, _| false, options) {
+            match history.check_against_model(&|_, _| false, options) {
                 Decision::Violation(of_requests) => anomaly = of_requests,
                 Decision::Valid(_) => anomaly.sentence += " Without the watches, the history is valid.",
                 Decision::Unknown(_) => {}
@@ -86,7 +86,7 @@ pub(super) fn decide(
 }
 
 /// Adds the model's changes before a revision to `known`. Returns true if one of them is new.
-fn add_model_changes(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut Changes) -> bool {
+fn add_model_changes(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, known: &mut KnownChanges) -> bool {
     let mut state = EtcdKv::default();
     // By revision: the operation that created it.
     let mut makers = vec![0; 2];
@@ -100,7 +100,7 @@ fn add_model_changes(entries: &[Entry<EtcdKv>], order: &[usize], before: u64, kn
     }
     let mut is_extended = false;
     for (key, revision, value) in state.changes().filter(|(_, revision, _)| *revision < before) {
-        if known.at(key, revision.cast_signed()).is_none() {
+        if known.change_at(key, revision.cast_signed()).is_none() {
             known.add(key, revision.cast_signed(), value.cloned(), makers[revision as usize]);
             is_extended = true;
         }
@@ -131,14 +131,14 @@ impl<'a> UnchangedKeys<'a> {
     fn new(all: &'a [Watch], gaps: &[u64]) -> Self {
         let mut watches: BTreeMap<u64, Vec<&Watch>> = BTreeMap::new();
         for watch in all.iter().filter(|watch| watch.without == [false; 2]) {
-            let from = gaps.partition_point(|gap| *gap < unsigned(watch.first));
-            let reached = unsigned(watch.delivered_revision());
+            let from = gaps.partition_point(|gap| *gap < clamp_to_unsigned(watch.first));
+            let reached = clamp_to_unsigned(watch.delivered_revision());
             for gap in gaps[from..].iter().take_while(|gap| **gap <= reached) {
                 watches.entry(*gap).or_default().push(watch);
             }
         }
         let events = all.iter().flat_map(Watch::events);
-        let received = events.map(|event| (unsigned(event.revision), event.key.as_str()));
+        let received = events.map(|event| (clamp_to_unsigned(event.revision), event.key.as_str()));
         Self {
             received: received
                 .filter(|(revision, _)| watches.contains_key(revision))
@@ -148,7 +148,7 @@ impl<'a> UnchangedKeys<'a> {
     }
 
     /// Returns true if a watch of the key went past the revision without an event for it.
-    fn covers(&self, key: &Key, revision: u64) -> bool {
+    fn is_unchanged_at(&self, key: &Key, revision: u64) -> bool {
         let mut watches = self.watches.get(&revision).into_iter().flatten();
         watches.any(|watch| watch.range.contains(key)) && !self.received.contains(&(revision, key.as_str()))
     }
@@ -156,7 +156,7 @@ impl<'a> UnchangedKeys<'a> {
 
 /// Returns what the watches observed, as reads that may be stale. Equal observations are merged into the one that
 /// completed first.
-fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv>> {
+fn watch_events_as_reads(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv>> {
     let mut by_end: Vec<&Watch> = watches.iter().collect();
     by_end.sort_by_key(|watch| operations[watch.operation].completed);
     let mut seen: FastHashMap<(u64, &str), Vec<Option<Kv>>> = FastHashMap::default();
@@ -198,8 +198,8 @@ fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv
             }
         }
         // A progress notification shows that its revision exists.
-        if let Some(revision) = watch.progress().max().filter(|revision| *revision > 1) {
-            observe(unsigned(revision), Txn::default(), Few::default());
+        if let Some(revision) = watch.progress_revisions().max().filter(|revision| *revision > 1) {
+            observe(clamp_to_unsigned(revision), Txn::default(), Few::default());
         }
     }
     entries
@@ -207,7 +207,7 @@ fn observations(operations: &[Operation], watches: &[Watch]) -> Vec<Entry<EtcdKv
 
 /// Returns the states of its key that an event shows, each with its revision; `None` where the key is absent.
 fn key_states_in_event(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<Kv>)> {
-    let revision = unsigned(event.revision);
+    let revision = clamp_to_unsigned(event.revision);
     let unknown = Kv {
         key: event.key.as_str().into(),
         value: None,
@@ -219,16 +219,16 @@ fn key_states_in_event(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<
     let after = event.value.as_ref().map(|value| Kv {
         value: Some(value.clone()),
         modified: Some(revision),
-        created: Some(unsigned(event.created)),
-        version: Some(unsigned(event.version)),
+        created: Some(clamp_to_unsigned(event.created)),
+        version: Some(clamp_to_unsigned(event.version)),
         lease: Some(event.lease),
         ..unknown.clone()
     });
     let previous = |kv: &read::Kv| Kv {
         value: kv.value.clone(),
-        modified: Some(unsigned(kv.modified)),
-        created: Some(unsigned(kv.created)),
-        version: Some(unsigned(kv.version)),
+        modified: Some(clamp_to_unsigned(kv.modified)),
+        created: Some(clamp_to_unsigned(kv.created)),
+        version: Some(clamp_to_unsigned(kv.version)),
         lease: Some(kv.lease),
         ..unknown.clone()
     };
@@ -241,6 +241,6 @@ fn key_states_in_event(event: &WatchEvent) -> impl Iterator<Item = (u64, Option<
     before.into_iter().chain([(revision, after)])
 }
 
-fn unsigned(number: i64) -> u64 {
+fn clamp_to_unsigned(number: i64) -> u64 {
     u64::try_from(number).unwrap_or(0)
 }

@@ -6,9 +6,9 @@
 use itertools::Itertools;
 
 use super::GuaranteeViolation;
-use super::read::{Changes, Watch};
+use super::read::{KnownChanges, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_revision_order(watch: &Watch, _: &KnownChanges) -> Option<GuaranteeViolation> {
     let mut pairs = watch.events().tuple_windows();
     let (before, event) = pairs.find(|(before, event)| before.revision > event.revision)?;
     let what = format!("received {event} out of order, after revision {}", before.revision);

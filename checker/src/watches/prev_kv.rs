@@ -6,17 +6,17 @@
 //! Source: `Event.prev_kv` in etcd's `api/mvccpb/kv.proto`, `WatchCreateRequest.prev_kv` in `rpc.proto`.
 //! Evidence: any write, read or other watch that shows a change of the key.
 
-use super::read::{Changes, Watch, WatchEvent};
+use super::read::{KnownChanges, Watch, WatchEvent};
 use super::{GuaranteeViolation, describe_change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_prev_kv_correct(watch: &Watch, known: &KnownChanges) -> Option<GuaranteeViolation> {
     for event in watch.events() {
         let Some(before) = &event.before else { continue };
         let key = event.key.as_str();
         let revision = event.revision;
         let previous = describe_change(&before.key, before.value.as_ref());
         let shown = format!("received {event} with the previous value {previous}");
-        if before.key != key || event.creates() {
+        if before.key != key || event.creates_key() {
             return Some(GuaranteeViolation::new(
                 revision,
                 format!("{shown}, although the key did not exist before"),
@@ -34,13 +34,13 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
             modified => Some(modified),
         };
         let Some(modified) = modified else { continue };
-        let newer = known.between(key, modified, revision);
+        let newer = known.first_change_between(key, modified, revision);
         if let Some((newer, fact)) = newer {
             let what = describe_change(key, fact.value.as_ref());
             let what = format!("{shown}, although revision {newer} had already replaced it ({what})");
             return Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what));
         }
-        let written = known.at(key, modified);
+        let written = known.change_at(key, modified);
         if let Some(fact) = written.filter(|fact| fact.value != before.value) {
             let what = describe_change(key, fact.value.as_ref());
             let what = format!("{shown}, although the change at revision {modified} was {what}");
@@ -51,9 +51,9 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
 }
 
 /// Finds an event that lacks the previous value that its watch requested.
-pub(super) fn check_present(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_prev_kv_present(watch: &Watch, _: &KnownChanges) -> Option<GuaranteeViolation> {
     let lacks =
-        |event: &&WatchEvent| event.before.is_none() && !event.creates() && event.revision > watch.compacted_max;
+        |event: &&WatchEvent| event.before.is_none() && !event.creates_key() && event.revision > watch.compacted_max;
     let event = watch.events().find(lacks).filter(|_| watch.wants_previous)?;
     let resumed = watch
         .events()

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeSet;
 
-use super::read::{Changes, Response, Watch, WatchEvent};
+use super::read::{KnownChanges, Response, Watch, WatchEvent};
 use super::{GuaranteeViolation, describe_change};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_progress_notifications(watch: &Watch, known: &KnownChanges) -> Option<GuaranteeViolation> {
     let mut received: BTreeSet<(i64, &str)> = BTreeSet::new();
     let mut reached = 0;
     for response in &watch.responses {
@@ -23,7 +23,7 @@ pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation
                 received.extend(events.iter().map(|event| (event.revision, event.key.as_str())));
             }
             Response::Progress(revision) if *revision > reached => {
-                let mut changes = known.changes(&watch.range, watch.first.max(reached + 1), *revision);
+                let mut changes = known.changes_in_range(&watch.range, watch.first.max(reached + 1), *revision);
                 let missing = changes.find(|(revision, key, fact)| {
                     watch.passes_filters(fact.value.as_ref()) && !received.contains(&(*revision, *key))
                 });

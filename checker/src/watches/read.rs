@@ -12,7 +12,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 use tribunal_history::{Ending, Operation, Value};
 
 use super::{SPECIFICATION, describe_change};
-use crate::spec::fields::{list, text};
+use crate::spec::fields::{as_list, text_field_or_empty};
 use crate::spec::{Fields, ParseOperation};
 
 /// The watch id that stands for all watches of a stream.
@@ -43,18 +43,18 @@ pub struct KnownChange {
 
 /// All known changes of keys.
 #[derive(Debug, Default)]
-pub struct Changes {
+pub struct KnownChanges {
     /// The changes, by key and by revision.
     keys: BTreeMap<String, BTreeMap<i64, KnownChange>>,
     /// Revisions of which every change is known, with the operation that made them and the keys that it changed.
     pub whole: BTreeMap<i64, (usize, Vec<String>)>,
     /// The contents of ranges at a revision, from answers.
-    pub lists: Vec<List>,
+    pub lists: Vec<RangeSnapshot>,
 }
 
 /// All keys of a range at a revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct List {
+pub struct RangeSnapshot {
     /// Index of the operation that shows it.
     pub operation: usize,
     /// The range.
@@ -85,14 +85,14 @@ impl Range {
     }
 }
 
-impl Changes {
+impl KnownChanges {
     /// Returns the change of a key at a revision.
-    pub fn at(&self, key: &str, revision: i64) -> Option<&KnownChange> {
+    pub fn change_at(&self, key: &str, revision: i64) -> Option<&KnownChange> {
         self.keys.get(key)?.get(&revision)
     }
 
     /// Returns the changes in a range of keys at the revisions `from` to `to`, in order of the keys.
-    pub fn changes<'a>(
+    pub fn changes_in_range<'a>(
         &'a self,
         range: &'a Range,
         from: i64,
@@ -108,7 +108,7 @@ impl Changes {
     }
 
     /// Returns the first change of a key between two revisions, if it is known.
-    pub fn between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &KnownChange)> {
+    pub fn first_change_between(&self, key: &str, after: i64, before: i64) -> Option<(i64, &KnownChange)> {
         let mut changes = self.keys.get(key)?.range((Excluded(after), Unbounded));
         let (revision, fact) = changes.next()?;
         (*revision < before).then_some((*revision, fact))
@@ -176,7 +176,7 @@ pub struct WatchEvent {
 
 impl WatchEvent {
     /// Returns true if the event created the key.
-    pub fn creates(&self) -> bool {
+    pub fn creates_key(&self) -> bool {
         self.version == 1
     }
 }
@@ -247,11 +247,11 @@ impl Watch {
             .events()
             .next_back()
             .map(|event| event.revision.saturating_sub(i64::from(self.is_cut)));
-        self.progress().chain(last).max().unwrap_or(0)
+        self.progress_revisions().chain(last).max().unwrap_or(0)
     }
 
     /// Returns the revisions of its progress notifications.
-    pub fn progress(&self) -> impl Iterator<Item = i64> {
+    pub fn progress_revisions(&self) -> impl Iterator<Item = i64> {
         self.responses.iter().filter_map(|response| match response {
             Response::Progress(revision) => Some(*revision),
             _ => None,
@@ -268,11 +268,11 @@ impl Watch {
 ///
 /// # Errors
 /// Returns an error if an operation is not of this specification.
-pub fn read(operations: &[Operation]) -> Result<(Changes, Vec<Watch>), ParseOperation> {
-    let mut known = Changes::default();
+pub fn parse_changes_and_watches(operations: &[Operation]) -> Result<(KnownChanges, Vec<Watch>), ParseOperation> {
+    let mut known = KnownChanges::default();
     let mut watches = Vec::new();
     for (index, operation) in operations.iter().enumerate() {
-        let fields = Fields::named(SPECIFICATION, operation);
+        let fields = Fields::with_specification_name(SPECIFICATION, operation);
         let is_answered = operation.ending == Ending::Ok;
         let read = match operation.function.as_str() {
             "watch" if is_answered => parse_stream(operation, index).map(|mut read| watches.append(&mut read)),
@@ -319,7 +319,7 @@ struct KeyResponse {
 }
 
 impl KeyResponse {
-    fn changes(&mut self, known: &mut Changes, key: &str, value: Option<Value>) {
+    fn record_change(&mut self, known: &mut KnownChanges, key: &str, value: Option<Value>) {
         known.add(key, self.revision, value, self.operation);
         if let Some(changed) = &mut self.changed {
             changed.push(key.to_owned());
@@ -330,7 +330,7 @@ impl KeyResponse {
 /// Records the changes in the response to a request, or to a part of a transaction. None if it is not in the recorded
 /// format.
 fn record_response_changes(
-    known: &mut Changes,
+    known: &mut KnownChanges,
     answered: &mut KeyResponse,
     (function, input): (&str, &Value),
     output: &Value,
@@ -346,36 +346,39 @@ fn record_response_changes(
                 answered.changed = None;
             } else {
                 let value = input.get("value").cloned().unwrap_or_else(|| "".into());
-                answered.changes(known, text(input, "key")?, Some(value));
+                answered.record_change(known, text_field_or_empty(input, "key")?, Some(value));
             }
         }
         "delete" => {
-            let previous = output.get("prev").map_or(Some(&[][..]), list)?;
+            let previous = output.get("prev").map_or(Some(&[][..]), as_list)?;
             for before in previous {
                 let before = parse_kv(before)?;
                 known.record_kv(&before, answered.operation);
-                answered.changes(known, &before.key, None);
+                answered.record_change(known, &before.key, None);
             }
-            if number(output, "deleted") > 0 && previous.is_empty() {
-                match text(input, "end")? {
-                    "" => answered.changes(known, text(input, "key")?, None),
+            if number_field(output, "deleted") > 0 && previous.is_empty() {
+                match text_field_or_empty(input, "end")? {
+                    "" => answered.record_change(known, text_field_or_empty(input, "key")?, None),
                     _ => answered.changed = None,
                 }
             }
         }
         "range" => {
-            let kvs: Vec<Kv> = list(output.get("kvs")?)?.iter().map(parse_kv).collect::<Option<_>>()?;
+            let kvs: Vec<Kv> = as_list(output.get("kvs")?)?
+                .iter()
+                .map(parse_kv)
+                .collect::<Option<_>>()?;
             if input.get("keys_only").is_none() {
                 kvs.iter().for_each(|kv| known.record_kv(kv, answered.operation));
             }
             // In a transaction, a range may see earlier changes of the transaction. Reports of other tools do not hold
             // the revision of a serializable range.
-            let at = match number(input, "revision") {
+            let at = match number_field(input, "revision") {
                 0 => answered.revision,
                 requested => requested,
             };
             if at > 0 && depth == DEPTH_MAX && PARTS.iter().all(|name| input.get(name).is_none()) {
-                known.lists.push(List {
+                known.lists.push(RangeSnapshot {
                     operation: answered.operation,
                     range: parse_range(input)?,
                     revision: at,
@@ -386,9 +389,9 @@ fn record_response_changes(
         "txn" => {
             let depth = depth.checked_sub(1)?;
             let succeeded = output.get("succeeded")?.as_bool()?;
-            let parts = list(input.get(if succeeded { "then" } else { "else" })?)?;
+            let parts = as_list(input.get(if succeeded { "then" } else { "else" })?)?;
             let answers = output.get("answers").or_else(|| output.get("responses"))?;
-            for (part, output) in parts.iter().zip(list(answers)?) {
+            for (part, output) in parts.iter().zip(as_list(answers)?) {
                 let Value::Map(part) = part else { return None };
                 record_response_changes(known, answered, part.iter().next()?, output, depth)?;
             }
@@ -400,11 +403,11 @@ fn record_response_changes(
 
 /// Returns the watches of a stream with their responses. Watches that were never created are left out.
 pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
-    let requested = list(operation.input.get("watches")?)?;
+    let requested = as_list(operation.input.get("watches")?)?;
     let mut watches: Vec<Option<Watch>> = vec![None; requested.len()];
-    for response in list(operation.output.get("responses")?)? {
-        let id = number(response, "watch");
-        let revision = number(response, "revision");
+    for response in as_list(operation.output.get("responses")?)? {
+        let id = number_field(response, "watch");
+        let revision = number_field(response, "revision");
         if id == ALL && response.get("created").is_none() && response.get("canceled").is_none() {
             let open = watches.iter_mut().flatten().filter(|watch| !watch.is_over);
             open.for_each(|watch| watch.responses.push(Response::Progress(revision)));
@@ -414,7 +417,7 @@ pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
         let Some((number_of, input)) = number_of.and_then(|index| Some((index, requested.get(index)?))) else {
             continue;
         };
-        let compacted = number(response, "compacted");
+        let compacted = number_field(response, "compacted");
         let Some(watch) = &mut watches[number_of] else {
             if response.get("created").is_some() && response.get("canceled").is_none() {
                 watches[number_of] = Some(Watch {
@@ -429,12 +432,12 @@ pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
         if compacted > 0 {
             watch.responses.push(Response::Compacted(compacted));
         } else if let Some(events) = response.get("events") {
-            let mut events: Vec<WatchEvent> = list(events)?.iter().map(parse_event).collect::<Option<_>>()?;
+            let mut events: Vec<WatchEvent> = as_list(events)?.iter().map(parse_event).collect::<Option<_>>()?;
             if was_over && watch.after_cancel.is_none() {
                 watch.after_cancel = events.first().cloned();
             }
             // Etcd reads the revision for its response after it has started the watch, so "now" may be earlier.
-            if let (0, [], Some(event)) = (number(input, "revision"), &watch.responses[..], events.first()) {
+            if let (0, [], Some(event)) = (number_field(input, "revision"), &watch.responses[..], events.first()) {
                 // The first change of a store has revision 2.
                 watch.first = watch.first.min(event.revision.max(2));
             }
@@ -454,18 +457,18 @@ pub fn parse_stream(operation: &Operation, index: usize) -> Option<Vec<Watch>> {
 
 /// Returns a new watch without responses.
 fn new_watch(input: &Value, (operation, id): (usize, i64), revision: i64) -> Option<Watch> {
-    let filters = input.get("without").map_or(Some(&[][..]), list)?;
+    let filters = input.get("without").map_or(Some(&[][..]), as_list)?;
     let is_without = |kind: &str| filters.iter().any(|filter| filter.as_text() == Some(kind));
     Some(Watch {
         operation,
         id,
         range: parse_range(input)?,
         // Without a start revision, a watch starts after the revision in the answer at the latest.
-        first: match number(input, "revision") {
+        first: match number_field(input, "revision") {
             0 => revision.saturating_add(1),
             first => first,
         },
-        is_from_now: number(input, "revision") == 0,
+        is_from_now: number_field(input, "revision") == 0,
         created: revision,
         wants_previous: input.get("prev").and_then(Value::as_bool) == Some(true),
         is_canceled_by_client: false,
@@ -494,7 +497,7 @@ fn parse_event(event: &Value) -> Option<WatchEvent> {
             before,
         });
     }
-    let [key, revision] = list(event.get("delete")?)? else {
+    let [key, revision] = as_list(event.get("delete")?)? else {
         return None;
     };
     Some(WatchEvent {
@@ -511,15 +514,15 @@ fn parse_event(event: &Value) -> Option<WatchEvent> {
 fn parse_kv(value: &Value) -> Option<Kv> {
     if let Value::Map(fields) = value {
         return Some(Kv {
-            key: text(value, "key")?.to_owned(),
+            key: text_field_or_empty(value, "key")?.to_owned(),
             value: fields.get("value").cloned(),
-            modified: number(value, "mod"),
-            created: number(value, "create"),
-            version: number(value, "version"),
-            lease: number(value, "lease"),
+            modified: number_field(value, "mod"),
+            created: number_field(value, "create"),
+            version: number_field(value, "version"),
+            lease: number_field(value, "lease"),
         });
     }
-    let [key, value, Value::Int(created), modified, version, lease] = list(value)? else {
+    let [key, value, Value::Int(created), modified, version, lease] = as_list(value)? else {
         return None;
     };
     Some(Kv {
@@ -534,17 +537,17 @@ fn parse_kv(value: &Value) -> Option<Kv> {
 
 fn parse_range(input: &Value) -> Option<Range> {
     // An empty key stands for the smallest one.
-    let key = match text(input, "key")? {
+    let key = match text_field_or_empty(input, "key")? {
         "" => "\0",
         key => key,
     };
     Some(Range {
         key: key.to_owned(),
-        end: text(input, "end")?.to_owned(),
+        end: text_field_or_empty(input, "end")?.to_owned(),
     })
 }
 
 /// Returns the number in a field; 0 if it is absent.
-pub fn number(value: &Value, name: &str) -> i64 {
+pub fn number_field(value: &Value, name: &str) -> i64 {
     value.get(name).and_then(Value::as_int).unwrap_or(0)
 }

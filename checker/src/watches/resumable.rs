@@ -6,10 +6,10 @@
 //! Source: <https://etcd.io/docs/v3.5/learning/api_guarantees/#watch-apis>, "Resumable". Evidence: any write, read or
 //! other watch that shows a change before the first event.
 
-use super::read::{Changes, Response, Watch};
+use super::read::{KnownChanges, Response, Watch};
 use super::{GuaranteeViolation, describe_change, missed_changes};
 
-pub(super) fn check(watch: &Watch, known: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_resumable(watch: &Watch, known: &KnownChanges) -> Option<GuaranteeViolation> {
     let refused = watch.responses.iter().find_map(|response| match response {
         Response::Compacted(compacted) if *compacted <= watch.first => Some(compacted),
         _ => None,

@@ -7,9 +7,9 @@
 //! watch. For a watch without a start revision, see `timing`.
 
 use super::GuaranteeViolation;
-use super::read::{Changes, Response, Watch};
+use super::read::{KnownChanges, Response, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_start_revision(watch: &Watch, _: &KnownChanges) -> Option<GuaranteeViolation> {
     let first = watch.first;
     let (revision, what) = watch.responses.iter().find_map(|response| match response {
         Response::Events(events) => {

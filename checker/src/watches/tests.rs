@@ -132,7 +132,7 @@ fn detects_revision_split_across_responses() {
 }
 
 #[test]
-fn no_event_follows_a_cancellation() {
+fn detects_event_after_watch_cancellation() {
     let canceled = r#"{"watch":1,"revision":6,"canceled":true}"#.to_owned();
     let sentence = watch_finding(2, &[events(&[E2]), canceled.clone(), events(&[E3])])
         .expect("a violation")
@@ -192,7 +192,7 @@ fn detects_event_before_start_revision() {
 }
 
 #[test]
-fn progress_is_never_ahead_of_events() {
+fn detects_progress_notification_ahead_of_events() {
     let ahead = [events(&[E3]), progress(5), events(&[E4, E5])];
     assert_eq!(anomaly_class(3, &ahead), Some(AnomalyClass::WatchProgressAhead));
     assert_eq!(
@@ -261,7 +261,7 @@ fn list_plus_later_events_must_equal_next_list() {
 }
 
 #[test]
-fn a_requested_previous_value_is_only_missing_if_it_is_compacted() {
+fn prev_kv_may_be_missing_only_after_compaction() {
     let bare = events(&[r#"{"delete":["k1",5]}"#]);
     let (class, sentence) = watch_finding(5, std::slice::from_ref(&bare)).expect("revision 4 can be read");
     assert_eq!(class, AnomalyClass::WatchWrongPrevious, "{sentence}");

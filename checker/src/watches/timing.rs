@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation};
 
-use super::read::{Changes, Watch, number};
+use super::read::{KnownChanges, Watch, number_field};
 use super::{GuaranteeViolation, Violations, describe_change};
 use crate::explain::{Anomaly, seconds};
 use crate::faults::{self, Periods};
@@ -27,8 +27,13 @@ const FINAL_SILENT_MAX_NS: u64 = 5_000_000_000;
 const FINAL_LISTENS_MIN_NS: u64 = 500_000_000;
 
 /// Finds watches that replay the past although they start at the present, and watches that stop delivering.
-pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[Watch], known: &Changes) -> Violations {
-    let mut disturbed = faults::spans(events, |_| true);
+pub(super) fn find_timing_violations(
+    events: &[Event],
+    operations: &[Operation],
+    watches: &[Watch],
+    known: &KnownChanges,
+) -> Violations {
+    let mut disturbed = faults::fault_intervals(events, |_| true);
     disturbed.extend(events.iter().filter_map(|event| match event {
         Event::Node(event) => Some((event.seq.0, event.seq.0)),
         _ => None,
@@ -47,7 +52,7 @@ pub(super) fn violations(events: &[Event], operations: &[Operation], watches: &[
     for (index, watch) in watches.iter().enumerate() {
         let stream = &operations[watch.operation];
         let end = stream.completed.map_or(u64::MAX, |seq| seq.0);
-        let is_calm_since = |since: &Operation| !disturbed.overlap(since.invoked.0, end);
+        let is_calm_since = |since: &Operation| !disturbed.overlaps(since.invoked.0, end);
         let of_node = responses.get(&stream.node).map_or(&[][..], Vec::as_slice);
         let applied_by = stream.invoked_ns.checked_sub(APPLIED_WITHIN_NS);
         let applied = of_node[..of_node.partition_point(|(_, one)| one.completed_ns <= applied_by)].last();
@@ -85,9 +90,9 @@ fn find_replayed_event(watch: &Watch, (index, response): (usize, &Operation)) ->
 }
 
 /// Finds a change that the member had when the watch was created, and that did not arrive on a long, intact stream.
-fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &Changes) -> Option<GuaranteeViolation> {
+fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &KnownChanges) -> Option<GuaranteeViolation> {
     let listened = listen_duration_ns(stream).filter(|listened| *listened >= SILENT_MAX_NS && !watch.is_over)?;
-    let pending = known.changes(
+    let pending = known.changes_in_range(
         &watch.range,
         watch.first.max(watch.delivered_revision().saturating_add(1)),
         watch.created,
@@ -105,7 +110,7 @@ fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &Changes) -
 /// Returns how long the client of a stream listened; `None` if the stream broke or the client stopped early.
 fn listen_duration_ns(stream: &Operation) -> Option<u64> {
     let is_intact = stream.ending == Ending::Ok && stream.output.get("broken").is_none();
-    let planned = u64::try_from(number(&stream.input, "ms"))
+    let planned = u64::try_from(number_field(&stream.input, "ms"))
         .ok()?
         .saturating_mul(1_000_000);
     is_intact.then_some(stream.completed_ns?.saturating_sub(stream.invoked_ns).min(planned))
@@ -113,7 +118,7 @@ fn listen_duration_ns(stream: &Operation) -> Option<u64> {
 
 /// The result of the watches at the end of a run, each of which must reach the revision in its `until`.
 #[derive(Default)]
-pub(super) struct FinalWatches {
+pub(super) struct FinalWatchResults {
     /// Number of nodes through which a watch reached it.
     pub arrived: usize,
     /// The first node whose watches stayed silent for too long.
@@ -123,21 +128,21 @@ pub(super) struct FinalWatches {
 }
 
 /// Checks the final watches of each node.
-pub(super) fn final_watches(operations: &[Operation]) -> FinalWatches {
+pub(super) fn check_final_watches(operations: &[Operation]) -> FinalWatchResults {
     let mut streams: BTreeMap<NodeId, Vec<usize>> = BTreeMap::new();
     for (index, operation) in operations.iter().enumerate() {
         if operation.function == "watch" && operation.input.get("until").is_some() {
             streams.entry(operation.node).or_default().push(index);
         }
     }
-    let mut result = FinalWatches::default();
+    let mut result = FinalWatchResults::default();
     for (node, streams) in streams {
         let mut until = 0;
         let mut reached = 0;
         let mut silent = Vec::new();
         for index in streams {
             let stream = &operations[index];
-            until = number(&stream.input, "until");
+            until = number_field(&stream.input, "until");
             let watches = super::read::parse_stream(stream, index).unwrap_or_default();
             let now = watches.iter().map(Watch::delivered_revision).max().unwrap_or(0);
             if now > reached {

@@ -6,9 +6,9 @@
 use itertools::Itertools;
 
 use super::GuaranteeViolation;
-use super::read::{Changes, Watch};
+use super::read::{KnownChanges, Watch};
 
-pub(super) fn check(watch: &Watch, _: &Changes) -> Option<GuaranteeViolation> {
+pub(super) fn check_no_duplicate_events(watch: &Watch, _: &KnownChanges) -> Option<GuaranteeViolation> {
     let mut again = watch.events().duplicates_by(|event| (event.revision, &event.key));
     let event = again.next()?;
     Some(GuaranteeViolation::new(

@@ -11,20 +11,23 @@ use std::collections::BTreeMap;
 use tribunal_history::Value;
 
 use super::GuaranteeViolation;
-use super::read::{Changes, List, Watch};
+use super::read::{KnownChanges, RangeSnapshot, Watch};
 
 /// The values by key.
-type View = BTreeMap<String, Value>;
+type ValuesByKey = BTreeMap<String, Value>;
 
 /// Returns the first list that differs from the view of each watch, with the index of the watch, and the number of
 /// lists compared.
-pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, GuaranteeViolation)>, usize) {
+pub(super) fn compare_watch_views_with_lists(
+    watches: &[Watch],
+    known: &KnownChanges,
+) -> (Vec<(usize, GuaranteeViolation)>, usize) {
     let mut order: Vec<usize> = (0..watches.len()).collect();
     order.sort_by_key(|index| watches[*index].first);
-    let mut lists: Vec<&List> = known.lists.iter().collect();
+    let mut lists: Vec<&RangeSnapshot> = known.lists.iter().collect();
     lists.sort_by_key(|list| list.revision);
     // Views by their range and the revision up to which they are complete. Each list is also a view.
-    let mut views: BTreeMap<(&str, &str, i64), View> = BTreeMap::new();
+    let mut views: BTreeMap<(&str, &str, i64), ValuesByKey> = BTreeMap::new();
     for list in &lists {
         let key = (list.range.key.as_str(), list.range.end.as_str(), list.revision);
         views.entry(key).or_insert_with(|| list.values.clone());
@@ -44,7 +47,7 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Guarante
         let from = lists.partition_point(|list| list.revision < watch.first);
         let mut later = lists[from..].iter().filter(|list| list.range == watch.range).peekable();
         let mut last = None;
-        let mut compare = |view: &View, until: i64| {
+        let mut compare = |view: &ValuesByKey, until: i64| {
             while let Some(list) = later.next_if(|list| list.revision < until) {
                 compared += 1;
                 if let Some(difference) = describe_first_difference(view, &list.values) {
@@ -79,7 +82,7 @@ pub(super) fn check(watches: &[Watch], known: &Changes) -> (Vec<(usize, Guarante
 }
 
 /// Describes the first key that differs between a view and the store.
-fn describe_first_difference(view: &View, store: &View) -> Option<String> {
+fn describe_first_difference(view: &ValuesByKey, store: &ValuesByKey) -> Option<String> {
     let is = |value: Option<&Value>| value.map_or_else(|| "absent".to_owned(), Value::to_string);
     let mut keys = view.keys().chain(store.keys());
     let key = keys.find(|key| view.get(*key) != store.get(*key))?;

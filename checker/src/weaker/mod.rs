@@ -13,8 +13,8 @@ use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::budget::Budget;
 use crate::consistency::Consistency;
-use crate::entries::read;
-use crate::explain::{self, Anomaly, client, draw};
+use crate::entries::parse_erased_entries;
+use crate::explain::{self, Anomaly, describe_client, to_drawn_operation};
 use crate::linearizability::rounds::{Decision, decide};
 use crate::spec::erased::{Partition, Reader};
 use crate::transactions;
@@ -28,19 +28,19 @@ pub(crate) mod ties;
 mod values;
 
 use sequential::OrderResult;
-use sessions::{Cycle, OrderReason};
+use sessions::{OrderReason, VersionCycle};
 use state_search::SearchResult;
-use values::{Action, Values, ValuesProblem};
+use values::{Action, ValueHistory, ValueHistoryError};
 
 /// Checks `events` by a specification under a model that is weaker than linearizability.
-pub(crate) fn check(
+pub(crate) fn check_weak_model(
     reader: &dyn Reader,
     model: Consistency,
     events: &[Event],
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
     let operations = pair(events)?;
-    let entries = read(reader, &operations)?;
+    let entries = parse_erased_entries(reader, &operations)?;
     let partitions = entries.partitions();
     let case = WeakModelCheck {
         model,
@@ -49,9 +49,9 @@ pub(crate) fn check(
         options,
         specification: reader,
     };
-    let values = match Values::read(reader, &operations, &partitions) {
+    let values = match ValueHistory::from_partitions(reader, &operations, &partitions) {
         Ok(values) => values,
-        Err(ValuesProblem::Open(why)) => {
+        Err(ValueHistoryError::Open(why)) => {
             let observed = entries
                 .done
                 .iter()
@@ -61,7 +61,7 @@ pub(crate) fn check(
             case.check_by_state_search(&partitions, &why, &mut verdict);
             return Ok(verdict);
         }
-        Err(ValuesProblem::Unwritten {
+        Err(ValueHistoryError::Unwritten {
             reader,
             failed,
             key,
@@ -75,11 +75,11 @@ pub(crate) fn check(
     let reads = values
         .done
         .iter()
-        .filter(|done| done.action.observed().is_some())
+        .filter(|done| done.action.observed_value().is_some())
         .count();
     let mut verdict = case.initial_verdict(partitions.len(), reads);
     match model {
-        _ if reads == 0 => verdict.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
+        _ if reads == 0 => verdict.set_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
         Consistency::Sequential => case.check_sequential(&values, &mut verdict),
         _ => case.check_session_guarantee(&values, &mut verdict),
     }
@@ -106,7 +106,7 @@ impl WeakModelCheck<'_> {
             },
             ..HistoryVerdict::from_counts(self.specification.name(), self.model, self.operations)
         };
-        verdict.detail = verdict.counts();
+        verdict.detail = verdict.describe_counts();
         verdict
     }
 
@@ -118,13 +118,13 @@ impl WeakModelCheck<'_> {
         key: &str,
         value: &Value,
     ) {
-        let read = self.describe(reader);
+        let read = self.describe_operation(reader);
         let (class, sentence) = match failed {
             Some(failed) => (
                 AnomalyClass::FailedTookEffect,
                 format!(
                     "The operation {read} saw a value from {}, which had definitely failed.",
-                    self.describe(failed)
+                    self.describe_operation(failed)
                 ),
             ),
             None => (
@@ -133,24 +133,24 @@ impl WeakModelCheck<'_> {
             ),
         };
         let anomaly = Anomaly::new(class, failed.into_iter().chain([reader]), sentence);
-        let finding = self.finding(anomaly.on(Some(key)).with_confirmation(true));
-        verdict.conclude(Outcome::Fail, &format!("{key}: {}", class.title()));
+        let finding = self.anomaly_to_finding(anomaly.with_key(Some(key)).with_confirmation(true));
+        verdict.set_outcome(Outcome::Fail, &format!("{key}: {}", class.title()));
         verdict.findings.push(finding);
     }
 
-    fn check_session_guarantee(&self, values: &Values, verdict: &mut HistoryVerdict) {
-        let cycles = sessions::cycles(values, self.model);
+    fn check_session_guarantee(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) {
+        let cycles = sessions::find_version_cycles(values, self.model);
         if cycles.is_empty() {
             let why = "each key has a version order that agrees with what every client saw";
-            return verdict.conclude(Outcome::Pass, why);
+            return verdict.set_outcome(Outcome::Pass, why);
         }
-        verdict.conclude(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
+        verdict.set_outcome(Outcome::Fail, &format!("violated on {}", plural(cycles.len(), "key")));
         verdict.findings = cycles.iter().map(|cycle| self.cycle_finding(values, cycle)).collect();
         verdict.findings.sort_by_key(|finding| finding.time_ns);
         verdict.findings.truncate(self.options.findings_max);
     }
 
-    fn cycle_finding(&self, values: &Values, cycle: &Cycle) -> Finding {
+    fn cycle_finding(&self, values: &ValueHistory, cycle: &VersionCycle) -> Finding {
         let key = &values.keys[cycle.key as usize];
         let all = &values.values[cycle.key as usize];
         let mut ids = Vec::new();
@@ -163,15 +163,15 @@ impl WeakModelCheck<'_> {
                 OrderReason::Initial => format!("{old} is the initial value of {key}"),
                 OrderReason::Swapped(id) => {
                     ids.push(id);
-                    self.describe(id)
+                    self.describe_operation(id)
                 }
                 OrderReason::Session(one, other) => {
                     ids.extend([one, other]);
                     match one == other {
-                        true => self.describe(one),
+                        true => self.describe_operation(one),
                         false => format!(
                             "{} was followed by the same client's {}",
-                            self.describe(one),
+                            self.describe_operation(one),
                             self.specification.label(&self.operations[other])
                         ),
                     }
@@ -185,10 +185,10 @@ impl WeakModelCheck<'_> {
             self.model.violated()
         );
         let anomaly = Anomaly::new(AnomalyClass::SessionGuarantee, ids, sentence);
-        self.finding(anomaly.on(Some(key)).with_confirmation(true))
+        self.anomaly_to_finding(anomaly.with_key(Some(key)).with_confirmation(true))
     }
 
-    fn check_sequential(&self, values: &Values, verdict: &mut HistoryVerdict) {
+    fn check_sequential(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) {
         let steps = self.as_transactions(values);
         // This check only looks for a short explanation, so it must leave the time to the search below.
         let options = Options {
@@ -196,7 +196,7 @@ impl WeakModelCheck<'_> {
             ..self.options.clone()
         };
         let refuted = transactions::check_operations(
-            transactions::Kind::Registers,
+            transactions::ObjectKind::Registers,
             self.events,
             &steps,
             Consistency::StrongSessionSerializable,
@@ -205,7 +205,7 @@ impl WeakModelCheck<'_> {
         if let Ok(refuted) = refuted
             && refuted.outcome == Outcome::Fail
         {
-            verdict.conclude(Outcome::Fail, "operations depend on each other in a cycle");
+            verdict.set_outcome(Outcome::Fail, "operations depend on each other in a cycle");
             verdict.findings = refuted
                 .findings
                 .into_iter()
@@ -214,13 +214,13 @@ impl WeakModelCheck<'_> {
             return;
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
-        let answer = sequential::search(values, self.operations, &mut budget);
+        let answer = sequential::find_sequential_order(values, self.operations, &mut budget);
         verdict.steps = verdict.steps.saturating_add(budget.steps_used());
         match answer {
-            OrderResult::Order(order) => match sequential::replay(values, &order) {
+            OrderResult::Order(order) => match sequential::verify_order_by_replay(values, &order) {
                 Ok(()) => {
                     verdict.certificates_verified = 1;
-                    verdict.conclude(Outcome::Pass, "a total order was verified by replay");
+                    verdict.set_outcome(Outcome::Pass, "a total order was verified by replay");
                 }
                 Err(error) => verdict.record_internal_disagreement(&error.to_string()),
             },
@@ -234,7 +234,7 @@ impl WeakModelCheck<'_> {
                     plural(budget.steps_used(), "step"),
                     limit.flag()
                 );
-                verdict.conclude(Outcome::Unknown, &why);
+                verdict.set_outcome(Outcome::Unknown, &why);
             }
         }
     }
@@ -244,7 +244,7 @@ impl WeakModelCheck<'_> {
         /// Steps for the attempt to linearize: in all, and for each operation.
         const STEPS: [u64; 2] = [1 << 20, 64];
         if verdict.reads == 0 {
-            return verdict.conclude(Outcome::Vacuous, "nothing was read, so there was nothing to check");
+            return verdict.set_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check");
         }
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
         let mut share = budget.share(STEPS[0] + STEPS[1] * self.operations.len() as u64);
@@ -260,38 +260,40 @@ impl WeakModelCheck<'_> {
                 .all(|decision| matches!(decision, Decision::Linearizable(_)))
         {
             verdict.certificates_verified = decisions.len();
-            return verdict.conclude(Outcome::Pass, "the history is linearizable, which implies this model");
+            return verdict.set_outcome(Outcome::Pass, "the history is linearizable, which implies this model");
         }
-        match state_search::search(self.operations, partitions, false, &mut budget) {
+        match state_search::find_session_preserving_order(self.operations, partitions, false, &mut budget) {
             SearchResult::Order => {
-                verdict.conclude(Outcome::Pass, "found a total order that preserves each client's order")
+                verdict.set_outcome(Outcome::Pass, "found a total order that preserves each client's order")
             }
             SearchResult::None(ids) if self.model == Consistency::Sequential => {
                 self.report_not_sequential(ids, verdict)
             }
             SearchResult::None(_) => {
-                verdict.conclude(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
+                verdict.set_outcome(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
             }
-            SearchResult::Open(limit) => verdict.conclude(Outcome::Unknown, &format!("{why}; raise {}", limit.flag())),
+            SearchResult::Open(limit) => {
+                verdict.set_outcome(Outcome::Unknown, &format!("{why}; raise {}", limit.flag()))
+            }
         }
         verdict.steps += budget.steps_used() + share.steps_used();
     }
 
     /// Reports that no order exists, and that the search got stuck at these operations.
     fn report_not_sequential(&self, ids: Vec<usize>, verdict: &mut HistoryVerdict) {
-        verdict.conclude(Outcome::Fail, "an exhaustive search found no valid order");
+        verdict.set_outcome(Outcome::Fail, "an exhaustive search found no valid order");
         let sentence = format!(
             "No total order that preserves each client's order explains the results. In every order, at least \
              one of these operations is illegal: {}.",
-            ids.iter().map(|id| self.describe(*id)).join("; ")
+            ids.iter().map(|id| self.describe_operation(*id)).join("; ")
         );
         verdict
             .findings
-            .push(self.finding(Anomaly::new(AnomalyClass::NotSequential, ids, sentence)));
+            .push(self.anomaly_to_finding(Anomaly::new(AnomalyClass::NotSequential, ids, sentence)));
     }
 
     /// Converts the operations to transactions of one step, or of two for a compare-and-set.
-    fn as_transactions(&self, values: &Values) -> Vec<Operation> {
+    fn as_transactions(&self, values: &ValueHistory) -> Vec<Operation> {
         let step =
             |function: &str, key: &str, value: &Value| Value::List(vec![function.into(), key.into(), value.clone()]);
         values
@@ -329,7 +331,7 @@ impl WeakModelCheck<'_> {
                 .operations
                 .iter()
                 .find(|operation| operation.invoked == drawn.invoked);
-            let mut original = draw(self.specification, operation?);
+            let mut original = to_drawn_operation(self.specification, operation?);
             // The operations of a cycle keep their names.
             if let Some((name, _)) = drawn.label.split_once(": ").filter(|_| drawn.label.starts_with('T')) {
                 original.label.insert_str(0, &format!("{name}: "));
@@ -349,20 +351,20 @@ impl WeakModelCheck<'_> {
     }
 
     /// Describes the request and its time for people.
-    fn describe(&self, id: usize) -> String {
+    fn describe_operation(&self, id: usize) -> String {
         let operation = &self.operations[id];
-        let client = client(operation);
+        let client = describe_client(operation);
         let at = explain::seconds(operation.invoked_ns);
         format!("{} by {client} at {at}", self.specification.label(operation))
     }
 
-    fn finding(&self, anomaly: Anomaly) -> Finding {
+    fn anomaly_to_finding(&self, anomaly: Anomaly) -> Finding {
         let on_key = |operation: &&Operation| match &anomaly.key {
             Some(key) => operation.input.get("key").and_then(Value::as_text) == Some(key),
             None => true,
         };
         let from = self.operations.iter().filter(on_key).count();
-        let draw = |id| draw(self.specification, &self.operations[id]);
-        anomaly.finding(self.model.name(), self.events, from, draw)
+        let draw = |id| to_drawn_operation(self.specification, &self.operations[id]);
+        anomaly.into_finding(self.model.name(), self.events, from, draw)
     }
 }

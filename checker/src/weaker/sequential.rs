@@ -13,14 +13,14 @@ use std::collections::{BTreeMap, HashSet};
 
 use tribunal_history::{Operation, ProcessId};
 
-use super::values::{Action, Values};
+use super::values::{Action, ValueHistory};
 use crate::budget::{Budget, Limit};
 use crate::spec::fingerprint_of;
 
 /// The result of a search.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum OrderResult {
-    /// An order of indexes into [`Values::done`] that explains everything.
+    /// An order of indexes into [`ValueHistory::done`] that explains everything.
     Order(Vec<usize>),
     /// There is no such order. Holds the operations that could not be linearized where the search got furthest.
     None(Vec<usize>),
@@ -43,8 +43,8 @@ struct SearchFrame {
     log: Vec<(usize, u32)>,
 }
 
-struct Search<'a> {
-    values: &'a Values,
+struct SequentialOrderSearch<'a> {
+    values: &'a ValueHistory,
     /// The rank of each operation among the choices. The lowest is tried first.
     ranks: Vec<u64>,
     chains: Vec<OperationChain>,
@@ -61,12 +61,16 @@ struct Search<'a> {
 const STEPS_AT_ONCE: u64 = 1 << 12;
 
 /// Searches for an order.
-pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Budget) -> OrderResult {
-    let mut search = Search::new(values, real_time_ranks(values, operations));
+pub(super) fn find_sequential_order(
+    values: &ValueHistory,
+    operations: &[Operation],
+    budget: &mut Budget,
+) -> OrderResult {
+    let mut search = SequentialOrderSearch::new(values, real_time_ranks(values, operations));
     let mut furthest = (0, Vec::new());
     let first = search.linearize_legal_reads();
     let mut frames = vec![SearchFrame {
-        choices: search.choices().into_iter(),
+        choices: search.candidate_chains().into_iter(),
         log: first,
     }];
     let mut steps = 0u64;
@@ -75,7 +79,7 @@ pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Bud
             return OrderResult::Order(search.order);
         }
         if search.order.len() >= furthest.0 {
-            furthest = (search.order.len(), search.heads());
+            furthest = (search.order.len(), search.next_operations());
         }
         steps += 1;
         if steps.is_multiple_of(STEPS_AT_ONCE) {
@@ -96,8 +100,8 @@ pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Bud
         };
         let mut log = vec![search.linearize(chain)];
         log.extend(search.linearize_legal_reads());
-        if search.is_unvisited() {
-            let choices = search.choices().into_iter();
+        if search.mark_visited_if_new() {
+            let choices = search.candidate_chains().into_iter();
             frames.push(SearchFrame { choices, log });
         } else {
             search.undo(&log);
@@ -110,7 +114,7 @@ pub(super) fn search(values: &Values, operations: &[Operation], budget: &mut Bud
 /// A write, the compare-and-sets that build on it, and the reads of their values form a block, which no other write to
 /// that key can interrupt. A block begins before its earliest completion. If all of its operations overlap, it can begin as
 /// early as its latest invocation, which keeps it out of the way of the others (Gibbons and Korach's zones).
-fn real_time_ranks(values: &Values, operations: &[Operation]) -> Vec<u64> {
+fn real_time_ranks(values: &ValueHistory, operations: &[Operation]) -> Vec<u64> {
     let mut successors: BTreeMap<(u32, u32), u32> = BTreeMap::new();
     for done in &values.done {
         if let Action::Update(from, to) = done.action {
@@ -123,7 +127,12 @@ fn real_time_ranks(values: &Values, operations: &[Operation]) -> Vec<u64> {
     for done in &values.done {
         let operation = &operations[done.id];
         let completed = operation.completed.filter(|_| done.is_certain);
-        for value in done.action.written_value().into_iter().chain(done.action.observed()) {
+        for value in done
+            .action
+            .written_value()
+            .into_iter()
+            .chain(done.action.observed_value())
+        {
             let (completion, invocation) = zones.entry((done.key, value)).or_insert((u64::MAX, 0));
             *completion = completed.map_or(*completion, |seq| seq.0.min(*completion));
             *invocation = operation.invoked.0.max(*invocation);
@@ -146,13 +155,13 @@ fn real_time_ranks(values: &Values, operations: &[Operation]) -> Vec<u64> {
     ranks.collect()
 }
 
-impl<'a> Search<'a> {
-    fn new(values: &'a Values, ranks: Vec<u64>) -> Self {
+impl<'a> SequentialOrderSearch<'a> {
+    fn new(values: &'a ValueHistory, ranks: Vec<u64>) -> Self {
         let mut chains: Vec<OperationChain> = Vec::new();
         let mut of_process: BTreeMap<ProcessId, usize> = BTreeMap::new();
         let mut readers: Vec<Vec<u32>> = values.values.iter().map(|all| vec![0; all.len()]).collect();
         for (index, done) in values.done.iter().enumerate() {
-            if let Some(value) = done.action.observed() {
+            if let Some(value) = done.action.observed_value() {
                 readers[done.key as usize][value as usize] += 1;
             }
             let chain = *of_process.entry(done.process).or_insert_with(|| {
@@ -183,20 +192,22 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the next operation of a chain, unless it waits for another chain.
-    fn head(&self, chain: usize) -> Option<usize> {
+    fn next_in_chain(&self, chain: usize) -> Option<usize> {
         let of = &self.chains[chain];
         let waits = of.after.is_some_and(|(other, until)| self.positions[other] < until);
         of.operations.get(self.positions[chain]).copied().filter(|_| !waits)
     }
 
-    fn heads(&self) -> Vec<usize> {
-        (0..self.chains.len()).filter_map(|chain| self.head(chain)).collect()
+    fn next_operations(&self) -> Vec<usize> {
+        (0..self.chains.len())
+            .filter_map(|chain| self.next_in_chain(chain))
+            .collect()
     }
 
     fn is_legal_next(&self, index: usize) -> bool {
         let done = &self.values.done[index];
         let held = self.held[done.key as usize];
-        if done.action.observed().is_some_and(|value| value != held) {
+        if done.action.observed_value().is_some_and(|value| value != held) {
             return false;
         }
         // No value is written twice, so a write must wait for all reads of the value that it replaces.
@@ -213,7 +224,7 @@ impl<'a> Search<'a> {
         let done = self.values.done[self.chains[chain].operations[self.positions[chain]]];
         let key = done.key as usize;
         let before = self.held[key];
-        if let Some(value) = done.action.observed() {
+        if let Some(value) = done.action.observed_value() {
             self.readers[key][value as usize] -= 1;
         }
         if let Some(value) = done.action.written_value() {
@@ -231,7 +242,7 @@ impl<'a> Search<'a> {
             let done = self.values.done[self.chains[chain].operations[self.positions[chain]]];
             let key = done.key as usize;
             self.held[key] = before;
-            if let Some(value) = done.action.observed() {
+            if let Some(value) = done.action.observed_value() {
                 self.readers[key][value as usize] += 1;
             }
         }
@@ -243,7 +254,7 @@ impl<'a> Search<'a> {
         loop {
             let before = log.len();
             for chain in 0..self.chains.len() {
-                while let Some(index) = self.head(chain) {
+                while let Some(index) = self.next_in_chain(chain) {
                     let is_read = matches!(self.values.done[index].action, Action::Read(_));
                     if !is_read || !self.is_legal_next(index) {
                         break;
@@ -258,9 +269,9 @@ impl<'a> Search<'a> {
     }
 
     /// Returns the chains whose next operation fits, in the order in which they are tried.
-    fn choices(&self) -> Vec<usize> {
+    fn candidate_chains(&self) -> Vec<usize> {
         let mut choices: Vec<(usize, usize)> = (0..self.chains.len())
-            .filter_map(|chain| Some((self.head(chain)?, chain)))
+            .filter_map(|chain| Some((self.next_in_chain(chain)?, chain)))
             .filter(|(index, _)| self.is_legal_next(*index))
             .collect();
         choices.sort_unstable_by_key(|(index, _)| (self.ranks[*index], *index));
@@ -268,7 +279,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns whether this state was not visited before.
-    fn is_unvisited(&mut self) -> bool {
+    fn mark_visited_if_new(&mut self) -> bool {
         self.known.insert(fingerprint_of(&(&self.positions, &self.held)))
     }
 }
@@ -290,7 +301,7 @@ pub(super) enum ReplayError {
 
 /// Replays an order. It must contain every operation once and preserve the order of each client, and each operation
 /// must observe the current value.
-pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), ReplayError> {
+pub(super) fn verify_order_by_replay(values: &ValueHistory, order: &[usize]) -> Result<(), ReplayError> {
     let mut linearized = vec![false; values.done.len()];
     let mut held: BTreeMap<u32, u32> = BTreeMap::new();
     let mut last: BTreeMap<ProcessId, usize> = BTreeMap::new();
@@ -310,7 +321,7 @@ pub(super) fn replay(values: &Values, order: &[usize]) -> Result<(), ReplayError
             return Err(ReplayError::Reordered(before, index));
         }
         let held = held.entry(done.key).or_insert(0);
-        if done.action.observed().is_some_and(|value| value != *held) {
+        if done.action.observed_value().is_some_and(|value| value != *held) {
             return Err(ReplayError::WrongResult(index));
         }
         if let Some(value) = done.action.written_value() {

@@ -16,9 +16,9 @@ use std::collections::{BTreeMap, VecDeque};
 use itertools::Itertools;
 use tribunal_history::ProcessId;
 
-use super::values::{Action, Values};
+use super::values::{Action, ValueHistory};
 use crate::consistency::Consistency;
-use crate::transactions::graph::{GraphBuilder, GraphView, NO_KEY, components, kind};
+use crate::transactions::graph::{GraphBuilder, GraphView, NO_KEY, kind, strongly_connected_components};
 
 /// The reason why one version is older than another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -32,7 +32,7 @@ pub(super) enum OrderReason {
 }
 
 /// A cycle of versions of a key, each of which is older than the next.
-pub(super) struct Cycle {
+pub(super) struct VersionCycle {
     /// The key.
     pub key: u32,
     /// Each version, with the reason why it is older than the next.
@@ -47,7 +47,7 @@ struct VersionOrder {
 }
 
 impl VersionOrder {
-    fn add(&mut self, from: u32, to: u32, why: OrderReason) {
+    fn add_edge(&mut self, from: u32, to: u32, why: OrderReason) {
         if from != to {
             self.edges[from as usize].push((to, why));
         }
@@ -60,13 +60,13 @@ impl VersionOrder {
 }
 
 /// Returns the shortest cycle of versions for each key that has one.
-pub(super) fn cycles(values: &Values, guarantee: Consistency) -> Vec<Cycle> {
+pub(super) fn find_version_cycles(values: &ValueHistory, guarantee: Consistency) -> Vec<VersionCycle> {
     let older = version_orders(values, guarantee);
     (0..)
         .zip(&older)
         .filter_map(|(key, older)| {
             let steps = shortest_cycle(older)?;
-            Some(Cycle { key, steps })
+            Some(VersionCycle { key, steps })
         })
         .collect()
 }
@@ -85,7 +85,7 @@ struct Session {
 /// Stands for an operation that the other end of an edge through a helper names.
 const ELSEWHERE: usize = usize::MAX;
 
-fn version_orders(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> {
+fn version_orders(values: &ValueHistory, guarantee: Consistency) -> Vec<VersionOrder> {
     let of_key = |all: &Vec<tribunal_history::Value>| VersionOrder {
         edges: vec![Vec::new(); all.len()],
         versions: all.len() as u32,
@@ -95,18 +95,18 @@ fn version_orders(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> 
     for done in &values.done {
         let older = &mut older[done.key as usize];
         if let Some(made) = done.action.written_value() {
-            older.add(0, made, OrderReason::Initial);
+            older.add_edge(0, made, OrderReason::Initial);
         }
         if let Action::Update(from, to) = done.action {
-            older.add(from, to, OrderReason::Swapped(done.id));
+            older.add_edge(from, to, OrderReason::Swapped(done.id));
         }
         let session = sessions.entry((done.process, done.key)).or_default();
         let now = match guarantee {
-            Consistency::MonotonicReads | Consistency::ReadYourWrites => done.action.observed(),
+            Consistency::MonotonicReads | Consistency::ReadYourWrites => done.action.observed_value(),
             _ => done.action.written_value(),
         };
         let next = match guarantee {
-            Consistency::MonotonicReads | Consistency::WritesFollowReads => done.action.observed(),
+            Consistency::MonotonicReads | Consistency::WritesFollowReads => done.action.observed_value(),
             _ => done.action.written_value(),
         };
         // Successive reads order each other, and so do successive writes: the last one is enough.
@@ -116,7 +116,7 @@ fn version_orders(values: &Values, guarantee: Consistency) -> Vec<VersionOrder> 
         }
         // An indeterminate operation may have taken effect after the client's next one.
         if let Some(next) = next.filter(|_| done.is_certain) {
-            session.remember(older, next, done.id, is_chain);
+            session.record_version(older, next, done.id, is_chain);
         }
     }
     older
@@ -127,7 +127,7 @@ impl Session {
     fn order_before(&self, older: &mut VersionOrder, now: u32, id: usize, is_chain: bool, lists_writes: bool) {
         let Some((last, by)) = self.before.last() else { return };
         if is_chain {
-            older.add(*last, now, OrderReason::Session(*by, id));
+            older.add_edge(*last, now, OrderReason::Session(*by, id));
             return;
         }
         // If the value itself is among them, one helper covers those before it, and single edges those after it.
@@ -137,19 +137,19 @@ impl Session {
             Some(index) => index.checked_sub(1).and_then(|before| self.helpers.get(before)),
         };
         if let Some(helper) = helper {
-            older.add(*helper, now, OrderReason::Session(ELSEWHERE, id));
+            older.add_edge(*helper, now, OrderReason::Session(ELSEWHERE, id));
         }
         for (value, by) in index.into_iter().flat_map(|index| &self.before[index + 1..]) {
-            older.add(*value, now, OrderReason::Session(*by, id));
+            older.add_edge(*value, now, OrderReason::Session(*by, id));
         }
 
         // The client has overwritten the value that it reads.
         if lists_writes && let Some(index) = index {
-            older.add(now, *last, OrderReason::Session(self.before[index].1, *by));
+            older.add_edge(now, *last, OrderReason::Session(self.before[index].1, *by));
         }
     }
 
-    fn remember(&mut self, older: &mut VersionOrder, value: u32, id: usize, is_chain: bool) {
+    fn record_version(&mut self, older: &mut VersionOrder, value: u32, id: usize, is_chain: bool) {
         if is_chain {
             self.before = vec![(value, id)];
             return;
@@ -159,9 +159,9 @@ impl Session {
         }
         let helper = older.add_helper_node();
         if let Some(last) = self.helpers.last() {
-            older.add(*last, helper, OrderReason::Session(ELSEWHERE, ELSEWHERE));
+            older.add_edge(*last, helper, OrderReason::Session(ELSEWHERE, ELSEWHERE));
         }
-        older.add(value, helper, OrderReason::Session(id, ELSEWHERE));
+        older.add_edge(value, helper, OrderReason::Session(id, ELSEWHERE));
         self.helpers.push(helper);
         self.indexes.insert(value, self.before.len());
         self.before.push((value, id));
@@ -196,7 +196,7 @@ fn nodes_in_cycles(older: &VersionOrder) -> Vec<u32> {
         kinds: kind::WW,
         is_split: false,
     };
-    let parts = components(&builder.build(), view).members();
+    let parts = strongly_connected_components(&builder.build(), view).cyclic_component_members();
     parts.into_iter().flat_map(|(_, nodes)| nodes).sorted().collect()
 }
 

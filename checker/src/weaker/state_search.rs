@@ -31,7 +31,7 @@ struct SessionOperation<'a> {
 }
 
 /// Searches for an order of all operations that keeps each client's order, and that of real time if `is_timed`.
-pub(super) fn search(
+pub(super) fn find_session_preserving_order(
     operations: &[Operation],
     partitions: &[Partition<'_>],
     is_timed: bool,

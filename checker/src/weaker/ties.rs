@@ -13,8 +13,8 @@ use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Value};
 
 use super::state_search::{self, SearchResult};
 use crate::budget::Budget;
-use crate::entries::read;
-use crate::explain::{Anomaly, client, draw, seconds};
+use crate::entries::parse_erased_entries;
+use crate::explain::{Anomaly, describe_client, seconds, to_drawn_operation};
 use crate::linearizability::{FastHashMap, initial};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Class, Erased, ParseOperation, Spec as _};
@@ -37,7 +37,7 @@ fn has_same_client_overlap<'a>(mut operations: impl Iterator<Item = &'a Operatio
 }
 
 /// Changes a passing `verdict` if no linearization keeps the order of each client.
-pub(crate) fn check(
+pub(crate) fn check_client_order(
     reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
@@ -54,7 +54,7 @@ pub(crate) fn check(
         budget.time_left().map(|left| left / 2),
         budget.memory_limit(),
     );
-    let entries = read(reader, operations)?;
+    let entries = parse_erased_entries(reader, operations)?;
     let mut undecided = 0;
     for mut partition in entries.partitions() {
         if !has_same_client_overlap(partition.entries.iter().map(|entry| &operations[entry.id])) {
@@ -63,7 +63,7 @@ pub(crate) fn check(
 
         drop_unobserved_writes(&mut partition);
         let steps = (STEPS[0] + STEPS[1] * partition.entries.len() as u64) / step_cost(&partition);
-        match state_search::search(
+        match state_search::find_session_preserving_order(
             operations,
             std::slice::from_ref(&partition),
             true,
@@ -72,13 +72,13 @@ pub(crate) fn check(
             SearchResult::Order => {}
             SearchResult::Open(_) => undecided += 1,
             SearchResult::None(blocked) => {
-                let anomaly = anomaly(reader, operations, &partition, &blocked);
-                let draw = |id| draw(reader, &operations[id]);
+                let anomaly = client_order_anomaly(reader, operations, &partition, &blocked);
+                let draw = |id| to_drawn_operation(reader, &operations[id]);
                 verdict.findings =
-                    vec![anomaly.finding(verdict.consistency.name(), events, partition.entries.len(), draw)];
+                    vec![anomaly.into_finding(verdict.consistency.name(), events, partition.entries.len(), draw)];
                 verdict.certificates_verified -= 1;
-                verdict.detail = verdict.counts();
-                verdict.conclude(Outcome::Fail, "no linearization keeps the order of each client");
+                verdict.detail = verdict.describe_counts();
+                verdict.set_outcome(Outcome::Fail, "no linearization keeps the order of each client");
                 return Ok(());
             }
         }
@@ -128,7 +128,12 @@ fn step_cost(partition: &Partition<'_>) -> u64 {
 }
 
 /// Describes the operations at which the search got stuck, and shows each with its client's previous one.
-fn anomaly(reader: &dyn Reader, operations: &[Operation], partition: &Partition<'_>, blocked: &[usize]) -> Anomaly {
+fn client_order_anomaly(
+    reader: &dyn Reader,
+    operations: &[Operation],
+    partition: &Partition<'_>,
+    blocked: &[usize],
+) -> Anomaly {
     let previous = |id: usize| {
         let is_earlier = |entry: &&&Entry| {
             entry.id < id && entry.is_required() && operations[entry.id].process == operations[id].process
@@ -141,7 +146,7 @@ fn anomaly(reader: &dyn Reader, operations: &[Operation], partition: &Partition<
         format!(
             "{} by {} at {}{}",
             reader.label(operation),
-            client(operation),
+            describe_client(operation),
             seconds(operation.invoked_ns),
             after.unwrap_or_default()
         )
@@ -152,5 +157,5 @@ fn anomaly(reader: &dyn Reader, operations: &[Operation], partition: &Partition<
         blocked.iter().map(describe).join("; ")
     );
     let shown = blocked.iter().flat_map(|id| previous(*id).into_iter().chain([*id]));
-    Anomaly::new(AnomalyClass::NotLinearizable, shown, sentence).on(partition.key.as_ref())
+    Anomaly::new(AnomalyClass::NotLinearizable, shown, sentence).with_key(partition.key.as_ref())
 }

@@ -22,7 +22,7 @@ pub(super) enum Action {
 
 impl Action {
     /// Returns the value before the operation, if it observes it.
-    pub(super) fn observed(self) -> Option<u32> {
+    pub(super) fn observed_value(self) -> Option<u32> {
         match self {
             Self::Read(value) | Self::Update(value, _) => Some(value),
             Self::Write(_) => None,
@@ -55,7 +55,7 @@ pub(super) struct AppliedOperation {
 
 /// All operations of a history that took effect, in the order in which they began.
 #[derive(Default)]
-pub(super) struct Values {
+pub(super) struct ValueHistory {
     /// The operations.
     pub done: Vec<AppliedOperation>,
     /// The keys, for people.
@@ -65,7 +65,7 @@ pub(super) struct Values {
 }
 
 /// The reason why a history cannot be checked by its values, or a violation found in the attempt.
-pub(super) enum ValuesProblem {
+pub(super) enum ValueHistoryError {
     /// The history cannot be checked, for this reason.
     Open(String),
     /// A value was read that no operation wrote, or only a failed one.
@@ -81,34 +81,34 @@ pub(super) enum ValuesProblem {
     },
 }
 
-impl Values {
+impl ValueHistory {
     /// Parses the partitions of a history. Indeterminate operations whose effect was not seen are left out, since they
     /// may not have taken effect.
-    pub(super) fn read(
+    pub(super) fn from_partitions(
         reader: &dyn Reader,
         operations: &[Operation],
         partitions: &[Partition<'_>],
-    ) -> Result<Self, ValuesProblem> {
+    ) -> Result<Self, ValueHistoryError> {
         let mut all = Self::default();
         for partition in partitions {
-            all.partition(reader, operations, partition)?;
+            all.add_partition(reader, operations, partition)?;
         }
         sort_by_number(&mut all.done, |done| operations[done.id].invoked.0);
         Ok(all)
     }
 
-    fn partition(
+    fn add_partition(
         &mut self,
         reader: &dyn Reader,
         operations: &[Operation],
         partition: &Partition<'_>,
-    ) -> Result<(), ValuesProblem> {
+    ) -> Result<(), ValueHistoryError> {
         let key = self.keys.len() as u32;
         let name = partition.key.clone().unwrap_or_else(|| "the object".to_owned());
         let initial = initial::<Erased>(&partition.entries).value();
         let mut numbers: BTreeMap<Value, u32> = [(initial.clone(), 0)].into();
         let mut values = vec![initial];
-        let open = |why: &str| Err(ValuesProblem::Open(format!("{name}: {why}")));
+        let open = |why: &str| Err(ValueHistoryError::Open(format!("{name}: {why}")));
         let mut classes: Vec<(usize, Class)> = Vec::new();
         for entry in &partition.entries {
             match entry.class() {
@@ -152,9 +152,9 @@ impl Values {
                     is_certain,
                 }),
                 (None, Some(value)) if is_certain => {
-                    let mut failures = reader.failures(operations, partition);
+                    let mut failures = reader.failed_entries(operations, partition);
                     let failed = failures.find(|failure| failure.class().made() == Some(&value));
-                    return Err(ValuesProblem::Unwritten {
+                    return Err(ValueHistoryError::Unwritten {
                         reader: id,
                         failed: failed.map(|failure| failure.id),
                         key: name,
@@ -202,10 +202,12 @@ fn drop_unobserved_indeterminates(done: &mut Vec<AppliedOperation>, values: usiz
     }
     let mut seen: BTreeSet<u32> = BTreeSet::new();
     let certain = done.iter().filter(|operation| operation.is_certain);
-    let mut look: Vec<u32> = certain.filter_map(|operation| operation.action.observed()).collect();
+    let mut look: Vec<u32> = certain
+        .filter_map(|operation| operation.action.observed_value())
+        .collect();
     while let Some(value) = look.pop() {
         if seen.insert(value) {
-            look.extend(makers[value as usize].and_then(Action::observed));
+            look.extend(makers[value as usize].and_then(Action::observed_value));
         }
     }
     done.retain(|operation| {

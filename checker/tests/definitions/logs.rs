@@ -109,7 +109,7 @@ fn has_valid_log(rows: &[Row], is_durable: bool) -> bool {
 }
 
 #[test]
-fn logs_match_their_definition() {
+fn log_checkers_match_naive_definition() {
     assert_agreement(
         generate,
         &[

@@ -72,21 +72,21 @@ fn assert_both_agree(of_maelstrom: &str, eventual: &str, apply: ApplyAdditions) 
 }
 
 #[test]
-fn eventual_sets_match_their_definition() {
+fn eventual_set_checker_matches_naive_definition() {
     assert_both_agree("g-set", "eventual-set", |adds| {
         adds.iter().map(|add| add.value.clone()).collect()
     });
 }
 
 #[test]
-fn eventual_counters_match_their_definition() {
+fn eventual_counter_checker_matches_naive_definition() {
     assert_both_agree("pn-counter", "eventual-counter", |adds| {
         json!(adds.iter().filter_map(|add| add.value.as_i64()).sum::<i64>())
     });
 }
 
 #[test]
-fn eventual_registers_match_their_definition() {
+fn eventual_register_checker_matches_naive_definition() {
     let generate = |draw: &mut Draw| {
         let mut rows = with_final_reads(draw, "write");
         fill_register(&mut rows, draw);

@@ -65,7 +65,7 @@ fn reads_own_overwritten_value(rows: &[Row]) -> bool {
 }
 
 #[test]
-fn clients_keep_their_order_across_ties_and_timeouts() {
+fn session_checks_match_naive_definition_with_ties_and_timeouts() {
     let generate = |draw: &mut Draw| {
         let mut rows = random_schedule(draw, 6, ["write", "read"]);
         fill_register(&mut rows, draw);

@@ -299,7 +299,7 @@ fn each_kind_of_impossible_event_is_found() {
 }
 
 #[test]
-fn sensitivity_counts_only_errors_that_a_watch_would_show() {
+fn watch_sensitivity_counts_only_errors_visible_to_watches() {
     let mut draw = Draw::new(1);
     let shape = Requests {
         requests: 1_000,

@@ -57,7 +57,7 @@ fn serializable_history_is_valid() {
 }
 
 #[test]
-fn g0_two_transactions_overwrite_each_other() {
+fn detects_g0_write_cycle() {
     let txns = concurrent_txns(&["ax=1 ay=1", "ax=2 ay=2", "rx=1,2 ry=2,1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G0, 3));
     assert_eq!(strongest_satisfied_models(&txns), "not even read-uncommitted holds");
@@ -73,7 +73,7 @@ fn g0_two_transactions_overwrite_each_other() {
 }
 
 #[test]
-fn g1a_aborted_write_is_read() {
+fn detects_g1a_aborted_read() {
     let txns = concurrent_txns(&["fail ax=1", "rx=1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G1a, 2));
     assert_eq!(strongest_satisfied_models(&txns), "read-uncommitted");
@@ -87,7 +87,7 @@ fn g1a_aborted_write_is_read() {
 }
 
 #[test]
-fn g1b_intermediate_write_is_read() {
+fn detects_g1b_intermediate_read() {
     let txns = concurrent_txns(&["ax=1 ax=2", "rx=1", "rx=1,2"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G1b, 2));
     assert_eq!(
@@ -101,7 +101,7 @@ fn g1b_intermediate_write_is_read() {
 }
 
 #[test]
-fn g1c_two_transactions_read_from_each_other() {
+fn detects_g1c_circular_information_flow() {
     let txns = concurrent_txns(&["ax=1 ry=1", "ay=1 rx=1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G1c, 2));
     assert_eq!(strongest_satisfied_models(&txns), "read-uncommitted");
@@ -117,7 +117,7 @@ fn g1c_two_transactions_read_from_each_other() {
 }
 
 #[test]
-fn g_single_one_transaction_misses_half_of_another() {
+fn detects_g_single_read_skew() {
     let txns = concurrent_txns(&["ax=1 ay=1", "rx=1 ry="]);
     assert_eq!(first_finding(&txns), (AnomalyClass::GSingle, 2));
     assert_eq!(strongest_satisfied_models(&txns), "read-committed");
@@ -129,7 +129,7 @@ fn g_single_one_transaction_misses_half_of_another() {
 }
 
 #[test]
-fn g_nonadjacent_two_readers_see_two_writers_in_different_orders() {
+fn detects_g_nonadjacent_long_fork() {
     let txns = concurrent_txns(&["ax=1", "ay=1", "rx=1 ry=", "rx= ry=1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::GNonadjacent, 4));
     assert_eq!(strongest_satisfied_models(&txns), "read-committed");
@@ -209,7 +209,7 @@ fn appends_of_one_transaction_keep_their_order() {
 }
 
 #[test]
-fn g2_item_two_transactions_miss_each_other() {
+fn detects_g2_item_write_skew() {
     let txns = concurrent_txns(&["rx= ay=1", "ry= ax=1"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::G2Item, 2));
     assert_eq!(strongest_satisfied_models(&txns), "strong-snapshot-isolation");
@@ -221,7 +221,7 @@ fn g2_item_two_transactions_miss_each_other() {
 }
 
 #[test]
-fn lost_update_two_transactions_build_on_the_same_state() {
+fn detects_lost_update() {
     let txns = concurrent_txns(&["ax=1", "rx=1 ax=2", "rx=1 ax=3", "rx=1,2,3"]);
     assert_eq!(first_finding(&txns), (AnomalyClass::LostUpdate, 2));
     assert_eq!(strongest_satisfied_models(&txns), "read-committed");
@@ -237,7 +237,7 @@ fn lost_update_two_transactions_build_on_the_same_state() {
 }
 
 #[test]
-fn internal_a_transaction_contradicts_itself() {
+fn detects_internal_inconsistency() {
     for steps in [
         "ax=1 rx=",
         "rx=1 rx=",
@@ -309,7 +309,7 @@ fn a_stale_read_is_serializable_and_not_strict_serializable() {
 }
 
 #[test]
-fn a_client_that_misses_its_own_write_breaks_its_session() {
+fn missing_own_write_violates_strong_session_models() {
     let txns = txns_by_client(&[&["ax=1", "rx="], &["rx=1"]]);
     assert!(holds(&txns, Serializable));
     assert!(!holds(&txns, StrongSessionSnapshotIsolation) && !holds(&txns, StrongSnapshotIsolation));
@@ -349,7 +349,7 @@ fn every_cycle_class_has_realtime_variant() {
 }
 
 #[test]
-fn each_part_of_a_history_gets_its_own_shortest_cycle() {
+fn reports_shortest_cycle_of_each_graph_component() {
     let txns = concurrent_txns(&[
         "ax=1 ay=1",
         "rx=1 ry=",
@@ -479,7 +479,7 @@ fn knossos_transactions_are_multi_register_operations() {
 }
 
 #[test]
-fn read_committed_forbids_a_read_that_contradicts_the_transactions_own_writes() {
+fn read_committed_forbids_contradicting_own_writes() {
     for steps in [
         "rx=2 wx=2",
         "rx= rx=2 wx=2",

@@ -127,7 +127,7 @@ const SEARCHED: [Consistency; 4] = [
 ];
 
 #[test]
-fn a_serial_history_passes_and_a_planted_anomaly_is_isolated() {
+fn serial_history_passes_and_planted_anomaly_is_minimized() {
     for (keys, model) in [10, 200].into_iter().cartesian_product(SEARCHED) {
         let mut txns = execute(&mut Draw::new(keys), 1_000, 20, keys, 0);
         let valid = verdict(&txns, model.into(), &Options::default());

@@ -147,7 +147,7 @@ fn streaming_check_gives_same_verdict() {
 }
 
 #[test]
-fn errors_in_a_long_history_are_injected_into_windows() {
+fn long_history_sensitivity_stays_within_step_budget() {
     // Checking the whole history for each error would take fifteen times as many steps.
     let options = Options {
         steps: 16_000,
@@ -163,7 +163,7 @@ fn errors_in_a_long_history_are_injected_into_windows() {
 }
 
 #[test]
-fn a_long_multi_register_with_different_values_needs_no_search() {
+fn multi_register_with_unique_values_needs_no_search() {
     for (last, outcome) in [(300, Outcome::Pass), (299, Outcome::Fail)] {
         let mut texts = (1..=300).map(|value| format!("wx={value} wy={value}")).collect_vec();
         texts.push(format!("rx=300 ry={last}"));
@@ -177,7 +177,7 @@ fn a_long_multi_register_with_different_values_needs_no_search() {
 }
 
 #[test]
-fn a_very_long_multi_register_is_refuted_whatever_its_initial_values_were() {
+fn finds_multi_register_violation_with_unknown_initial_values() {
     for (last, outcome) in [(1_100, Outcome::Pass), (1_099, Outcome::Fail)] {
         // The first read shows an initial value that is also written later.
         let mut texts = vec!["rx=7 ry=".to_owned()];

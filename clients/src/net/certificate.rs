@@ -43,12 +43,12 @@ impl<'a> Certificate<'a> {
         Ok(Self { der, parsed })
     }
 
-    fn content(&self) -> &TbsCertificateInner<Raw> {
+    fn tbs_certificate(&self) -> &TbsCertificateInner<Raw> {
         self.parsed.tbs_certificate()
     }
 
     fn extension<'s, T: Decode<'s> + AssociatedOid>(&'s self) -> Result<Option<T>, CertificateError> {
-        let found = self.content().get_extension();
+        let found = self.tbs_certificate().get_extension();
         Ok(found
             .map_err(|_| CertificateError::BadEncoding)?
             .map(|(_, value)| value))
@@ -57,7 +57,7 @@ impl<'a> Certificate<'a> {
     /// Returns true if rustls would reject it as a server's certificate, whoever has signed it.
     pub fn is_rejected_by_web_rules(&self) -> bool {
         let is_authority = matches!(self.extension(), Ok(Some(BasicConstraints { ca: true, .. })));
-        self.content().version() != Version::V3 || is_authority
+        self.tbs_certificate().version() != Version::V3 || is_authority
     }
 
     /// Checks that it is a self-signed one of the `roots`, or that a chain of `intermediates` leads to one.
@@ -69,7 +69,7 @@ impl<'a> Certificate<'a> {
         algorithms: &[Algorithm],
     ) -> Result<(), CertificateError> {
         self.check_usable(now)?;
-        let is_own_issuer = self.content().subject() == self.content().issuer();
+        let is_own_issuer = self.tbs_certificate().subject() == self.tbs_certificate().issuer();
         if is_own_issuer && roots.iter().any(|root| **root == *self.der) {
             return Ok(());
         }
@@ -95,7 +95,7 @@ impl<'a> Certificate<'a> {
 
     /// Checks what every certificate of a server's chain must satisfy.
     fn check_usable(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = self.content().validity();
+        let validity = self.tbs_certificate().validity();
         if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
             return Err(CertificateError::NotValidYet);
         }
@@ -103,7 +103,7 @@ impl<'a> Certificate<'a> {
             return Err(CertificateError::Expired);
         }
 
-        let mut extensions = self.content().extensions().into_iter().flatten();
+        let mut extensions = self.tbs_certificate().extensions().into_iter().flatten();
         if extensions
             .any(|one| one.extn_id == NameConstraints::OID || one.critical && !UNDERSTOOD.contains(&one.extn_id))
         {
@@ -127,26 +127,26 @@ impl<'a> Certificate<'a> {
                 may_sign && constraints.ca && has_room
             }
             // Version 1 has no extensions, so only the user's trust can make it an authority.
-            Ok(None) => is_root && self.content().version() == Version::V1,
+            Ok(None) => is_root && self.tbs_certificate().version() == Version::V1,
             Err(_) => false,
         }
     }
 
     fn has_issued(&self, subject: &Certificate<'_>, algorithms: &[Algorithm]) -> bool {
-        let Ok(message) = subject.content().to_der() else {
+        let Ok(message) = subject.tbs_certificate().to_der() else {
             return false;
         };
         let used = encoded_value(subject.parsed.signature_algorithm());
         let algorithms = algorithms.iter().copied();
         let algorithms = algorithms.filter(|algorithm| Some(&*algorithm.signature_alg_id()) == used.as_deref());
 
-        self.content().subject() == subject.content().issuer()
+        self.tbs_certificate().subject() == subject.tbs_certificate().issuer()
             && self.has_signed(algorithms, &message, subject.parsed.signature().raw_bytes())
     }
 
     /// Returns true if its key made a signature with one of the algorithms.
     pub fn has_signed(&self, algorithms: impl Iterator<Item = Algorithm>, message: &[u8], signature: &[u8]) -> bool {
-        let key = self.content().subject_public_key_info();
+        let key = self.tbs_certificate().subject_public_key_info();
         let kind = encoded_value(&key.algorithm);
         let mut algorithms = algorithms.filter(|algorithm| Some(&*algorithm.public_key_alg_id()) == kind.as_deref());
         algorithms.any(|algorithm| {
@@ -156,7 +156,7 @@ impl<'a> Certificate<'a> {
     }
 
     /// Returns true if it names a host. As in libpq, the subject counts only without an alternative name of that kind.
-    pub fn names(&self, host: &ServerName<'_>) -> bool {
+    pub fn matches_host(&self, host: &ServerName<'_>) -> bool {
         let Ok(alternatives) = self.extension::<SubjectAltName>() else {
             return false;
         };
@@ -182,12 +182,12 @@ impl<'a> Certificate<'a> {
                 _ => {}
             }
         }
-        let common_name = self.content().subject().common_name().ok().flatten();
+        let common_name = self.tbs_certificate().subject().common_name().ok().flatten();
         uses_subject && common_name.is_some_and(|name| matches(&name.value()))
     }
 
     /// Returns its hash for the channel binding `tls-server-end-point`, which uses the hash function of its signature.
-    pub fn end_point_hash(&self) -> Option<Vec<u8>> {
+    pub fn channel_binding_hash(&self) -> Option<Vec<u8>> {
         let function = match self.parsed.signature_algorithm().oid.to_string().as_str() {
             // RSA with MD5, SHA-1 and SHA-256, and ECDSA with the last two.
             "1.2.840.113549.1.1.4" | "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" => &digest::SHA256,

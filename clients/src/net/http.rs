@@ -63,7 +63,7 @@ impl HttpConnection {
         let Self { mut sender, driver } = self;
         let has_body = !request.body().is_empty();
 
-        let (response, driver) = match select(pin!(exchange(&mut sender, request)), driver).await {
+        let (response, driver) = match select(pin!(send_and_read_response(&mut sender, request)), driver).await {
             Either::Left((response, driver)) => (response?, Some(driver)),
             // The response may be complete even though the server has closed the connection.
             Either::Right((_, exchange)) => (exchange.await?, None),
@@ -76,7 +76,7 @@ impl HttpConnection {
     }
 }
 
-async fn exchange(
+async fn send_and_read_response(
     sender: &mut http1::SendRequest<Full<Bytes>>,
     request: Request<Bytes>,
 ) -> Result<Response<Bytes>, HttpError> {

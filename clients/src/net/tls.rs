@@ -106,7 +106,7 @@ impl Tls {
     pub fn with_options(options: &TlsOptions) -> Result<Self, ClientError> {
         #[expect(deprecated, reason = "the other provider needs a C++ compiler")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
-        let mut verifier = Verifier {
+        let mut verifier = CertificateVerifier {
             verification: options.verification,
             checks_key: options.checks_key,
             roots: Vec::new(),
@@ -114,7 +114,7 @@ impl Tls {
             algorithms: provider.signature_verification_algorithms,
         };
         if options.verification >= Verification::Authority {
-            verifier.roots = certificates(&options.roots.clone().unwrap_or_else(system_roots))?;
+            verifier.roots = load_certificates(&options.roots.clone().unwrap_or_else(system_roots_path))?;
             verifier.anchors.add_parsable_certificates(verifier.roots.clone());
         }
 
@@ -127,7 +127,9 @@ impl Tls {
         let builder = builder.map_err(|error| ClientError::Setting(format!("invalid TLS settings: {error}")))?;
         let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
         let mut config = match &options.identity {
-            Some((certificate, key)) => builder.with_client_cert_resolver(identity(&provider, certificate, key)?),
+            Some((certificate, key)) => {
+                builder.with_client_cert_resolver(load_client_identity(&provider, certificate, key)?)
+            }
             None => builder.with_no_client_auth(),
         };
 
@@ -157,7 +159,7 @@ impl Tls {
 
         let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         Ok(TlsStream {
-            certificate_hash: certificate.and_then(|der| Certificate::parse(der).ok()?.end_point_hash()),
+            certificate_hash: certificate.and_then(|der| Certificate::parse(der).ok()?.channel_binding_hash()),
             stream: Box::new(stream),
         })
     }
@@ -179,8 +181,12 @@ fn explain_certificate_error(error: io::Error, host: &str) -> io::Error {
     io::Error::new(error.kind(), format!("the server's certificate {problem}"))
 }
 
-fn identity(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result<Arc<SingleCertAndKey>, ClientError> {
-    let chain = certificates(certificate)?;
+fn load_client_identity(
+    provider: &CryptoProvider,
+    certificate: &Path,
+    key: &Path,
+) -> Result<Arc<SingleCertAndKey>, ClientError> {
+    let chain = load_certificates(certificate)?;
     let name = key.display();
     let key = PrivateKeyDer::from_pem_slice(read_file(key)?.as_bytes()).map_err(|_| {
         ClientError::Setting(format!(
@@ -194,12 +200,12 @@ fn identity(provider: &CryptoProvider, certificate: &Path, key: &Path) -> Result
     Ok(Arc::new(CertifiedKey::new(chain, key).into()))
 }
 
-fn system_roots() -> PathBuf {
+fn system_roots_path() -> PathBuf {
     let found = SYSTEM_ROOTS.into_iter().find(|path| Path::new(path).exists());
     std::env::var_os("SSL_CERT_FILE").map_or_else(|| found.unwrap_or(SYSTEM_ROOTS[0]).into(), PathBuf::from)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
+fn load_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError> {
     let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(read_file(path)?.as_bytes()).collect();
     let found = found.ok().filter(|found| !found.is_empty());
     found.ok_or_else(|| ClientError::Setting(format!("{} has no PEM certificate", path.display())))
@@ -207,7 +213,7 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, ClientError
 
 /// Applies a [`Verification`]. The drivers of SQL databases encrypt without verifying by default.
 #[derive(Debug)]
-struct Verifier {
+struct CertificateVerifier {
     verification: Verification,
     checks_key: bool,
     roots: Vec<CertificateDer<'static>>,
@@ -216,7 +222,7 @@ struct Verifier {
     algorithms: WebPkiSupportedAlgorithms,
 }
 
-impl Verifier {
+impl CertificateVerifier {
     fn verify_handshake(
         &self,
         message: &[u8],
@@ -238,7 +244,7 @@ impl Verifier {
     }
 }
 
-impl ServerCertVerifier for Verifier {
+impl ServerCertVerifier for CertificateVerifier {
     fn verify_server_cert(
         &self,
         der: &CertificateDer<'_>,
@@ -263,7 +269,7 @@ impl ServerCertVerifier for Verifier {
 
         // This also applies to a name that only the subject has, since rustls checks no constraints on that one.
         certificate.verify_chain(intermediates, &self.roots, now, self.algorithms.all)?;
-        match needs_name && !certificate.names(name) {
+        match needs_name && !certificate.matches_host(name) {
             true => Err(CertificateError::NotValidForName.into()),
             false => Ok(ServerCertVerified::assertion()),
         }

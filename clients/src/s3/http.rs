@@ -8,7 +8,7 @@ use bytes::Bytes;
 use hyper::{HeaderMap, StatusCode};
 
 use super::settings::Bucket;
-use super::sign::Canonical;
+use super::sign::CanonicalRequest;
 use super::xml;
 use crate::net::Stream;
 use crate::net::http::HttpConnection;
@@ -31,17 +31,17 @@ pub(super) struct Request {
 }
 
 impl Request {
-    pub fn bucket(method: &'static str) -> Self {
+    pub fn for_bucket(method: &'static str) -> Self {
         Self {
             method,
             ..Self::default()
         }
     }
 
-    pub fn object(method: &'static str, name: &str) -> Self {
+    pub fn for_object(method: &'static str, name: &str) -> Self {
         Self {
             object: Some(name.to_owned()),
-            ..Self::bucket(method)
+            ..Self::for_bucket(method)
         }
     }
 
@@ -104,12 +104,12 @@ impl RequestError {
 }
 
 /// A client of one bucket.
-pub(super) struct Http {
+pub(super) struct BucketClient {
     pub bucket: Arc<Bucket>,
     link: Option<HttpConnection>,
 }
 
-impl Http {
+impl BucketClient {
     pub fn new(bucket: Arc<Bucket>) -> Self {
         Self { bucket, link: None }
     }
@@ -119,12 +119,12 @@ impl Http {
     }
 
     pub async fn connect(&mut self) -> Result<(), RequestError> {
-        self.link = Some(self.take_link().await?);
+        self.link = Some(self.take_connection().await?);
         Ok(())
     }
 
     /// Returns the connection, or a new one if the server has closed it since the last request.
-    async fn take_link(&mut self) -> Result<HttpConnection, RequestError> {
+    async fn take_connection(&mut self) -> Result<HttpConnection, RequestError> {
         if let Some(link) = self.link.take().and_then(HttpConnection::if_open) {
             return Ok(link);
         }
@@ -142,8 +142,8 @@ impl Http {
     }
 
     pub async fn send(&mut self, request: Request) -> Result<Response, RequestError> {
-        let request = self.encode(request)?;
-        let sent = self.take_link().await?.send(request).await;
+        let request = self.build_http_request(request)?;
+        let sent = self.take_connection().await?.send(request).await;
         let (response, link) = sent.map_err(|error| RequestError::Broken(error.to_string()))?;
         self.link = link;
 
@@ -156,14 +156,14 @@ impl Http {
         Ok(Response { headers, body })
     }
 
-    fn encode(&self, request: Request) -> Result<hyper::Request<Bytes>, RequestError> {
+    fn build_http_request(&self, request: Request) -> Result<hyper::Request<Bytes>, RequestError> {
         let bucket = &self.bucket;
         let path = match &request.object {
             Some(object) => format!("{}/{}{object}", bucket.path, bucket.prefix),
             None if bucket.path.is_empty() => "/".to_owned(),
             None => bucket.path.clone(),
         };
-        let mut canonical = Canonical {
+        let mut canonical = CanonicalRequest {
             method: request.method,
             path: &path,
             query: &request.query,
@@ -180,7 +180,7 @@ impl Http {
                 .headers
                 .insert("content-length", request.body.len().to_string());
         }
-        let uri = match canonical.target() {
+        let uri = match canonical.encoded_path_and_query() {
             (path, query) if query.is_empty() => path,
             (path, query) => format!("{path}?{query}"),
         };
@@ -194,33 +194,35 @@ impl Http {
     }
 
     /// Sends a request whose response can have the status 200 and still be an error.
-    pub async fn send_expecting(&mut self, request: Request, result: &str) -> Result<Response, RequestError> {
+    pub async fn send_expecting_element(&mut self, request: Request, result: &str) -> Result<Response, RequestError> {
         let response = self.send(request).await?;
-        match xml::elements(&response.body, result) {
+        match xml::element_contents(&response.body, result) {
             Some(found) if !found.is_empty() => Ok(response),
             _ => Err(self.status_error(StatusCode::OK, &response.body)),
         }
     }
 
     pub fn status_error(&self, status: StatusCode, body: &str) -> RequestError {
-        let code = xml::text(body, "Code").unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned());
-        let message = xml::text(body, "Message").filter(|message| !message.is_empty());
+        let code = xml::first_element_text(body, "Code")
+            .unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned());
+        let message = xml::first_element_text(body, "Message").filter(|message| !message.is_empty());
         RequestError::Status {
             status: status.as_u16(),
-            text: self.quote(&message.map_or_else(|| code.clone(), |message| format!("{code}: {message}"))),
+            text: self
+                .sanitize_server_text(&message.map_or_else(|| code.clone(), |message| format!("{code}: {message}"))),
             code: Secret::new(code),
         }
     }
 
     /// Makes a server's text fit for a message or the history.
-    pub fn quote(&self, text: &str) -> String {
+    pub fn sanitize_server_text(&self, text: &str) -> String {
         let text = self.bucket.redact(text);
         let printable = text.chars().map(|c| if c.is_control() { ' ' } else { c });
         printable.take(QUOTE_CHARS_MAX).collect()
     }
 
     /// Describes a step outside the workload that failed.
-    pub fn failed(&self, step: &str, error: &RequestError) -> ClientError {
+    pub fn to_client_error(&self, step: &str, error: &RequestError) -> ClientError {
         let hint = match (error.status(), &self.bucket.credentials) {
             (Some((401 | 403, _)), None) => {
                 "; no credentials were found, so set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"

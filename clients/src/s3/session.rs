@@ -18,9 +18,9 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use futures_util::future::BoxFuture;
 use tribunal_maelstrom::{Body, ErrorCode, Value};
 
-use super::http::{Http, Request, RequestError, Response};
+use super::http::{BucketClient, Request, RequestError, Response};
 use super::objects::PAGE_SIZE_MAX;
-use super::writes::{Condition, Method, OpenUploads};
+use super::writes::{Condition, OpenUploads, WriteMethod};
 use crate::Connection;
 
 /// The start of the names of the objects in `listing`.
@@ -37,28 +37,28 @@ const OTHER_METHOD_PERIOD: u64 = 12;
 
 /// The state that the connections of a run share. A connection does not outlive a rejected write.
 #[derive(Default)]
-pub(super) struct Shared {
+pub(super) struct SharedSessionState {
     /// The recent values of each object with their ETags. They remain after a delete, so that old ones are tried too.
     tags: Mutex<HashMap<String, VecDeque<(Value, String)>>>,
     /// The other methods that the server supports, each with the header of a condition or with none.
-    pub methods: OnceLock<Vec<(Method, Option<&'static str>)>>,
+    pub methods: OnceLock<Vec<(WriteMethod, Option<&'static str>)>>,
     pub uploads: OpenUploads,
 }
 
-impl Shared {
-    fn tags(&self) -> MutexGuard<'_, HashMap<String, VecDeque<(Value, String)>>> {
+impl SharedSessionState {
+    fn lock_etags(&self) -> MutexGuard<'_, HashMap<String, VecDeque<(Value, String)>>> {
         self.tags.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn tag(&self, name: &str, value: &Value) -> Option<String> {
-        let tags = self.tags();
+    fn cached_etag(&self, name: &str, value: &Value) -> Option<String> {
+        let tags = self.lock_etags();
         let found = tags.get(name)?.iter().find(|(own, _)| own == value);
         found.map(|(_, tag)| tag.clone())
     }
 
-    fn remember(&self, name: &str, value: &Value, response: &Response) {
+    fn cache_etag(&self, name: &str, value: &Value, response: &Response) {
         let Some(tag) = response.header("etag") else { return };
-        let mut tags = self.tags();
+        let mut tags = self.lock_etags();
         let recent = tags.entry(name.to_owned()).or_default();
         recent.retain(|(own, _)| own != value);
         recent.push_front((value.clone(), tag.to_owned()));
@@ -66,25 +66,28 @@ impl Shared {
     }
 
     /// Chooses the method of a write from its value, which is unique.
-    fn method(&self, value: &Value, condition: Option<&Condition>) -> Method {
+    fn choose_write_method(&self, value: &Value, condition: Option<&Condition>) -> WriteMethod {
         // The values of one client are evenly spaced, so they are scrambled first.
         let scrambled = value.as_u64().unwrap_or(0).wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-        let drawn = Method::OTHERS.get((scrambled % OTHER_METHOD_PERIOD) as usize).copied();
+        let drawn = WriteMethod::OTHERS
+            .get((scrambled % OTHER_METHOD_PERIOD) as usize)
+            .copied();
         let header = condition.map(|condition| condition.header);
-        let is_supported = |method: &Method| self.methods.get().is_some_and(|all| all.contains(&(*method, header)));
-        drawn.filter(is_supported).unwrap_or(Method::Put)
+        let is_supported =
+            |method: &WriteMethod| self.methods.get().is_some_and(|all| all.contains(&(*method, header)));
+        drawn.filter(is_supported).unwrap_or(WriteMethod::Put)
     }
 }
 
 /// The connection of one client.
 pub(super) struct Session {
-    http: Http,
-    shared: Arc<Shared>,
+    http: BucketClient,
+    shared: Arc<SharedSessionState>,
     has_short_pages: bool,
 }
 
 /// Returns the error response for a request that may have changed the bucket.
-fn write_error(error: RequestError) -> Body {
+fn write_error_response(error: RequestError) -> Body {
     let code = match (&error, error.status()) {
         (RequestError::NotSent(_) | RequestError::Unprepared(_), _) => ErrorCode::TEMPORARILY_UNAVAILABLE,
         (_, Some((412, _) | (200, "PreconditionFailed"))) => ErrorCode::PRECONDITION_FAILED,
@@ -99,7 +102,7 @@ fn write_error(error: RequestError) -> Body {
 
 /// Returns the error response for a request that changes nothing. Only `NoSuchKey` says that an object is absent: a
 /// missing bucket or a proxy also causes a 404.
-fn read_error(error: RequestError) -> Body {
+fn read_error_response(error: RequestError) -> Body {
     let code = match error.status() {
         Some((404, "NoSuchKey")) => ErrorCode::KEY_DOES_NOT_EXIST,
         _ => ErrorCode::TEMPORARILY_UNAVAILABLE,
@@ -108,7 +111,7 @@ fn read_error(error: RequestError) -> Body {
 }
 
 impl Session {
-    pub fn new(http: Http, shared: Arc<Shared>) -> Self {
+    pub fn new(http: BucketClient, shared: Arc<SharedSessionState>) -> Self {
         Self {
             http,
             shared,
@@ -116,7 +119,7 @@ impl Session {
         }
     }
 
-    async fn perform(&mut self, request: &Body) -> Result<Body, Body> {
+    async fn perform_request(&mut self, request: &Body) -> Result<Body, Body> {
         let kind = request.kind().unwrap_or_default();
         let field = |name| request.get(name).cloned().unwrap_or_default();
         let name = match field("key") {
@@ -128,24 +131,29 @@ impl Session {
             "read" => return Ok(response.with("value", self.get(&name).await?)),
             "list" => return Ok(response.with("value", self.list().await?)),
             "write" => self.write(&name, &field("value"), None).await?,
-            "create" => self.write(&name, &field("value"), Some(&Condition::absent())).await?,
+            "create" => {
+                self.write(&name, &field("value"), Some(&Condition::if_absent()))
+                    .await?
+            }
             "cas" => {
-                let condition = self.condition(&name, &field("from")).await?;
+                let condition = self.condition_for_value(&name, &field("from")).await?;
                 self.write(&name, &field("to"), Some(&condition)).await?;
             }
             "remove-if" => {
-                let condition = self.condition(&name, &field("from")).await?;
-                let request = Request::object("DELETE", &name).condition(Some(&condition));
-                self.http.send(request).await.map_err(write_error)?;
+                let condition = self.condition_for_value(&name, &field("from")).await?;
+                let request = Request::for_object("DELETE", &name).with_condition(Some(&condition));
+                self.http.send(request).await.map_err(write_error_response)?;
             }
             "add" => {
-                let request = Request::object("PUT", &name).body("element");
-                self.http.send(request).await.map_err(write_error)?;
+                let request = Request::for_object("PUT", &name).body("element");
+                self.http.send(request).await.map_err(write_error_response)?;
             }
-            "remove" => self.http.delete(&name).await.map_err(write_error)?,
+            "remove" => self.http.delete(&name).await.map_err(write_error_response)?,
             // The bucket may not exist yet.
-            "ready" => match self.http.list(ELEMENT, PAGE_SIZE_MAX).await {
-                Err(error) if error.status().is_none_or(|(status, _)| status >= 500) => return Err(read_error(error)),
+            "ready" => match self.http.list_objects(ELEMENT, PAGE_SIZE_MAX).await {
+                Err(error) if error.status().is_none_or(|(status, _)| status >= 500) => {
+                    return Err(read_error_response(error));
+                }
                 _ => {}
             },
             _ => return Err(Body::error(ErrorCode::NOT_SUPPORTED, format!("S3 has no `{kind}`"))),
@@ -154,40 +162,44 @@ impl Session {
     }
 
     /// Parses a number. Anything else stays text, so that the checker reports it as a value that was never written.
-    fn value(&self, text: &str) -> Value {
+    fn parse_stored_value(&self, text: &str) -> Value {
         text.parse::<i64>()
-            .map_or_else(|_| self.http.quote(text).into(), Value::from)
+            .map_or_else(|_| self.http.sanitize_server_text(text).into(), Value::from)
     }
 
     async fn get(&mut self, name: &str) -> Result<Value, Body> {
-        let response = self.http.send(Request::object("GET", name)).await.map_err(read_error)?;
-        let value = self.value(&response.body);
-        self.shared.remember(name, &value, &response);
+        let response = self
+            .http
+            .send(Request::for_object("GET", name))
+            .await
+            .map_err(read_error_response)?;
+        let value = self.parse_stored_value(&response.body);
+        self.shared.cache_etag(name, &value, &response);
         Ok(value)
     }
 
     async fn write(&mut self, name: &str, value: &Value, condition: Option<&Condition>) -> Result<(), Body> {
-        let method = self.shared.method(value, condition);
+        let method = self.shared.choose_write_method(value, condition);
         let content = value.to_string();
         let written = self.http.write(method, name, &content, condition, &self.shared.uploads);
-        let response = written.await.map_err(write_error)?;
+        let response = written.await.map_err(write_error_response)?;
         // The other methods have the ETag in their body. The next read provides it.
-        if method == Method::Put {
-            self.shared.remember(name, value, &response);
+        if method == WriteMethod::Put {
+            self.shared.cache_etag(name, value, &response);
         }
         Ok(())
     }
 
     /// Returns the condition that the object has this value. Reads the object only if the ETag is not known, so that the
     /// server does the comparing.
-    async fn condition(&mut self, name: &str, value: &Value) -> Result<Condition, Body> {
-        if self.shared.tag(name, value).is_none() && self.get(name).await? != *value {
+    async fn condition_for_value(&mut self, name: &str, value: &Value) -> Result<Condition, Body> {
+        if self.shared.cached_etag(name, value).is_none() && self.get(name).await? != *value {
             return Err(Body::error(
                 ErrorCode::PRECONDITION_FAILED,
                 "a read returned another value",
             ));
         }
-        let tag = self.shared.tag(name, value).map(Condition::matches);
+        let tag = self.shared.cached_etag(name, value).map(Condition::if_match);
         tag.ok_or_else(|| Body::error(ErrorCode::NOT_SUPPORTED, "the server returns no ETag"))
     }
 
@@ -198,15 +210,19 @@ impl Session {
         } else {
             PAGE_SIZE_MAX
         };
-        let names = self.http.list(ELEMENT, page_size).await.map_err(read_error)?;
-        let element = |name: &String| self.value(name.strip_prefix(ELEMENT).unwrap_or(name));
+        let names = self
+            .http
+            .list_objects(ELEMENT, page_size)
+            .await
+            .map_err(read_error_response)?;
+        let element = |name: &String| self.parse_stored_value(name.strip_prefix(ELEMENT).unwrap_or(name));
         Ok(names.iter().map(element).collect())
     }
 }
 
 impl Connection for Session {
     fn call<'a>(&'a mut self, request: &'a Body) -> BoxFuture<'a, Body> {
-        Box::pin(async { self.perform(request).await.unwrap_or_else(|error| error) })
+        Box::pin(async { self.perform_request(request).await.unwrap_or_else(|error| error) })
     }
 
     fn is_open(&self) -> bool {

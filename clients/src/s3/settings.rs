@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use crate::net::{Tls, TlsOptions, read_file};
-use crate::{ClientError, Endpoint, Environment, Secret, Url};
+use crate::{ClientError, Endpoint, EnvVarLookup, Secret, Url};
 
 const DEFAULT_REGION: &str = "us-east-1";
 const URL_FORM: &str = "s3://BUCKET/PREFIX?endpoint=http://HOST:PORT";
@@ -37,7 +37,7 @@ pub(super) struct Bucket {
 
 impl Bucket {
     /// Reads the settings for the run with this name.
-    pub fn new(endpoint: Endpoint, run: &str, environment: Environment<'_>) -> Result<Self, ClientError> {
+    pub fn new(endpoint: Endpoint, run: &str, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
         url.accept_only(&[
             "endpoint",
@@ -48,7 +48,9 @@ impl Bucket {
             "addressing_style",
         ])?;
         if url.host.is_empty() || url.port.is_some() {
-            return Err(invalid(format!("an S3 URL names the bucket first, as in {URL_FORM}")));
+            return Err(setting_error(format!(
+                "an S3 URL names the bucket first, as in {URL_FORM}"
+            )));
         }
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let profile = read_profile(url, &variable)?;
@@ -59,13 +61,14 @@ impl Bucket {
         };
         // There is no default, so that a forgotten setting cannot send a test to a cloud.
         let address = setting("endpoint", &["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"], "endpoint_url");
-        let address = address.ok_or_else(|| invalid(format!("set AWS_ENDPOINT_URL, or use the form {URL_FORM}")))?;
+        let address =
+            address.ok_or_else(|| setting_error(format!("set AWS_ENDPOINT_URL, or use the form {URL_FORM}")))?;
         let is_plain =
             |address: &Url| address.parameters().next().is_none() && address.user.is_none() && !address.host.is_empty();
         let address = address.parse::<Url>().ok().filter(is_plain);
         let address = address.filter(|address| ["http", "https"].contains(&address.scheme.as_str()));
-        let mut address =
-            address.ok_or_else(|| invalid("the endpoint must be http://HOST[:PORT][/PATH], or that with https"))?;
+        let mut address = address
+            .ok_or_else(|| setting_error("the endpoint must be http://HOST[:PORT][/PATH], or that with https"))?;
 
         let mut path = String::from_iter(
             address
@@ -80,7 +83,7 @@ impl Bucket {
                 address.host.insert_str(0, &format!("{}.", url.host))
             }
             Some(_) => {
-                return Err(invalid(
+                return Err(setting_error(
                     "`addressing_style` must be path, or virtual if the endpoint has a host name",
                 ));
             }
@@ -105,7 +108,7 @@ impl Bucket {
         let region = setting("region", &["AWS_REGION", "AWS_DEFAULT_REGION"], "region");
         let directory = url.path.split('/').filter(|part| !part.is_empty());
         if directory.clone().any(|part| [".", ".."].contains(&part)) {
-            return Err(invalid("the prefix must not contain . or .. as a directory"));
+            return Err(setting_error("the prefix must not contain . or .. as a directory"));
         }
         Ok(Self {
             authority: if port == usual_port {
@@ -121,7 +124,7 @@ impl Bucket {
             // No slash follows the name, because some servers would keep a directory for it.
             prefix: directory.chain([run]).collect::<Vec<_>>().join("/") + "-",
             region: region.unwrap_or_else(|| DEFAULT_REGION.to_owned()),
-            credentials: credentials(url, &variable, &profile)?,
+            credentials: resolve_credentials(url, &variable, &profile)?,
             endpoint,
         })
     }
@@ -134,15 +137,19 @@ impl Bucket {
     }
 }
 
-fn invalid(text: impl Into<String>) -> ClientError {
+fn setting_error(text: impl Into<String>) -> ClientError {
     ClientError::Setting(text.into())
 }
 
 /// The keys and values of a profile in AWS's files.
-type Profile = BTreeMap<String, String>;
+type AwsProfile = BTreeMap<String, String>;
 
 /// Returns the credentials of the first source that has some. Two sources are never mixed.
-fn credentials(url: &Url, variable: Environment<'_>, profile: &Profile) -> Result<Option<Credentials>, ClientError> {
+fn resolve_credentials(
+    url: &Url,
+    variable: EnvVarLookup<'_>,
+    profile: &AwsProfile,
+) -> Result<Option<Credentials>, ClientError> {
     const NAMES: [&str; 3] = ["AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN"];
     let password = url.password.as_ref().map(|secret| secret.expose().to_owned());
     let uses_environment = url.parameter("profile").is_none();
@@ -161,20 +168,24 @@ fn credentials(url: &Url, variable: Environment<'_>, profile: &Profile) -> Resul
         match values.map(|value| value.filter(|value| !value.is_empty()).map(Secret::new)) {
             [Some(key), Some(secret), token] => return Ok(Some(Credentials { key, secret, token })),
             [None, None, _] => {}
-            _ => return Err(invalid(format!("{source} must have both an access key and its secret"))),
+            _ => {
+                return Err(setting_error(format!(
+                    "{source} must have both an access key and its secret"
+                )));
+            }
         }
     }
     Ok(None)
 }
 
 /// Reads the selected profile from the files `config` and `credentials`.
-fn read_profile(url: &Url, variable: Environment<'_>) -> Result<Profile, ClientError> {
+fn read_profile(url: &Url, variable: EnvVarLookup<'_>) -> Result<AwsProfile, ClientError> {
     let chosen = url
         .parameter("profile")
         .map(str::to_owned)
         .or_else(|| variable("AWS_PROFILE"));
     let name = chosen.as_deref().unwrap_or("default");
-    let mut profile = Profile::new();
+    let mut profile = AwsProfile::new();
     for (setting, file) in [
         ("AWS_CONFIG_FILE", "config"),
         ("AWS_SHARED_CREDENTIALS_FILE", "credentials"),
@@ -182,18 +193,18 @@ fn read_profile(url: &Url, variable: Environment<'_>) -> Result<Profile, ClientE
         let usual = || Some(Path::new(&variable("HOME")?).join(".aws").join(file));
         let path = variable(setting).map(PathBuf::from).or_else(usual);
         if let Some(path) = path.filter(|path| path.exists()) {
-            profile.extend(section(&read_file(&path)?, name));
+            profile.extend(parse_ini_section(&read_file(&path)?, name));
         }
     }
     match chosen {
-        Some(name) if profile.is_empty() => Err(invalid(format!("AWS's files have no profile named {name:?}"))),
+        Some(name) if profile.is_empty() => Err(setting_error(format!("AWS's files have no profile named {name:?}"))),
         _ => Ok(profile),
     }
 }
 
 /// Returns the section `[NAME]` or `[profile NAME]` of an INI file, without its nested settings.
-fn section(text: &str, name: &str) -> Profile {
-    let mut profile = Profile::new();
+fn parse_ini_section(text: &str, name: &str) -> AwsProfile {
+    let mut profile = AwsProfile::new();
     let mut is_inside = false;
     let mut is_nested = false;
     for line in text.lines().filter(|line| !line.trim_start().starts_with(['#', ';'])) {

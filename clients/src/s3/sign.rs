@@ -19,7 +19,7 @@ pub(super) fn encode_path(path: &str) -> String {
 }
 
 /// A request in the canonical form, which is both signed and sent.
-pub(super) struct Canonical<'a> {
+pub(super) struct CanonicalRequest<'a> {
     pub method: &'a str,
     pub path: &'a str,
     pub query: &'a BTreeMap<&'static str, String>,
@@ -28,9 +28,9 @@ pub(super) struct Canonical<'a> {
     pub body: &'a str,
 }
 
-impl Canonical<'_> {
+impl CanonicalRequest<'_> {
     /// Returns the encoded path and query.
-    pub fn target(&self) -> (String, String) {
+    pub fn encoded_path_and_query(&self) -> (String, String) {
         let pairs = self.query.iter();
         let pairs = pairs.map(|(name, value)| format!("{name}={}", utf8_percent_encode(value, IN_QUERY)));
         (encode_path(self.path), pairs.collect::<Vec<_>>().join("&"))
@@ -47,7 +47,7 @@ impl Canonical<'_> {
         }
         let names = self.headers.keys().copied().collect::<Vec<_>>().join(";");
         let headers = self.headers.iter().map(|(name, value)| format!("{name}:{value}\n"));
-        let (path, query) = self.target();
+        let (path, query) = self.encoded_path_and_query();
         let headers = headers.collect::<String>();
         let request = format!("{}\n{path}\n{query}\n{headers}\n{names}\n{payload}", self.method);
         let parts = [&time[..8], region, "s3", "aws4_request"];

@@ -8,7 +8,7 @@ use std::sync::mpsc;
 use tribunal_maelstrom::{Body, ErrorCode, json};
 
 use super::settings::Credentials;
-use super::sign::Canonical;
+use super::sign::CanonicalRequest;
 use super::*;
 use crate::Secret;
 
@@ -54,14 +54,14 @@ fn bucket(url: &str, variables: &[(&str, &str)]) -> Result<Bucket, ClientError> 
 }
 
 /// Starts a server for one client. Returns its client, and the heads of the requests that it receives.
-fn serve(responses: &[String]) -> (Http, mpsc::Receiver<String>) {
+fn serve(responses: &[String]) -> (BucketClient, mpsc::Receiver<String>) {
     serve_at(
         |address| format!("s3://KEY:SECRET@b?endpoint=http://{address}"),
         responses,
     )
 }
 
-fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (Http, mpsc::Receiver<String>) {
+fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (BucketClient, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = url(listener.local_addr().unwrap());
     let (sender, requests) = mpsc::channel();
@@ -83,10 +83,10 @@ fn serve_at(url: fn(SocketAddr) -> String, responses: &[String]) -> (Http, mpsc:
             stream.get_mut().write_all(response.as_bytes()).unwrap();
         }
     });
-    (Http::new(Arc::new(bucket(&url, &[]).unwrap())), requests)
+    (BucketClient::new(Arc::new(bucket(&url, &[]).unwrap())), requests)
 }
 
-fn session(http: Http) -> Session {
+fn session(http: BucketClient) -> Session {
     Session::new(http, Arc::default())
 }
 
@@ -105,7 +105,7 @@ fn signature_matches_specification_example() {
         secret: Secret::new("wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY"),
         token: None,
     };
-    let mut request = Canonical {
+    let mut request = CanonicalRequest {
         method: "GET",
         path: "/",
         query: &[("prefix", "J".to_owned()), ("max-keys", "2".to_owned())].into(),
@@ -144,7 +144,7 @@ async fn write_failure_is_definite_only_if_server_rejects_it() {
 }
 
 #[tokio::test]
-async fn only_a_missing_key_is_an_absent_value() {
+async fn only_no_such_key_error_means_key_is_absent() {
     let answers = [
         error(404, "NoSuchKey"),
         error(404, "NoSuchBucket"),
@@ -193,7 +193,7 @@ async fn a_connection_is_not_reused_after_a_rejected_write() {
 }
 
 #[tokio::test]
-async fn a_cas_sends_the_tag_of_the_expected_value() {
+async fn cas_sends_etag_of_expected_value() {
     let (http, requests) = serve(&[
         response(200, "7"),
         response(200, "1"),
@@ -218,7 +218,7 @@ async fn a_cas_sends_the_tag_of_the_expected_value() {
 }
 
 #[tokio::test]
-async fn a_listing_is_complete_or_fails() {
+async fn listing_follows_pages_and_rejects_truncated_response() {
     let pages = [
         listing(&["run-element-1"], Some("a&amp;/")),
         listing(&["run-element-2"], None),
@@ -230,12 +230,12 @@ async fn a_listing_is_complete_or_fails() {
     let whole = "<R><IsTruncated>false</IsTruncated><Contents><Key>run-element-1</Key></Contents></R>";
     for end in 0..whole.len() {
         let mut http = serve(&[response(200, &whole[..end])]).0;
-        assert!(http.list("", 1).await.is_err(), "{}", &whole[..end]);
+        assert!(http.list_objects("", 1).await.is_err(), "{}", &whole[..end]);
     }
 }
 
 #[tokio::test]
-async fn nothing_is_deleted_if_the_server_lists_other_objects() {
+async fn cleanup_deletes_nothing_if_listing_has_unrelated_objects() {
     for other in ["photo", "run-x/../photo"] {
         let (mut http, requests) = serve(&[listing(&["run-a", other], None), response(204, "")]);
         assert!(http.delete_objects().await.is_err());

@@ -6,19 +6,19 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use quick_xml::escape::escape;
 
-use super::http::{Http, Request, RequestError, Response};
+use super::http::{BucketClient, Request, RequestError, Response};
 use super::sign::encode_path;
 use super::xml;
 
 /// A way to write an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Method {
+pub(super) enum WriteMethod {
     Put,
     Copy,
     Multipart,
 }
 
-impl Method {
+impl WriteMethod {
     pub const OTHERS: [Self; 2] = [Self::Copy, Self::Multipart];
 
     pub fn name(self) -> &'static str {
@@ -37,14 +37,14 @@ pub(super) struct Condition {
 }
 
 impl Condition {
-    pub fn matches(tag: String) -> Self {
+    pub fn if_match(tag: String) -> Self {
         Self {
             header: "if-match",
             value: tag,
         }
     }
 
-    pub fn absent() -> Self {
+    pub fn if_absent() -> Self {
         Self {
             header: "if-none-match",
             value: "*".to_owned(),
@@ -53,7 +53,7 @@ impl Condition {
 }
 
 impl Request {
-    pub fn condition(self, condition: Option<&Condition>) -> Self {
+    pub fn with_condition(self, condition: Option<&Condition>) -> Self {
         match condition {
             Some(condition) => self.header(condition.header, &condition.value),
             None => self,
@@ -80,27 +80,27 @@ fn preparation_error(error: RequestError) -> RequestError {
     RequestError::Unprepared(error.into())
 }
 
-impl Http {
+impl BucketClient {
     /// Writes an object. Only the last request of a method changes it, and only that one has the condition.
     pub async fn write(
         &mut self,
-        method: Method,
+        method: WriteMethod,
         name: &str,
         content: &str,
         condition: Option<&Condition>,
         uploads: &OpenUploads,
     ) -> Result<Response, RequestError> {
         match method {
-            Method::Put => {
-                self.send(Request::object("PUT", name).condition(condition).body(content))
+            WriteMethod::Put => {
+                self.send(Request::for_object("PUT", name).with_condition(condition).body(content))
                     .await
             }
-            Method::Copy => self.copy(name, content, condition).await,
-            Method::Multipart => self.upload(name, content, condition, uploads).await,
+            WriteMethod::Copy => self.write_by_copy(name, content, condition).await,
+            WriteMethod::Multipart => self.write_by_multipart_upload(name, content, condition, uploads).await,
         }
     }
 
-    async fn copy(
+    async fn write_by_copy(
         &mut self,
         name: &str,
         content: &str,
@@ -108,13 +108,13 @@ impl Http {
     ) -> Result<Response, RequestError> {
         // Each content has its own source, so that a delayed copy cannot pick up a later one.
         let source = format!("source-{content}");
-        let written = self.send(Request::object("PUT", &source).body(content)).await;
+        let written = self.send(Request::for_object("PUT", &source).body(content)).await;
         written.map_err(preparation_error)?;
 
         let path = encode_path(&format!("/{}/{}{source}", self.bucket.name, self.bucket.prefix));
-        let request = Request::object("PUT", name).header("x-amz-copy-source", path);
+        let request = Request::for_object("PUT", name).header("x-amz-copy-source", path);
         let result = self
-            .send_expecting(request.condition(condition), "CopyObjectResult")
+            .send_expecting_element(request.with_condition(condition), "CopyObjectResult")
             .await;
 
         // If this fails, the cleanup removes the source.
@@ -122,7 +122,7 @@ impl Http {
         result
     }
 
-    async fn upload(
+    async fn write_by_multipart_upload(
         &mut self,
         name: &str,
         content: &str,
@@ -130,8 +130,8 @@ impl Http {
         uploads: &OpenUploads,
     ) -> Result<Response, RequestError> {
         uploads.has_started.store(true, Ordering::SeqCst);
-        let started = self.send(Request::object("POST", name).query("uploads", "")).await;
-        let id = xml::text(&started.map_err(preparation_error)?.body, "UploadId");
+        let started = self.send(Request::for_object("POST", name).query("uploads", "")).await;
+        let id = xml::first_element_text(&started.map_err(preparation_error)?.body, "UploadId");
         let id = id.ok_or_else(|| preparation_error(RequestError::Invalid("it has no upload ID")))?;
         let upload = (name.to_owned(), id.clone());
         uploads.lock_uploads().insert(upload.clone());
@@ -151,7 +151,7 @@ impl Http {
         content: &str,
         condition: Option<&Condition>,
     ) -> Result<Response, RequestError> {
-        let request = Request::object("PUT", name)
+        let request = Request::for_object("PUT", name)
             .query("uploadId", id)
             .query("partNumber", "1");
         let part = self.send(request.body(content)).await.map_err(preparation_error)?;
@@ -160,13 +160,18 @@ impl Http {
         let parts = format!(
             "<CompleteMultipartUpload><Part><PartNumber>1</PartNumber><ETag>{tag}</ETag></Part></CompleteMultipartUpload>"
         );
-        let request = Request::object("POST", name).query("uploadId", id).condition(condition);
-        self.send_expecting(request.body(parts), "CompleteMultipartUploadResult")
+        let request = Request::for_object("POST", name)
+            .query("uploadId", id)
+            .with_condition(condition);
+        self.send_expecting_element(request.body(parts), "CompleteMultipartUploadResult")
             .await
     }
 
     async fn abort_upload(&mut self, name: &str, id: &str) -> Result<(), RequestError> {
-        match self.send(Request::object("DELETE", name).query("uploadId", id)).await {
+        match self
+            .send(Request::for_object("DELETE", name).query("uploadId", id))
+            .await
+        {
             Err(error) if !matches!(error.status(), Some((404, _))) => Err(error),
             _ => Ok(()),
         }
@@ -180,10 +185,15 @@ impl Http {
 
         // Not every server can list uploads by prefix, so the known ones are aborted in any case.
         let mut open = std::mem::take(&mut *uploads.lock_uploads());
-        let request = Request::bucket("GET").query("uploads", "");
+        let request = Request::for_bucket("GET").query("uploads", "");
         if let Ok(page) = self.send(request.query("prefix", &self.bucket.prefix)).await {
-            let entries = xml::elements(&page.body, "Upload").unwrap_or_default();
-            let own = |entry: &String| Some((self.own_name(entry).ok()?, xml::text(entry, "UploadId")?));
+            let entries = xml::element_contents(&page.body, "Upload").unwrap_or_default();
+            let own = |entry: &String| {
+                Some((
+                    self.key_without_run_prefix(entry).ok()?,
+                    xml::first_element_text(entry, "UploadId")?,
+                ))
+            };
             open.extend(entries.iter().filter_map(own));
         }
 

@@ -5,7 +5,7 @@ use quick_xml::escape::unescape;
 use quick_xml::events::Event;
 
 /// Returns the content of each element with this name, at any depth, or `None` if the text is malformed.
-pub(super) fn elements(xml: &str, name: &str) -> Option<Vec<String>> {
+pub(super) fn element_contents(xml: &str, name: &str) -> Option<Vec<String>> {
     let mut reader = Reader::from_str(xml);
     let mut found = Vec::new();
     let mut depth = 0_usize;
@@ -24,6 +24,6 @@ pub(super) fn elements(xml: &str, name: &str) -> Option<Vec<String>> {
 }
 
 /// Returns the text of the first element with this name.
-pub(super) fn text(xml: &str, name: &str) -> Option<String> {
-    Some(unescape(elements(xml, name)?.first()?).ok()?.into_owned())
+pub(super) fn first_element_text(xml: &str, name: &str) -> Option<String> {
+    Some(unescape(element_contents(xml, name)?.first()?).ok()?.into_owned())
 }

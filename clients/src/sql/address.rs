@@ -11,7 +11,7 @@ use std::time::Duration;
 use tokio::net::UnixStream;
 use tokio::time::timeout;
 
-use super::wire::{SqlError, broken};
+use super::wire::{SqlError, broken_connection_error};
 use crate::net::Stream;
 use crate::{ClientError, Endpoint};
 
@@ -97,7 +97,7 @@ pub(super) fn hosts_with_ports<'a>(
 }
 
 /// The addresses of one connection string, of which the first suitable one is used.
-pub(super) struct Candidates {
+pub(super) struct CandidateAddresses {
     pub addresses: Vec<Address>,
     /// The user's time limit for each address.
     pub timeout: Option<Duration>,
@@ -107,14 +107,14 @@ pub(super) struct Candidates {
 
 /// The result of a login at one address.
 #[cfg_attr(not(feature = "postgres"), expect(dead_code, reason = "MySQL uses the first server"))]
-pub(super) enum Attempt<T> {
+pub(super) enum LoginAttempt<T> {
     Suitable(T),
     /// The connection is used only if no other server is suitable.
     SecondChoice(T),
     Unsuitable(&'static str),
 }
 
-impl Candidates {
+impl CandidateAddresses {
     pub fn new(addresses: Vec<Address>, timeout: Option<Duration>) -> Self {
         Self {
             addresses,
@@ -126,7 +126,7 @@ impl Candidates {
     /// Calls `log_in` with the index of each address, until one is suitable.
     pub async fn connect<T, F>(&self, log_in: impl Fn(usize) -> F) -> Result<T, SqlError>
     where
-        F: Future<Output = Result<Attempt<T>, SqlError>>,
+        F: Future<Output = Result<LoginAttempt<T>, SqlError>>,
     {
         let count = self.addresses.len();
         let share = CONNECT_TIMEOUT / count as u32;
@@ -137,16 +137,18 @@ impl Candidates {
         let mut errors = Vec::new();
         for index in (first..count).chain(0..first) {
             let result = timeout(limit, log_in(index)).await;
-            let error = match result.unwrap_or_else(|_| Err(broken(format!("no response within {limit:?}")))) {
-                Ok(Attempt::Suitable(connection)) => {
+            let error = match result
+                .unwrap_or_else(|_| Err(broken_connection_error(format!("no response within {limit:?}"))))
+            {
+                Ok(LoginAttempt::Suitable(connection)) => {
                     self.last_used.store(index, Ordering::Relaxed);
                     return Ok(connection);
                 }
-                Ok(Attempt::SecondChoice(connection)) => {
+                Ok(LoginAttempt::SecondChoice(connection)) => {
                     second_choice = second_choice.or(Some(connection));
                     continue;
                 }
-                Ok(Attempt::Unsuitable(reason)) => broken(reason),
+                Ok(LoginAttempt::Unsuitable(reason)) => broken_connection_error(reason),
                 // As in libpq, a rejected login ends the search, unless the server is only starting or stopping.
                 Err(error @ SqlError::Server { .. }) if !error.is_one_of(&["57P03"]) && second_choice.is_none() => {
                     return Err(error);
@@ -155,6 +157,6 @@ impl Candidates {
             };
             errors.push(format!("{}: {error}", self.addresses[index]));
         }
-        second_choice.ok_or_else(|| broken(errors.join("; ")))
+        second_choice.ok_or_else(|| broken_connection_error(errors.join("; ")))
     }
 }

@@ -3,52 +3,54 @@
 use std::time::{Duration, Instant};
 
 use super::dialect::{Dialect, Feature};
-use super::statements::{Change, Range, Row};
-use super::wire::{Login, SqlError, Wire};
+use super::statements::{Range, Row, ValueChange};
+use super::wire::{Login, SqlConnection, SqlError};
 use crate::{ClientError, Isolation};
 
 /// The number of queries of which the fastest gives the time of a round trip.
 const ROUND_TRIP_SAMPLES: u32 = 3;
 
-pub(super) struct Admin<'a> {
+pub(super) struct AdminConnection<'a> {
     /// The index of the endpoint.
     pub index: usize,
     pub login: &'a dyn Login,
-    pub wire: Box<dyn Wire>,
+    pub wire: Box<dyn SqlConnection>,
 }
 
-pub(super) fn failed(login: &dyn Login, step: &str, error: &SqlError) -> ClientError {
+pub(super) fn to_client_error(login: &dyn Login, step: &str, error: &SqlError) -> ClientError {
     ClientError::Server(format!("{}: cannot {step}: {error}", login.endpoint().url))
 }
 
-impl Admin<'_> {
-    pub async fn run(&mut self, step: &str, sql: &str) -> Result<(), ClientError> {
+impl AdminConnection<'_> {
+    pub async fn execute_statement(&mut self, step: &str, sql: &str) -> Result<(), ClientError> {
         let result = self.wire.query(sql).await;
-        result.map(drop).map_err(|error| failed(self.login, step, &error))
+        result
+            .map(drop)
+            .map_err(|error| to_client_error(self.login, step, &error))
     }
 
     /// Runs statements that the server may reject, and returns its first error.
-    pub async fn try_all(&mut self, statements: &[String]) -> Result<Option<SqlError>, ClientError> {
+    pub async fn try_statements(&mut self, statements: &[String]) -> Result<Option<SqlError>, ClientError> {
         for sql in statements {
             match self.wire.query(sql).await {
                 Ok(_) => {}
                 Err(error @ SqlError::Server { .. }) => return Ok(Some(error)),
-                Err(error) => return Err(failed(self.login, "probe the server", &error)),
+                Err(error) => return Err(to_client_error(self.login, "probe the server", &error)),
             }
         }
         Ok(None)
     }
 
     /// Runs statements that the server may reject, and returns true if it accepts them all.
-    pub async fn accepts(&mut self, statements: &[String]) -> Result<bool, ClientError> {
-        Ok(self.try_all(statements).await?.is_none())
+    pub async fn accepts_statements(&mut self, statements: &[String]) -> Result<bool, ClientError> {
+        Ok(self.try_statements(statements).await?.is_none())
     }
 
-    pub async fn round_trip(&mut self) -> Result<Duration, ClientError> {
+    pub async fn measure_round_trip(&mut self) -> Result<Duration, ClientError> {
         let mut fastest = Duration::MAX;
         for _ in 0..ROUND_TRIP_SAMPLES {
             let sent = Instant::now();
-            self.run("run a query", "SELECT 1").await?;
+            self.execute_statement("run a query", "SELECT 1").await?;
             fastest = fastest.min(sent.elapsed());
         }
         Ok(fastest)
@@ -56,33 +58,33 @@ impl Admin<'_> {
 }
 
 /// Tries statements on a table that the workload does not use.
-pub(super) struct Probe<'a> {
+pub(super) struct FeatureProbe<'a> {
     pub dialect: &'static Dialect,
     pub level: Isolation,
     pub table: &'a str,
     /// The kind of change that the table's column allows.
-    pub change: Change,
+    pub change: ValueChange,
 }
 
-impl Probe<'_> {
+impl FeatureProbe<'_> {
     /// Commits the statements that every workload needs, and returns the server's error if it rejects one.
-    pub async fn plain_write(&self, admin: &mut Admin<'_>) -> Result<Option<SqlError>, ClientError> {
+    pub async fn try_plain_write(&self, admin: &mut AdminConnection<'_>) -> Result<Option<SqlError>, ClientError> {
         let row = Row::new(self.table, "plain");
         let mut statements = (self.dialect.begin)(self.level);
         statements.extend([row.insert(self.change), row.update(self.change), row.select(false)]);
         statements.push("COMMIT".to_owned());
 
-        let error = admin.try_all(&statements).await?;
+        let error = admin.try_statements(&statements).await?;
         if error.is_some() {
-            admin.run("roll back", "ROLLBACK").await?;
+            admin.execute_statement("roll back", "ROLLBACK").await?;
         }
         Ok(error)
     }
 
     /// Returns the optional statements that the server accepts in a transaction.
-    pub async fn features(&self, admin: &mut Admin<'_>) -> Result<Vec<Feature>, ClientError> {
+    pub async fn detect_features(&self, admin: &mut AdminConnection<'_>) -> Result<Vec<Feature>, ClientError> {
         let row = Row::new(self.table, "probe");
-        let range = Range::around(row);
+        let range = Range::containing_row(row);
 
         let mut supported = Vec::new();
         for &feature in self.dialect.features {
@@ -97,11 +99,11 @@ impl Probe<'_> {
                 Feature::PlannerSettings => statements.extend(Feature::SCAN_SETTINGS.map(str::to_owned)),
                 _ => statements.extend(
                     row.upsert(feature, self.change)
-                        .or(feature.setting().map(str::to_owned)),
+                        .or(feature.transaction_setting().map(str::to_owned)),
                 ),
             }
-            supported.extend(admin.accepts(&statements).await?.then_some(feature));
-            admin.run("roll back", "ROLLBACK").await?;
+            supported.extend(admin.accepts_statements(&statements).await?.then_some(feature));
+            admin.execute_statement("roll back", "ROLLBACK").await?;
         }
         Ok(supported)
     }

@@ -2,12 +2,12 @@
 
 use futures_util::future::BoxFuture;
 
-use super::topology::Role;
-use super::wire::{SqlError, Wire};
+use super::topology::ReplicationRole;
+use super::wire::{SqlConnection, SqlError};
 use crate::Isolation;
 
 /// A function that reads a fact about a server, without changing anything.
-type Inspect<T> = fn(&mut dyn Wire) -> BoxFuture<'_, Result<T, SqlError>>;
+type ServerQueryFn<T> = fn(&mut dyn SqlConnection) -> BoxFuture<'_, Result<T, SqlError>>;
 
 /// The SQL and the error codes of one protocol.
 pub(super) struct Dialect {
@@ -20,10 +20,10 @@ pub(super) struct Dialect {
     /// A query that returns `t` or `1` on a server that accepts no writes.
     pub is_read_only: &'static str,
     /// Returns the role of a server that accepts writes.
-    pub writable_role: Inspect<Role>,
+    pub writable_role: ServerQueryFn<ReplicationRole>,
     /// Returns a name that two connections share if both may write: that of a multi-primary cluster, or else that of
     /// the server itself.
-    pub write_group: Inspect<Option<String>>,
+    pub write_group: ServerQueryFn<Option<String>>,
     /// Queries for the names of the publications that would include a new table in the schema `{}`.
     pub publications: &'static [&'static str],
     /// Statements about the missing table `{}`. Each one fails without an effect, with one of the `denials` if the
@@ -35,7 +35,7 @@ pub(super) struct Dialect {
     pub current_schema: &'static str,
     /// A statement that makes all commits durable.
     pub flush: &'static str,
-    pub identify: Inspect<Product>,
+    pub identify: ServerQueryFn<DatabaseProduct>,
     /// The errors that concurrent transactions cause.
     pub conflicts: &'static [&'static str],
     pub duplicate_key: &'static [&'static str],
@@ -91,7 +91,7 @@ impl Feature {
 
     /// Returns the setting that each transaction starts with. By default, PostgreSQL lets a deadlock block its keys for
     /// a second. The settings are local, because a connection pool would pass those of a session on to other users.
-    pub fn setting(self) -> Option<&'static str> {
+    pub fn transaction_setting(self) -> Option<&'static str> {
         match self {
             Self::LockTimeout => Some("SET LOCAL lock_timeout = 100"),
             Self::DeadlockTimeout => Some("SET LOCAL deadlock_timeout = 10"),
@@ -102,14 +102,14 @@ impl Feature {
 
 /// A consistency model that an isolation level can promise, from the weakest to the strongest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Promise {
+pub(super) enum PromisedConsistency {
     ReadUncommitted,
     ReadCommitted,
     SnapshotIsolation,
     Serializable,
 }
 
-impl Promise {
+impl PromisedConsistency {
     /// Returns the name of the model.
     pub fn name(self) -> &'static str {
         match self {
@@ -122,13 +122,13 @@ impl Promise {
 }
 
 /// The software that a server runs.
-pub(super) struct Product {
+pub(super) struct DatabaseProduct {
     /// The name and the version.
     pub name: String,
     /// True if `promises` comes from its documentation.
     pub is_known: bool,
     /// The promise of each of [`Isolation::ALL`].
-    pub promises: [Promise; 4],
+    pub promises: [PromisedConsistency; 4],
     /// True if a primary may not have the writes that another one has acknowledged yet.
     pub has_stale_primaries: bool,
     /// True if a known bug lets a savepoint make the replicas diverge.
@@ -137,11 +137,11 @@ pub(super) struct Product {
     pub serializable_obstacle: Option<&'static str>,
 }
 
-impl Product {
+impl DatabaseProduct {
     /// Describes a server with the weakest usual promises, which are those of MySQL. Its REPEATABLE READ allows lost
     /// updates and read skew in a transaction that writes.
     pub fn unknown(name: String) -> Self {
-        use Promise::{ReadCommitted, ReadUncommitted, Serializable};
+        use PromisedConsistency::{ReadCommitted, ReadUncommitted, Serializable};
         Self {
             name,
             is_known: false,
@@ -152,7 +152,7 @@ impl Product {
         }
     }
 
-    pub fn promise(&mut self, level: Isolation, promise: Promise) {
+    pub fn set_promised_consistency(&mut self, level: Isolation, promise: PromisedConsistency) {
         self.promises[level as usize] = promise;
     }
 }

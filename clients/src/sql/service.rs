@@ -6,15 +6,15 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::sleep;
 
-use super::admin::{Admin, Probe, failed};
-use super::dialect::{Dialect, Feature, Product, Promise};
+use super::admin::{AdminConnection, FeatureProbe, to_client_error};
+use super::dialect::{DatabaseProduct, Dialect, Feature, PromisedConsistency};
 use super::overlap::OverlapCounter;
-use super::session::{Plan, Session};
+use super::session::{Session, SessionPlan};
 use super::settings::{self, OWN_PARAMETERS, PRIMARY, PUBLISH, SAVEPOINTS};
-use super::statements::Change;
+use super::statements::ValueChange;
 use super::tables::Tables;
-use super::topology::{Role, Server, TopologyError, WriteRule, write_rules};
-use super::wire::{Login, SqlError, printable};
+use super::topology::{ReplicationRole, Server, TopologyError, WriteRule, write_rules};
+use super::wire::{Login, SqlError, sanitize_server_text};
 use crate::{ClientError, Connection, Isolation, Options, ReplicaReads, ServerProfile, Service, Setup};
 
 /// PostgreSQL's error for a catalog that its version does not have.
@@ -38,18 +38,18 @@ pub(super) struct SqlService {
     round_trip: OnceLock<Duration>,
     /// The rule for each server, unless the run started them.
     write_rules: OnceLock<Vec<WriteRule>>,
-    prepared: OnceLock<Prepared>,
+    prepared: OnceLock<SetupState>,
 }
 
 /// The result of the setup.
-struct Prepared {
-    plan: Arc<Plan>,
+struct SetupState {
+    plan: Arc<SessionPlan>,
     primary: usize,
     replicas: Vec<usize>,
 }
 
-fn switch(login: &dyn Login, name: &str) -> Result<bool, ClientError> {
-    settings::switch(&login.endpoint().url, name)
+fn is_url_flag_set(login: &dyn Login, name: &str) -> Result<bool, ClientError> {
+    settings::parse_url_flag(&login.endpoint().url, name)
 }
 
 impl SqlService {
@@ -61,7 +61,7 @@ impl SqlService {
     ) -> Result<Arc<dyn Service>, ClientError> {
         let logins: Vec<_> = logins.collect::<Result<_, _>>()?;
         for (login, name) in logins.iter().flat_map(|login| OWN_PARAMETERS.map(|name| (login, name))) {
-            switch(&**login, name)?;
+            is_url_flag_set(&**login, name)?;
         }
 
         let mut schemas = logins.iter().filter_map(|login| login.schema());
@@ -82,10 +82,13 @@ impl SqlService {
         }))
     }
 
-    async fn log_in(&self, index: usize) -> Result<Admin<'_>, ClientError> {
+    async fn log_in(&self, index: usize) -> Result<AdminConnection<'_>, ClientError> {
         let login = &*self.logins[index];
-        let wire = login.connect().await.map_err(|error| failed(login, "log in", &error))?;
-        Ok(Admin { index, login, wire })
+        let wire = login
+            .connect()
+            .await
+            .map_err(|error| to_client_error(login, "log in", &error))?;
+        Ok(AdminConnection { index, login, wire })
     }
 
     /// Decides where the run may write without breaking the replication of servers that were already running. It only
@@ -99,26 +102,28 @@ impl SqlService {
         for index in 0..self.logins.len() {
             let mut admin = self.log_in(index).await?;
             let login = admin.login;
-            let unreadable = |error| failed(login, "read the server's role", &error);
-            let role = Role::read(self.dialect, &mut *admin.wire).await.map_err(unreadable)?;
+            let unreadable = |error| to_client_error(login, "read the server's role", &error);
+            let role = ReplicationRole::query_server(self.dialect, &mut *admin.wire)
+                .await
+                .map_err(unreadable)?;
             let write_group = (self.dialect.write_group)(&mut *admin.wire).await.map_err(unreadable)?;
 
             // A standby has the publications of its primary.
-            if role != Role::ReadOnly && !switch(login, PUBLISH)? {
+            if role != ReplicationRole::ReadOnly && !is_url_flag_set(login, PUBLISH)? {
                 self.reject_publications(&mut admin).await?;
             }
             servers.push(Server {
                 url: &login.endpoint().url,
                 role,
                 write_group,
-                is_declared_primary: switch(login, PRIMARY)?,
+                is_declared_primary: is_url_flag_set(login, PRIMARY)?,
             });
         }
 
         let rules = write_rules(&servers)?;
         let mut notes = Vec::new();
         for (server, rule) in servers.iter().zip(self.write_rules.get_or_init(|| rules)) {
-            if server.role == Role::Unknown && *rule == WriteRule::UnlessReplica {
+            if server.role == ReplicationRole::Unknown && *rule == WriteRule::UnlessReplica {
                 let url = server.url;
                 notes.push(format!(
                     "{url} is assumed to be a primary, since its replication status is hidden"
@@ -129,20 +134,26 @@ impl SqlService {
     }
 
     /// Returns an error if the server would publish the run's tables. A subscriber stops at a table that it lacks.
-    async fn reject_publications(&self, admin: &mut Admin<'_>) -> Result<(), ClientError> {
+    async fn reject_publications(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
         let url = &admin.login.endpoint().url;
         let mut names = Vec::new();
         for sql in self.dialect.publications {
             match admin
                 .wire
-                .query(&sql.replace("{}", &self.tables.schema(self.dialect)))
+                .query(&sql.replace("{}", &self.tables.schema_expression(self.dialect)))
                 .await
             {
-                Ok(found) => names.extend(found.rows.iter().flatten().map(|name| format!("{:?}", printable(name)))),
+                Ok(found) => names.extend(
+                    found
+                        .rows
+                        .iter()
+                        .flatten()
+                        .map(|name| format!("{:?}", sanitize_server_text(name))),
+                ),
                 Err(error) if error.is_one_of(&[UNDEFINED_TABLE]) => {}
                 Err(error) => {
                     // Compatible servers have their own errors for catalogs that they lack.
-                    let product = self.identify(admin).await?;
+                    let product = self.identify_product(admin).await?;
                     let is_postgresql = product.is_known && product.name.starts_with("PostgreSQL");
                     if error.is_one_of(self.dialect.denials) || is_postgresql {
                         return Err(ClientError::Server(format!(
@@ -168,21 +179,23 @@ impl SqlService {
     fn write_rule(&self, index: usize) -> Result<WriteRule, ClientError> {
         Ok(match self.write_rules.get() {
             Some(rules) => rules[index],
-            None if self.options.owns_servers || switch(&*self.logins[index], PRIMARY)? => WriteRule::UnlessReadOnly,
+            None if self.options.owns_servers || is_url_flag_set(&*self.logins[index], PRIMARY)? => {
+                WriteRule::UnlessReadOnly
+            }
             None => WriteRule::UnlessReplica,
         })
     }
 
-    async fn may_write(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
+    async fn may_write(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
         let allowed = self
             .write_rule(admin.index)?
-            .allows(self.dialect, &mut *admin.wire)
+            .allows_writes(self.dialect, &mut *admin.wire)
             .await;
-        allowed.map_err(|error| failed(admin.login, "read the server's role", &error))
+        allowed.map_err(|error| to_client_error(admin.login, "read the server's role", &error))
     }
 
     /// Returns a connection to the first server that the run may write to, and the indexes of the replicas.
-    async fn find_primary(&self, needs_all: bool) -> Result<(Admin<'_>, Vec<usize>), ClientError> {
+    async fn find_primary(&self, needs_all: bool) -> Result<(AdminConnection<'_>, Vec<usize>), ClientError> {
         let mut primary = None;
         let mut replicas = Vec::new();
         let mut reason = ClientError::from(TopologyError::ReadOnly);
@@ -206,7 +219,7 @@ impl SqlService {
         Ok((primary.ok_or(reason)?, replicas))
     }
 
-    fn level(&self) -> Isolation {
+    fn isolation_level(&self) -> Isolation {
         self.options.isolation.unwrap_or(Isolation::Serializable)
     }
 
@@ -215,10 +228,12 @@ impl SqlService {
     }
 
     /// Returns the server's product, if the workload can run at the requested level.
-    async fn identify(&self, admin: &mut Admin<'_>) -> Result<Product, ClientError> {
+    async fn identify_product(&self, admin: &mut AdminConnection<'_>) -> Result<DatabaseProduct, ClientError> {
         let product = (self.dialect.identify)(&mut *admin.wire).await;
-        let product = product.map_err(|error| failed(admin.login, "read the server's version", &error))?;
-        if product.promises[self.level() as usize] == Promise::ReadUncommitted && !self.has_transactions() {
+        let product = product.map_err(|error| to_client_error(admin.login, "read the server's version", &error))?;
+        if product.promises[self.isolation_level() as usize] == PromisedConsistency::ReadUncommitted
+            && !self.has_transactions()
+        {
             let workload = &self.options.workload;
             return Err(ClientError::Setting(format!(
                 "READ UNCOMMITTED promises nothing for the workload {workload}; use a stronger level, or `append`"
@@ -226,7 +241,7 @@ impl SqlService {
         }
         if let Some(reason) = product
             .serializable_obstacle
-            .filter(|_| self.level() == Isolation::Serializable)
+            .filter(|_| self.isolation_level() == Isolation::Serializable)
         {
             let url = &admin.login.endpoint().url;
             return Err(ClientError::UnsupportedLevel(format!(
@@ -234,8 +249,8 @@ impl SqlService {
             )));
         }
 
-        let step = format!("start a transaction at {}", self.level().sql());
-        for sql in (self.dialect.begin)(self.level())
+        let step = format!("start a transaction at {}", self.isolation_level().sql());
+        for sql in (self.dialect.begin)(self.isolation_level())
             .iter()
             .map(String::as_str)
             .chain(["ROLLBACK"])
@@ -244,33 +259,37 @@ impl SqlService {
                 Ok(_) => {}
                 Err(error @ SqlError::Server { .. }) if !error.is_one_of(self.dialect.failed_commits) => {
                     return Err(ClientError::UnsupportedLevel(
-                        failed(admin.login, &step, &error).to_string(),
+                        to_client_error(admin.login, &step, &error).to_string(),
                     ));
                 }
-                Err(error) => return Err(failed(admin.login, &step, &error)),
+                Err(error) => return Err(to_client_error(admin.login, &step, &error)),
             }
         }
         Ok(product)
     }
 
-    fn probe(&self) -> Probe<'_> {
-        Probe {
+    fn feature_probe(&self) -> FeatureProbe<'_> {
+        FeatureProbe {
             dialect: self.dialect,
-            level: self.level(),
+            level: self.isolation_level(),
             table: &self.tables.probe,
             change: match self.options.workload.as_str() {
-                "append" => Change::Append(1),
-                _ => Change::Add(1),
+                "append" => ValueChange::Append(1),
+                _ => ValueChange::Add(1),
             },
         }
     }
 
     /// Returns an error if the server rejects a plain write. The run would otherwise blame it for making no progress.
-    async fn require_plain_write(&self, admin: &mut Admin<'_>) -> Result<(), ClientError> {
-        let Some(error) = self.probe().plain_write(admin).await? else {
+    async fn require_plain_write(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
+        let Some(error) = self.feature_probe().try_plain_write(admin).await? else {
             return Ok(());
         };
-        let error = failed(admin.login, &format!("write a row at {}", self.level().sql()), &error);
+        let error = to_client_error(
+            admin.login,
+            &format!("write a row at {}", self.isolation_level().sql()),
+            &error,
+        );
         Err(match self.options.owns_servers {
             // A new cluster may not be ready yet.
             true => error,
@@ -281,12 +300,12 @@ impl SqlService {
     /// Removes `SAVEPOINT` from the features if it could harm the user's cluster. Returns a notice if it did.
     fn disable_unsafe_savepoints(
         &self,
-        product: &Product,
+        product: &DatabaseProduct,
         features: &mut Vec<Feature>,
     ) -> Result<Option<String>, ClientError> {
         let mut is_allowed = self.options.owns_servers || !product.diverges_after_savepoints;
         for login in &self.logins {
-            is_allowed |= switch(&**login, SAVEPOINTS)?;
+            is_allowed |= is_url_flag_set(&**login, SAVEPOINTS)?;
         }
         if is_allowed {
             return Ok(None);
@@ -304,13 +323,13 @@ impl SqlService {
         let mut admin = self.log_in(index).await?;
         let sql = [format!("SELECT val FROM {table}")];
         for _ in 0..REPLICATION_POLLS {
-            if admin.accepts(&sql).await? {
+            if admin.accepts_statements(&sql).await? {
                 return Ok(());
             }
             sleep(POLL_INTERVAL).await;
         }
         admin
-            .run(
+            .execute_statement(
                 "find the primary's tables; all URLs must lead to one database, and replication must be running",
                 &sql[0],
             )
@@ -318,10 +337,10 @@ impl SqlService {
     }
 
     /// Creates the tables on the primary, and waits until they are safe to use. Returns true if they have indexes.
-    async fn create_tables(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
+    async fn create_tables(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
         if let Some(name) = self.new_database {
             admin
-                .run("create a database", &format!("CREATE DATABASE IF NOT EXISTS {name}"))
+                .execute_statement("create a database", &format!("CREATE DATABASE IF NOT EXISTS {name}"))
                 .await?;
         }
         let has_index = self.tables.create_all(admin, self.has_transactions()).await?;
@@ -329,7 +348,7 @@ impl SqlService {
 
         if self.options.owns_servers {
             // The setup is not under test, so a crash must not undo it even if commits are asynchronous.
-            admin.accepts(&[self.dialect.flush.to_owned()]).await?;
+            admin.accepts_statements(&[self.dialect.flush.to_owned()]).await?;
         } else {
             for index in (0..self.logins.len()).filter(|index| *index != admin.index) {
                 self.wait_for_tables(index, &self.tables.probe).await?;
@@ -338,17 +357,17 @@ impl SqlService {
         Ok(has_index)
     }
 
-    async fn prepare(&self) -> Result<ServerProfile, ClientError> {
+    async fn set_up_database(&self) -> Result<ServerProfile, ClientError> {
         let is_running = !self.options.owns_servers;
         let replication_notes = self.inspect_replication().await?;
         let (mut admin, mut replicas) = self.find_primary(is_running).await?;
-        let product = self.identify(&mut admin).await?;
+        let product = self.identify_product(&mut admin).await?;
         let has_index = self.create_tables(&mut admin).await?;
-        let mut features = self.probe().features(&mut admin).await?;
+        let mut features = self.feature_probe().detect_features(&mut admin).await?;
 
         let mut setup = Setup {
             server: product.name.clone(),
-            notes: vec![self.describe_promise(&product)],
+            notes: vec![self.describe_promised_consistency(&product)],
             ..Setup::default()
         };
         let mut profile = ServerProfile {
@@ -363,13 +382,13 @@ impl SqlService {
             replicas = Vec::from_iter((0..self.logins.len()).filter(|index| *index != admin.index));
         }
         replicas.retain(|_| !self.options.needs_primary);
-        let mut promise = product.promises[self.level() as usize];
+        let mut promise = product.promises[self.isolation_level() as usize];
         if !replicas.is_empty() && reads_replicas {
             profile.replica_reads = self.has_transactions().then(|| ReplicaReads {
                 is_replica: Vec::from_iter((0..self.logins.len()).map(|index| replicas.contains(&index))),
                 primary_consistency: promise.name(),
             });
-            promise = promise.min(Promise::SnapshotIsolation);
+            promise = promise.min(PromisedConsistency::SnapshotIsolation);
             setup.notes.push(format!(
                 "read-only transactions also run on replicas, which promise {}",
                 promise.name()
@@ -395,18 +414,18 @@ impl SqlService {
         if is_running {
             profile
                 .notices
-                .extend(self.tables.leftovers(&mut admin, self.dialect).await?);
+                .extend(self.tables.describe_leftover_tables(&mut admin, self.dialect).await?);
             profile.notices.push(self.tables.describe());
         }
 
-        let plan = Plan {
+        let plan = SessionPlan {
             promise,
-            range_tables: self.tables.ranges(),
+            range_tables: self.tables.range_tables(),
             features,
             reads_replicas,
-            ..self.unprobed_plan()
+            ..self.plan_before_setup()
         };
-        self.prepared.get_or_init(|| Prepared {
+        self.prepared.get_or_init(|| SetupState {
             plan: Arc::new(plan),
             primary: admin.index,
             replicas,
@@ -414,9 +433,9 @@ impl SqlService {
         Ok(ServerProfile { setup, ..profile })
     }
 
-    fn describe_promise(&self, product: &Product) -> String {
-        let level = self.level().sql();
-        let promise = product.promises[self.level() as usize].name();
+    fn describe_promised_consistency(&self, product: &DatabaseProduct) -> String {
+        let level = self.isolation_level().sql();
+        let promise = product.promises[self.isolation_level() as usize].name();
         match (self.has_transactions(), product.is_known) {
             (true, true) => format!("{level} promises {promise}"),
             (true, false) => format!("the server is unknown, so {level} is assumed to promise {promise}"),
@@ -440,11 +459,11 @@ impl SqlService {
     }
 
     /// Returns the plan for the probes of a node, which start before the setup and need only the names.
-    fn unprobed_plan(&self) -> Plan {
-        Plan {
+    fn plan_before_setup(&self) -> SessionPlan {
+        SessionPlan {
             workload: self.options.workload.clone(),
-            level: self.level(),
-            promise: Promise::ReadUncommitted,
+            level: self.isolation_level(),
+            promise: PromisedConsistency::ReadUncommitted,
             tables: self.tables.keys.clone(),
             range_tables: Vec::new(),
             features: Vec::new(),
@@ -453,7 +472,7 @@ impl SqlService {
         }
     }
 
-    async fn session(&self, index: usize, client: Option<u32>) -> Result<Session, ClientError> {
+    async fn open_session(&self, index: usize, client: Option<u32>) -> Result<Session, ClientError> {
         let own = self.log_in(index).await?;
         let prepared = self.prepared.get();
         let (mut writer, replica) =
@@ -468,7 +487,10 @@ impl SqlService {
             return Err(ClientError::Server("the server is a replica".to_owned()));
         }
 
-        let plan = prepared.map_or_else(|| Arc::new(self.unprobed_plan()), |prepared| Arc::clone(&prepared.plan));
+        let plan = prepared.map_or_else(
+            || Arc::new(self.plan_before_setup()),
+            |prepared| Arc::clone(&prepared.plan),
+        );
         let seed = (self.options.seed, client.unwrap_or(0));
         let write_rule = self.write_rule(writer.index)?;
         Ok(Session::new(self.dialect, plan, writer.wire, write_rule, replica, seed))
@@ -489,11 +511,11 @@ impl Service for SqlService {
             for template in self.dialect.permission_checks {
                 let result = admin.wire.query(&template.replace("{}", &self.tables.keys[0])).await;
                 if let Some(error) = result.err().filter(|error| error.is_one_of(self.dialect.denials)) {
-                    return Err(failed(admin.login, "create and use tables", &error));
+                    return Err(to_client_error(admin.login, "create and use tables", &error));
                 }
             }
-            let product = self.identify(&mut admin).await?;
-            let round_trip = admin.round_trip().await?;
+            let product = self.identify_product(&mut admin).await?;
+            let round_trip = admin.measure_round_trip().await?;
             self.round_trip.get_or_init(|| round_trip);
 
             // A signal still kills the process at this point, which would leave an ordinary table. The setup repeats
@@ -501,7 +523,7 @@ impl Service for SqlService {
             if self.dialect.has_level_dependent_writes && self.tables.create_temporary_probe(&mut admin).await? {
                 self.require_plain_write(&mut admin).await?;
                 admin
-                    .run("drop a table", &format!("DROP TEMPORARY TABLE {}", self.tables.probe))
+                    .execute_statement("drop a table", &format!("DROP TEMPORARY TABLE {}", self.tables.probe))
                     .await?;
             }
             Ok(product.name)
@@ -513,11 +535,11 @@ impl Service for SqlService {
     }
 
     fn set_up(&self) -> BoxFuture<'_, Result<Setup, ClientError>> {
-        Box::pin(async { Ok(self.prepare().await?.setup) })
+        Box::pin(async { Ok(self.set_up_database().await?.setup) })
     }
 
     fn set_up_with_profile(&self) -> BoxFuture<'_, Result<ServerProfile, ClientError>> {
-        Box::pin(self.prepare())
+        Box::pin(self.set_up_database())
     }
 
     fn tear_down(&self) -> BoxFuture<'_, Result<(), ClientError>> {
@@ -535,6 +557,6 @@ impl Service for SqlService {
     }
 
     fn connect(&self, endpoint: usize, client: Option<u32>) -> BoxFuture<'_, Result<Box<dyn Connection>, ClientError>> {
-        Box::pin(async move { Ok(Box::new(self.session(endpoint, client).await?) as _) })
+        Box::pin(async move { Ok(Box::new(self.open_session(endpoint, client).await?) as _) })
     }
 }

@@ -11,7 +11,7 @@ use super::dialect::Feature;
 #[derive(Clone, Copy)]
 pub(super) struct Row<'a> {
     pub table: &'a str,
-    /// Needs no escaping; see [`is_plain`].
+    /// Needs no escaping; see [`needs_no_escaping`].
     pub key: &'a str,
     /// The column by which statements find it.
     pub column: &'static str,
@@ -28,15 +28,15 @@ pub(super) struct Range<'a> {
 
 /// A change to the value of a row.
 #[derive(Clone, Copy)]
-pub(super) enum Change {
+pub(super) enum ValueChange {
     Set(i64),
     Add(i64),
     Append(i64),
 }
 
-impl Change {
+impl ValueChange {
     /// Returns the change of a transaction's step, if that is a valid write.
-    pub fn of_step(step: &Value) -> Option<Self> {
+    pub fn from_step(step: &Value) -> Option<Self> {
         match step[0].as_str()? {
             "append" => Some(Self::Append(step[2].as_i64()?)),
             "w" => Some(Self::Set(step[2].as_i64()?)),
@@ -45,7 +45,7 @@ impl Change {
     }
 
     /// Returns the value of a new row.
-    fn literal(self) -> String {
+    fn initial_value_literal(self) -> String {
         match self {
             Self::Set(value) | Self::Add(value) => value.to_string(),
             Self::Append(value) => format!("'{value}'"),
@@ -54,7 +54,7 @@ impl Change {
 }
 
 /// Returns the name of a schema as an identifier. Only those of PostgreSQL come from the user.
-pub(super) fn quote_name(name: &str) -> String {
+pub(super) fn quote_identifier(name: &str) -> String {
     match name {
         "tribunal" | "public" => name.to_owned(),
         _ => format!("\"{}\"", name.replace('"', "\"\"")),
@@ -62,7 +62,7 @@ pub(super) fn quote_name(name: &str) -> String {
 }
 
 /// Returns the name of a schema as a literal.
-pub(super) fn quote_text(text: &str) -> String {
+pub(super) fn quote_literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     match text.contains('\\') {
         true => format!("E'{}'", quoted.replace('\\', r"\\")),
@@ -71,7 +71,7 @@ pub(super) fn quote_text(text: &str) -> String {
 }
 
 /// Returns true if a key can stand between quotes as it is.
-pub(super) fn is_plain(key: &str) -> bool {
+pub(super) fn needs_no_escaping(key: &str) -> bool {
     key.len() <= 64
         && key
             .bytes()
@@ -101,37 +101,37 @@ impl<'a> Row<'a> {
 
     pub fn select(self, locks: bool) -> String {
         let lock = if locks { " FOR UPDATE" } else { "" };
-        format!("SELECT val FROM {} WHERE {}{lock}", self.table, self.condition())
+        format!("SELECT val FROM {} WHERE {}{lock}", self.table, self.where_condition())
     }
 
-    pub fn insert(self, change: Change) -> String {
-        self.insert_literal(&change.literal())
+    pub fn insert(self, change: ValueChange) -> String {
+        self.insert_literal(&change.initial_value_literal())
     }
 
     pub fn insert_literal(self, value: &str) -> String {
         format!(
             "INSERT INTO {} (id, sk, val) VALUES ({})",
             self.table,
-            self.values(value)
+            self.insert_values(value)
         )
     }
 
-    pub fn update(self, change: Change) -> String {
+    pub fn update(self, change: ValueChange) -> String {
         format!(
             "UPDATE {} SET {} WHERE {}",
             self.table,
-            self.assignment(change),
-            self.condition()
+            self.set_clause(change),
+            self.where_condition()
         )
     }
 
     pub fn delete(self) -> String {
-        format!("DELETE FROM {} WHERE {}", self.table, self.condition())
+        format!("DELETE FROM {} WHERE {}", self.table, self.where_condition())
     }
 
     /// Returns a statement that inserts or updates the row, if the feature is one.
-    pub fn upsert(self, feature: Feature, change: Change) -> Option<String> {
-        let assignment = self.assignment(change);
+    pub fn upsert(self, feature: Feature, change: ValueChange) -> Option<String> {
+        let assignment = self.set_clause(change);
         Some(match feature {
             Feature::OnConflict => format!("{} ON CONFLICT (id) DO UPDATE SET {assignment}", self.insert(change)),
             Feature::OnDuplicateKey => format!("{} ON DUPLICATE KEY UPDATE {assignment}", self.insert(change)),
@@ -139,23 +139,23 @@ impl<'a> Row<'a> {
                 "MERGE INTO {} USING (SELECT 1) AS one ON {} \
                  WHEN MATCHED THEN UPDATE SET {assignment} WHEN NOT MATCHED THEN INSERT (id, sk, val) VALUES ({})",
                 self.table,
-                self.condition(),
-                self.values(&change.literal())
+                self.where_condition(),
+                self.insert_values(&change.initial_value_literal())
             ),
             _ => return None,
         })
     }
 
-    fn condition(self) -> String {
+    fn where_condition(self) -> String {
         format!("{} = '{}'", self.column, self.key)
     }
 
     /// Returns the new value of `sk`, if the write moves the row.
     fn new_secondary_key(self) -> Option<String> {
-        Some(format!("{}{}", Range::around(self).prefix, self.position?))
+        Some(format!("{}{}", Range::containing_row(self).prefix, self.position?))
     }
 
-    fn values(self, value: &str) -> String {
+    fn insert_values(self, value: &str) -> String {
         format!(
             "'{}', '{}', {value}",
             self.key,
@@ -163,16 +163,16 @@ impl<'a> Row<'a> {
         )
     }
 
-    fn assignment(self, change: Change) -> String {
+    fn set_clause(self, change: ValueChange) -> String {
         let table = self.table;
         let position = self
             .new_secondary_key()
             .map(|moved| format!(", sk = '{moved}'"))
             .unwrap_or_default();
         match change {
-            Change::Set(value) => format!("val = {value}{position}"),
-            Change::Add(value) => format!("val = {table}.val + {value}{position}"),
-            Change::Append(value) => format!("val = CONCAT({table}.val, ',{value}'){position}"),
+            ValueChange::Set(value) => format!("val = {value}{position}"),
+            ValueChange::Add(value) => format!("val = {table}.val + {value}{position}"),
+            ValueChange::Append(value) => format!("val = CONCAT({table}.val, ',{value}'){position}"),
         }
     }
 }
@@ -181,7 +181,7 @@ impl<'a> Range<'a> {
     pub const POSITION_MAX: u8 = 9;
 
     /// Returns the range that contains a row.
-    pub fn around(row: Row<'a>) -> Self {
+    pub fn containing_row(row: Row<'a>) -> Self {
         Self {
             table: row.table,
             prefix: &row.key[..row.key.len().saturating_sub(1)],
@@ -195,22 +195,22 @@ impl<'a> Range<'a> {
         format!(
             "SELECT id, val FROM {} WHERE {}{}{lock}",
             self.table,
-            self.condition(),
+            self.where_condition(),
             pause.unwrap_or_default()
         )
     }
 
-    pub fn insert_if_empty(self, row: Row<'_>, change: Change) -> String {
+    pub fn insert_if_empty(self, row: Row<'_>, change: ValueChange) -> String {
         format!(
             "INSERT INTO {table} (id, sk, val) SELECT {} FROM (SELECT 1) AS one \
              WHERE NOT EXISTS (SELECT 1 FROM {table} WHERE {})",
-            row.values(&change.literal()),
-            self.condition(),
+            row.insert_values(&change.initial_value_literal()),
+            self.where_condition(),
             table = self.table
         )
     }
 
-    fn condition(self) -> String {
+    fn where_condition(self) -> String {
         format!("sk BETWEEN '{0}0' AND '{0}{1}'", self.prefix, Self::POSITION_MAX)
     }
 }

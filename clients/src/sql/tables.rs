@@ -4,9 +4,9 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
-use super::admin::{Admin, failed};
+use super::admin::{AdminConnection, to_client_error};
 use super::dialect::Dialect;
-use super::statements::{create_index, create_table, quote_name, quote_text};
+use super::statements::{create_index, create_table, quote_identifier, quote_literal};
 use super::wire::try_query;
 use crate::run::{NAME_PREFIX, leftovers_notice};
 use crate::{ClientError, Options};
@@ -52,22 +52,22 @@ impl Tables {
             "set" | "listing" | "bank" => 1,
             _ => 1 + options.seed % 3,
         };
-        tables.keys = Vec::from_iter((0..count).map(|number| tables.name(&number.to_string())));
-        tables.probe = tables.name("probe");
+        tables.keys = Vec::from_iter((0..count).map(|number| tables.qualified_name(&number.to_string())));
+        tables.probe = tables.qualified_name("probe");
         tables
     }
 
-    fn name(&self, suffix: &str) -> String {
-        let schema = self.schema.as_deref().map(|schema| quote_name(schema) + ".");
+    fn qualified_name(&self, suffix: &str) -> String {
+        let schema = self.schema.as_deref().map(|schema| quote_identifier(schema) + ".");
         format!("{}{}_{suffix}", schema.unwrap_or_default(), self.run)
     }
 
     fn range_table(&self, number: usize) -> String {
-        self.name(&format!("range{number}"))
+        self.qualified_name(&format!("range{number}"))
     }
 
     /// Returns the tables for ranges.
-    pub fn ranges(&self) -> Vec<String> {
+    pub fn range_tables(&self) -> Vec<String> {
         let count = self.range_count.get().copied().unwrap_or(0);
         Vec::from_iter((0..count).map(|number| self.range_table(number)))
     }
@@ -75,7 +75,7 @@ impl Tables {
     /// Returns the names of all tables, for the user.
     pub fn describe(&self) -> String {
         let mut names = self.keys.clone();
-        names.extend(match &self.ranges()[..] {
+        names.extend(match &self.range_tables()[..] {
             [] => None,
             [only] => Some(only.clone()),
             [first, .., last] => Some(format!("{first} to {last}")),
@@ -84,8 +84,8 @@ impl Tables {
     }
 
     /// Returns an SQL expression for the name of their schema.
-    pub fn schema(&self, dialect: &Dialect) -> String {
-        let own = self.schema.as_deref().map(quote_text);
+    pub fn schema_expression(&self, dialect: &Dialect) -> String {
+        let own = self.schema.as_deref().map(quote_literal);
         own.unwrap_or_else(|| dialect.current_schema.to_owned())
     }
 
@@ -94,7 +94,7 @@ impl Tables {
     }
 
     /// Creates the tables anew, and returns true if they have a secondary index. That of the probe comes last.
-    pub async fn create_all(&self, admin: &mut Admin<'_>, has_ranges: bool) -> Result<bool, ClientError> {
+    pub async fn create_all(&self, admin: &mut AdminConnection<'_>, has_ranges: bool) -> Result<bool, ClientError> {
         if self.may_exist() {
             self.drop_all(admin).await?;
         }
@@ -120,25 +120,25 @@ impl Tables {
     }
 
     /// Creates the table of the probe for this connection only. Returns false if the server does not allow that.
-    pub async fn create_temporary_probe(&self, admin: &mut Admin<'_>) -> Result<bool, ClientError> {
+    pub async fn create_temporary_probe(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
         let sql = create_table(&self.probe, self.has_lists).replacen("TABLE", "TEMPORARY TABLE", 1);
-        admin.accepts(&[sql]).await
+        admin.accepts_statements(&[sql]).await
     }
 
     /// Creates a table, and returns true if it has a secondary index.
-    async fn create(&self, admin: &mut Admin<'_>, table: &str) -> Result<bool, ClientError> {
+    async fn create(&self, admin: &mut AdminConnection<'_>, table: &str) -> Result<bool, ClientError> {
         self.may_exist.store(true, Ordering::SeqCst);
         admin
-            .run("create a table", &create_table(table, self.has_lists))
+            .execute_statement("create a table", &create_table(table, self.has_lists))
             .await?;
-        admin.accepts(&[create_index(table)]).await
+        admin.accepts_statements(&[create_index(table)]).await
     }
 
-    pub async fn drop_all(&self, admin: &mut Admin<'_>) -> Result<(), ClientError> {
+    pub async fn drop_all(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
         let ranges = (0..self.ranges_started.load(Ordering::SeqCst)).map(|number| self.range_table(number));
         for table in self.keys.iter().chain([&self.probe]).cloned().chain(ranges) {
             admin
-                .run("drop a table", &format!("DROP TABLE IF EXISTS {table}"))
+                .execute_statement("drop a table", &format!("DROP TABLE IF EXISTS {table}"))
                 .await?;
         }
         self.may_exist.store(false, Ordering::SeqCst);
@@ -146,13 +146,17 @@ impl Tables {
     }
 
     /// Returns a notice about the tables of other runs. They are never dropped, since such a run may be active.
-    pub async fn leftovers(&self, admin: &mut Admin<'_>, dialect: &Dialect) -> Result<Option<String>, ClientError> {
+    pub async fn describe_leftover_tables(
+        &self,
+        admin: &mut AdminConnection<'_>,
+        dialect: &Dialect,
+    ) -> Result<Option<String>, ClientError> {
         let sql = format!(
             "SELECT table_name FROM information_schema.tables WHERE table_schema = {} AND table_name LIKE '{NAME_PREFIX}%'",
-            self.schema(dialect)
+            self.schema_expression(dialect)
         );
         let found = try_query(&mut *admin.wire, &sql).await;
-        let found = found.map_err(|error| failed(admin.login, "list the tables", &error))?;
+        let found = found.map_err(|error| to_client_error(admin.login, "list the tables", &error))?;
         let rows = found.unwrap_or_default().rows;
         Ok(leftovers_notice(
             "tables",

@@ -9,11 +9,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_maelstrom::Body;
 
-use super::dialect::{Dialect, Promise};
+use super::dialect::{Dialect, PromisedConsistency};
 use super::overlap::OverlapCounter;
-use super::session::{Plan, Session};
+use super::session::{Session, SessionPlan};
 use super::topology::WriteRule;
-use super::wire::{Rows, SqlError, Wire, broken};
+use super::wire::{Rows, SqlConnection, SqlError, broken_connection_error};
 use super::{mysql, postgres};
 use crate::net::Stream;
 use crate::{Connection as _, Isolation};
@@ -21,12 +21,12 @@ use crate::{Connection as _, Isolation};
 /// Fails the statements that start with a word: with a code, or else by losing the connection.
 struct FailingWire(&'static str, Option<&'static str>);
 
-impl Wire for FailingWire {
+impl SqlConnection for FailingWire {
     fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
         let result = match self.1 {
             _ if !sql.starts_with(self.0) => Ok(Rows::default()),
-            Some(code) => Err(SqlError::server(code, b"scripted")),
-            None => Err(broken("cut")),
+            Some(code) => Err(SqlError::from_server(code, b"scripted")),
+            None => Err(broken_connection_error("cut")),
         };
         Box::pin(async { result })
     }
@@ -35,7 +35,7 @@ impl Wire for FailingWire {
 /// Never responds to the statements that start with a word.
 struct HangingWire(&'static str);
 
-impl Wire for HangingWire {
+impl SqlConnection for HangingWire {
     fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
         match sql.starts_with(self.0) {
             true => Box::pin(std::future::pending()),
@@ -44,11 +44,11 @@ impl Wire for HangingWire {
     }
 }
 
-fn session(dialect: &'static Dialect, wire: impl Wire + 'static) -> Session {
-    let plan = Plan {
+fn session(dialect: &'static Dialect, wire: impl SqlConnection + 'static) -> Session {
+    let plan = SessionPlan {
         workload: "set".to_owned(),
         level: Isolation::Serializable,
-        promise: Promise::Serializable,
+        promise: PromisedConsistency::Serializable,
         tables: vec!["t".to_owned()],
         range_tables: Vec::new(),
         features: Vec::new(),
@@ -89,7 +89,7 @@ async fn outcome(dialect: &'static Dialect, wire: FailingWire) -> (bool, String)
 }
 
 #[tokio::test]
-async fn only_listed_errors_of_a_commit_are_definite() {
+async fn only_known_commit_errors_are_definite() {
     for (dialect, definite, indeterminate) in [
         (
             &postgres::DIALECT,
@@ -126,21 +126,21 @@ fn stream_with_response(bytes: &[u8]) -> Stream {
 
 #[tokio::test]
 async fn a_commit_that_postgresql_rolled_back_is_an_error() {
-    let mut wire = postgres::wire::PostgresWire::new(stream_with_response(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
+    let mut wire = postgres::wire::PostgresConnection::new(stream_with_response(b"C\0\0\0\x0dROLLBACK\0Z\0\0\0\x05I"));
     assert!(wire.query("COMMIT").await.unwrap_err().is_one_of(&["25P02"]));
 }
 
 #[tokio::test]
 async fn corrupt_response_never_panics_and_truncated_response_fails() {
-    type Open = fn(Stream) -> Box<dyn Wire>;
+    type Open = fn(Stream) -> Box<dyn SqlConnection>;
     let cases: [(&[u8], Open); 2] = [
         (
             b"D\0\0\0\x11\0\x02\0\0\0\x031,2\xff\xff\xff\xffC\0\0\0\x0dSELECT 1\0Z\0\0\0\x05I",
-            |stream| Box::new(postgres::wire::PostgresWire::new(stream)),
+            |stream| Box::new(postgres::wire::PostgresConnection::new(stream)),
         ),
         (
             b"\x01\0\0\x01\x02\x01\0\0\x02a\x01\0\0\x03b\x01\0\0\x04\xfe\x05\0\0\x05\x031,2\xfb\x01\0\0\x06\xfe",
-            |stream| Box::new(mysql::wire::MysqlWire::new(stream)),
+            |stream| Box::new(mysql::wire::MysqlConnection::new(stream)),
         ),
     ];
     let mut rng = ChaCha8Rng::seed_from_u64(1);

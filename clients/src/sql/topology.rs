@@ -5,7 +5,7 @@
 
 use super::dialect::Dialect;
 use super::settings::PRIMARY;
-use super::wire::{SqlError, Wire, try_query};
+use super::wire::{SqlConnection, SqlError, try_query};
 use crate::{ClientError, Url};
 
 /// The part that a server has in replication.
@@ -14,7 +14,7 @@ use crate::{ClientError, Url};
     not(all(feature = "postgres", feature = "mysql")),
     expect(dead_code, reason = "each dialect has only some")
 )]
-pub(super) enum Role {
+pub(super) enum ReplicationRole {
     /// It replicates from no other server.
     Source,
     /// It shows no sign of being a replica, but its replication status cannot be read.
@@ -27,8 +27,8 @@ pub(super) enum Role {
     Subscriber,
 }
 
-impl Role {
-    pub async fn read(dialect: &Dialect, wire: &mut dyn Wire) -> Result<Self, SqlError> {
+impl ReplicationRole {
+    pub async fn query_server(dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<Self, SqlError> {
         match is_read_only(dialect, wire).await? {
             true => Ok(Self::ReadOnly),
             false => (dialect.writable_role)(wire).await,
@@ -41,9 +41,9 @@ impl Role {
 }
 
 /// Returns true if a server accepts no writes. One that does not understand the query accepts them.
-async fn is_read_only(dialect: &Dialect, wire: &mut dyn Wire) -> Result<bool, SqlError> {
+async fn is_read_only(dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
     let rows = try_query(wire, dialect.is_read_only).await?;
-    Ok(rows.is_some_and(|rows| !matches!(rows.value(), "f" | "false" | "0" | "OFF")))
+    Ok(rows.is_some_and(|rows| !matches!(rows.first_value(), "f" | "false" | "0" | "OFF")))
 }
 
 /// The condition for writing to a server. It is checked for each new connection, because a failover changes roles.
@@ -59,11 +59,11 @@ pub(super) enum WriteRule {
 
 impl WriteRule {
     /// Returns true if the run may write to the server now.
-    pub async fn allows(self, dialect: &Dialect, wire: &mut dyn Wire) -> Result<bool, SqlError> {
+    pub async fn allows_writes(self, dialect: &Dialect, wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
         Ok(match self {
             Self::UnlessReadOnly => !is_read_only(dialect, wire).await?,
-            Self::UnlessReplica => Role::read(dialect, wire).await?.may_be_primary(),
-            Self::IfPromoted => Role::read(dialect, wire).await? == Role::Source,
+            Self::UnlessReplica => ReplicationRole::query_server(dialect, wire).await?.may_be_primary(),
+            Self::IfPromoted => ReplicationRole::query_server(dialect, wire).await? == ReplicationRole::Source,
             Self::Never => false,
         })
     }
@@ -72,7 +72,7 @@ impl WriteRule {
 /// A server that was running before the run.
 pub(super) struct Server<'a> {
     pub url: &'a Url,
-    pub role: Role,
+    pub role: ReplicationRole,
     /// The result of [`Dialect::write_group`].
     pub write_group: Option<String>,
     pub is_declared_primary: bool,
@@ -118,9 +118,9 @@ pub(super) fn write_rules(servers: &[Server<'_>]) -> Result<Vec<WriteRule>, Topo
     let primary = choose_primary(servers)?;
     let rules = servers.iter().map(|server| match server.role {
         _ if server.is_declared_primary => Ok(WriteRule::UnlessReadOnly),
-        Role::ReadOnly => Ok(WriteRule::UnlessReplica),
-        Role::WritableReplica => Ok(WriteRule::IfPromoted),
-        Role::Subscriber => Err(TopologyError::Subscriber(server.url.clone().into())),
+        ReplicationRole::ReadOnly => Ok(WriteRule::UnlessReplica),
+        ReplicationRole::WritableReplica => Ok(WriteRule::IfPromoted),
+        ReplicationRole::Subscriber => Err(TopologyError::Subscriber(server.url.clone().into())),
         _ if server.shares_writes_with(primary) => Ok(WriteRule::UnlessReplica),
         _ => Ok(WriteRule::Never),
     });
@@ -129,7 +129,7 @@ pub(super) fn write_rules(servers: &[Server<'_>]) -> Result<Vec<WriteRule>, Topo
 
 /// Returns a primary. The order of the URLs is no evidence, since a replica may come first.
 fn choose_primary<'a>(servers: &'a [Server<'a>]) -> Result<&'a Server<'a>, TopologyError> {
-    let writable = || servers.iter().filter(|server| server.role != Role::ReadOnly);
+    let writable = || servers.iter().filter(|server| server.role != ReplicationRole::ReadOnly);
     if let Some(declared) = writable().find(|server| server.is_declared_primary) {
         return Ok(declared);
     }
@@ -155,12 +155,15 @@ fn choose_primary<'a>(servers: &'a [Server<'a>]) -> Result<&'a Server<'a>, Topol
 
 #[cfg(all(test, feature = "postgres", feature = "mysql"))]
 mod tests {
-    use super::Role::{ReadOnly, Source, Unknown, WritableReplica};
+    use super::ReplicationRole::{ReadOnly, Source, Unknown, WritableReplica};
     use super::WriteRule::{IfPromoted, Never, UnlessReadOnly, UnlessReplica};
     use super::*;
 
     /// Returns the rules for servers with these roles and write groups, of which the `declared` ones are primaries.
-    fn rules(servers: &[(Role, Option<&str>)], declared: &[usize]) -> Result<Vec<WriteRule>, TopologyError> {
+    fn write_rules_for_roles(
+        servers: &[(ReplicationRole, Option<&str>)],
+        declared: &[usize],
+    ) -> Result<Vec<WriteRule>, TopologyError> {
         let url = "mysql://host/test".parse().unwrap();
         let servers = servers.iter().enumerate().map(|(index, (role, group))| Server {
             url: &url,
@@ -172,26 +175,41 @@ mod tests {
     }
 
     #[test]
-    fn second_primary_needs_same_write_group() {
+    fn multiple_primaries_must_share_cluster_or_be_declared() {
         let cluster = [(Unknown, Some("a")); 2];
-        assert_eq!(rules(&cluster, &[]).unwrap(), [UnlessReplica; 2]);
+        assert_eq!(write_rules_for_roles(&cluster, &[]).unwrap(), [UnlessReplica; 2]);
 
         for unrelated in [[(Unknown, None); 2], [(Source, Some("a")), (Source, Some("b"))]] {
-            assert!(matches!(rules(&unrelated, &[]), Err(TopologyError::Ambiguous(..))));
-            assert_eq!(rules(&unrelated, &[1]).unwrap(), [Never, UnlessReadOnly]);
-            assert_eq!(rules(&unrelated, &[0, 1]).unwrap(), [UnlessReadOnly; 2]);
+            assert!(matches!(
+                write_rules_for_roles(&unrelated, &[]),
+                Err(TopologyError::Ambiguous(..))
+            ));
+            assert_eq!(
+                write_rules_for_roles(&unrelated, &[1]).unwrap(),
+                [Never, UnlessReadOnly]
+            );
+            assert_eq!(write_rules_for_roles(&unrelated, &[0, 1]).unwrap(), [UnlessReadOnly; 2]);
         }
     }
 
     #[test]
-    fn cluster_with_replicating_member_is_replica() {
+    fn cluster_is_replica_if_any_member_replicates_from_outside() {
         let servers = [(Source, Some("a")), (WritableReplica, Some("a")), (Unknown, None)];
-        assert_eq!(rules(&servers, &[]).unwrap(), [Never, IfPromoted, UnlessReplica]);
-        assert!(matches!(rules(&servers[..2], &[]), Err(TopologyError::OnlyReplicas(_))));
+        assert_eq!(
+            write_rules_for_roles(&servers, &[]).unwrap(),
+            [Never, IfPromoted, UnlessReplica]
+        );
+        assert!(matches!(
+            write_rules_for_roles(&servers[..2], &[]),
+            Err(TopologyError::OnlyReplicas(_))
+        ));
     }
 
     #[test]
-    fn declaration_does_not_override_read_only() {
-        assert!(matches!(rules(&[(ReadOnly, None)], &[0]), Err(TopologyError::ReadOnly)));
+    fn rejects_read_only_server_declared_as_primary() {
+        assert!(matches!(
+            write_rules_for_roles(&[(ReadOnly, None)], &[0]),
+            Err(TopologyError::ReadOnly)
+        ));
     }
 }

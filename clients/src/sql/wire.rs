@@ -30,17 +30,17 @@ pub(super) trait Login: Send + Sync {
     }
 
     /// Connects and authenticates, within a time limit.
-    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn Wire>, SqlError>>;
+    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn SqlConnection>, SqlError>>;
 }
 
 /// An authenticated connection.
-pub(super) trait Wire: Send {
+pub(super) trait SqlConnection: Send {
     /// Sends a statement once, and reads its whole response.
     fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>>;
 }
 
 /// Sends a statement that the server may reject, in which case the result is `None`.
-pub(super) async fn try_query(wire: &mut dyn Wire, sql: &str) -> Result<Option<Rows>, SqlError> {
+pub(super) async fn try_query(wire: &mut dyn SqlConnection, sql: &str) -> Result<Option<Rows>, SqlError> {
     match wire.query(sql).await {
         Ok(rows) => Ok(Some(rows)),
         Err(SqlError::Server { .. }) => Ok(None),
@@ -59,7 +59,7 @@ pub(super) struct Rows {
 
 impl Rows {
     /// Returns the first value of the first row, or an empty text.
-    pub fn value(&self) -> &str {
+    pub fn first_value(&self) -> &str {
         self.rows.first().and_then(|row| row.first()).map_or("", String::as_str)
     }
 }
@@ -76,10 +76,10 @@ pub(super) enum SqlError {
 }
 
 impl SqlError {
-    pub fn server(code: impl fmt::Display, message: &[u8]) -> Self {
+    pub fn from_server(code: impl fmt::Display, message: &[u8]) -> Self {
         Self::Server {
-            code: printable(&code.to_string()),
-            message: printable(&String::from_utf8_lossy(message)),
+            code: sanitize_server_text(&code.to_string()),
+            message: sanitize_server_text(&String::from_utf8_lossy(message)),
         }
     }
 
@@ -90,29 +90,29 @@ impl SqlError {
 }
 
 /// Returns the error for a connection that cannot continue.
-pub(super) fn broken(reason: impl Into<String>) -> SqlError {
+pub(super) fn broken_connection_error(reason: impl Into<String>) -> SqlError {
     io::Error::other(reason.into()).into()
 }
 
 /// Returns the error for a message that the protocol does not allow.
-pub(super) fn malformed() -> SqlError {
-    broken("the server sent an invalid message; does it use another protocol?")
+pub(super) fn malformed_message_error() -> SqlError {
+    broken_connection_error("the server sent an invalid message; does it use another protocol?")
 }
 
 /// Shortens a text from the server, and removes its control characters.
-pub(super) fn printable(text: &str) -> String {
+pub(super) fn sanitize_server_text(text: &str) -> String {
     let chars = text.chars().map(|c| if c.is_control() { ' ' } else { c });
     chars.take(TEXT_CHARS_MAX).collect()
 }
 
 /// Returns the error for a server that does not have the TLS that the user requires.
-pub(super) fn lacks_tls() -> SqlError {
-    broken("the server does not offer TLS")
+pub(super) fn tls_unsupported_error() -> SqlError {
+    broken_connection_error("the server does not offer TLS")
 }
 
 /// Sends the last message of a connection, if that is possible without waiting. A server logs an error for each
 /// connection that ends without it.
-pub(super) fn say_goodbye(stream: &mut impl Io, message: &[u8]) {
+pub(super) fn try_send_terminate(stream: &mut impl Io, message: &[u8]) {
     let sending = async {
         stream.write_all(message).await?;
         stream.flush().await

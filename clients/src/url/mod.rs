@@ -8,7 +8,7 @@ use std::fmt;
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, utf8_percent_encode};
 
-pub(crate) use self::parse::{is_go_dsn, keyword_value};
+pub(crate) use self::parse::{is_go_dsn, split_keyword_value};
 use crate::redact::has_secret;
 
 /// A parameter is secret if its name contains one of these words.
@@ -71,7 +71,7 @@ pub struct Url {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UrlError {
     /// The scheme is missing or unknown.
-    #[error("the URL must start with {}", schemes())]
+    #[error("the URL must start with {}", format_supported_schemes())]
     Scheme,
     /// The host or the port is invalid.
     #[error("the URL must have a host name or an IP address, and a port from 1 to 65535")]
@@ -87,7 +87,7 @@ pub enum UrlError {
     Parameter(String),
 }
 
-fn schemes() -> String {
+fn format_supported_schemes() -> String {
     let schemes: Vec<String> = crate::APIS.iter().map(|api| format!("{}://", api.schemes[0])).collect();
     schemes.join(" or ")
 }
@@ -111,13 +111,15 @@ impl Url {
     pub fn accept_only(&self, names: &[&str]) -> Result<(), UrlError> {
         let is_known = |own: &str| names.iter().any(|name| is_same_name(own, name));
         match self.parameters().position(|(own, _)| !is_known(own)) {
-            Some(index) => Err(self.unknown_parameter(index, &format!("the known ones are {}", names.join(", ")))),
+            Some(index) => {
+                Err(self.unknown_parameter_error(index, &format!("the known ones are {}", names.join(", "))))
+            }
             None => Ok(()),
         }
     }
 
     /// Returns the error for the parameter at `index`.
-    pub(crate) fn unknown_parameter(&self, index: usize, remedy: &str) -> UrlError {
+    pub(crate) fn unknown_parameter_error(&self, index: usize, remedy: &str) -> UrlError {
         // A password with an unencoded `&` or space looks like two parameters.
         let follows_secret = index > 0 && is_secret_parameter(&self.parameters[index - 1].0);
         UrlError::Parameter(match follows_secret {

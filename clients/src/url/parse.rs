@@ -45,7 +45,7 @@ impl FromStr for Url {
 }
 
 impl Url {
-    fn empty(full_scheme: &str) -> Self {
+    fn from_scheme(full_scheme: &str) -> Self {
         let scheme = full_scheme.strip_prefix("jdbc:").unwrap_or(full_scheme);
         Self {
             scheme: scheme.split('+').next().unwrap_or(scheme).to_owned(),
@@ -90,14 +90,14 @@ impl Url {
     }
 
     /// Sets the path and the parameters from `/path?query`.
-    fn set_location(&mut self, location: &str) -> Result<(), UrlError> {
+    fn set_path_and_query(&mut self, location: &str) -> Result<(), UrlError> {
         let (path, query) = location.split_once('?').unwrap_or((location, ""));
         // An `@` may end a password that contains `/` or `?`. After a wrong separator, a password would be printed as a
         // part of the path or of another parameter.
         if path.contains(['@', '#']) || has_secret_parameter(path) {
             return Err(UrlError::Encoding);
         }
-        self.path = decode(path.strip_prefix('/').unwrap_or(path))?;
+        self.path = percent_decode_text(path.strip_prefix('/').unwrap_or(path))?;
 
         for pair in query.split('&').filter(|pair| !pair.is_empty()) {
             // JDBC allows this one without a value.
@@ -113,10 +113,10 @@ impl Url {
 
             // JDBC decodes its parameters like those of a form.
             let value = match self.full_scheme.starts_with("jdbc:") {
-                true => decode(&value.replace('+', " "))?,
-                false => decode(value)?,
+                true => percent_decode_text(&value.replace('+', " "))?,
+                false => percent_decode_text(value)?,
             };
-            self.add_parameter(&decode(name)?, value);
+            self.add_parameter(&percent_decode_text(name)?, value);
         }
         Ok(())
     }
@@ -135,21 +135,21 @@ fn allows_at_sign(name: &str) -> bool {
     MAY_HAVE_AT_SIGN.contains(&name) || is_secret_parameter(name)
 }
 
-fn decode(text: &str) -> Result<String, UrlError> {
+fn percent_decode_text(text: &str) -> Result<String, UrlError> {
     let decoded = percent_decode_str(text).decode_utf8().ok();
     let decoded = decoded.filter(|text| !text.contains('\0'));
     decoded.map(String::from).ok_or(UrlError::Encoding)
 }
 
 fn parse_url(scheme: &str, rest: &str) -> Result<Url, UrlError> {
-    let mut url = Url::empty(scheme);
+    let mut url = Url::from_scheme(scheme);
     let (login, rest) = split_login(rest);
     let (user, password) = login.split_once(':').unwrap_or((login, ""));
     // These are typing mistakes for the colon, or parameters that precede an unencoded `@`.
     if user.contains([';', '?', '#']) {
         return Err(UrlError::Encoding);
     }
-    url.set_login(decode(user)?, decode(password)?);
+    url.set_login(percent_decode_text(user)?, percent_decode_text(password)?);
 
     let (address, location) = match split_parenthesized(rest) {
         Some(parts) => parts,
@@ -157,7 +157,7 @@ fn parse_url(scheme: &str, rest: &str) -> Result<Url, UrlError> {
     };
     // The location comes second, but its error explains a password that has a slash.
     let result = url.set_address(address);
-    url.set_location(location)?;
+    url.set_path_and_query(location)?;
     result.map(|()| url)
 }
 
@@ -192,7 +192,7 @@ fn parse_address(text: &str) -> Result<(String, Option<u16>), UrlError> {
         Some(bracketed) => bracketed.split_once(']').ok_or(UrlError::Address)?,
         None => text.split_at(text.find(':').unwrap_or(text.len())),
     };
-    let host = decode(host)?;
+    let host = percent_decode_text(host)?;
     if !is_host_name(&host) && !host.starts_with(['/', '@']) {
         return Err(UrlError::Address);
     }
@@ -236,10 +236,10 @@ fn parse_go_dsn(text: &str) -> Result<Url, UrlError> {
         return Err(UrlError::Encoding);
     }
 
-    let mut url = Url::empty("mysql");
+    let mut url = Url::from_scheme("mysql");
     url.set_login(user.to_owned(), password.to_owned());
     url.set_address(if address.is_empty() { "127.0.0.1:3306" } else { address })?;
-    url.set_location(location)?;
+    url.set_path_and_query(location)?;
     Ok(url)
 }
 
@@ -248,25 +248,25 @@ fn starts_with_keyword(text: &str) -> bool {
     !keyword.is_empty() && keyword.chars().all(|c| c.is_ascii_alphabetic() || c == '_')
 }
 
-fn malformed_keywords() -> UrlError {
+fn malformed_keywords_error() -> UrlError {
     let remedy = "expected keyword=value pairs that are separated by spaces; put a value with spaces in single quotes";
     UrlError::Parameter(format!("or a malformed one: {remedy}"))
 }
 
 fn parse_keywords(mut text: &str) -> Result<Url, UrlError> {
-    let mut url = Url::empty("postgres");
+    let mut url = Url::from_scheme("postgres");
     while !text.is_empty() {
         let pair = text.split_once('=').filter(|_| starts_with_keyword(text));
-        let (keyword, rest) = pair.ok_or_else(malformed_keywords)?;
+        let (keyword, rest) = pair.ok_or_else(malformed_keywords_error)?;
         let keyword = keyword.trim_end();
-        let (value, rest) = keyword_value(rest).ok_or_else(malformed_keywords)?;
+        let (value, rest) = split_keyword_value(rest).ok_or_else(malformed_keywords_error)?;
         text = rest.trim_start();
 
         // After an empty value, or .NET's semicolons, a password would be printed as a part of this value.
         let has_other_pairs =
             has_secret(&value) || has_secret_parameter(&value) || value.contains(';') && value.contains('=');
         if has_other_pairs && !is_secret_parameter(keyword) {
-            return Err(malformed_keywords());
+            return Err(malformed_keywords_error());
         }
 
         // A later value replaces an earlier one, and a parameter takes precedence over a field.
@@ -283,7 +283,7 @@ fn parse_keywords(mut text: &str) -> Result<Url, UrlError> {
 }
 
 /// Splits the text after the `=` of a keyword into its value and the rest. Returns `None` if a quote is not closed.
-pub(crate) fn keyword_value(text: &str) -> Option<(String, &str)> {
+pub(crate) fn split_keyword_value(text: &str) -> Option<(String, &str)> {
     let text = text.trim_ascii_start();
     let is_quoted = text.starts_with('\'');
     let mut chars = text[usize::from(is_quoted)..].chars();

@@ -62,7 +62,7 @@ impl ReportingNode<'_> {
                 term,
                 chain,
                 under,
-            } => match self.facts.chain(to, term) {
+            } => match self.facts.chain_hash(to, term) {
                 Some(known) if known != chain => Err(Mismatch::LogsDiverge { index: to, term }),
                 _ => self.explain_persist(from, to, term, under),
             },
@@ -92,8 +92,8 @@ impl ReportingNode<'_> {
         }
     }
 
-    fn name(&self, member: MemberId) -> String {
-        self.facts.name(member)
+    fn member_name(&self, member: MemberId) -> String {
+        self.facts.member_name(member)
     }
 
     fn explain_boot(
@@ -121,7 +121,7 @@ impl ReportingNode<'_> {
             });
             if !keeps {
                 return Err(Mismatch::VoteLost {
-                    candidate: self.name(previous.voted_for),
+                    candidate: self.member_name(previous.voted_for),
                     term: previous.term,
                 });
             }
@@ -156,7 +156,7 @@ impl ReportingNode<'_> {
             let supersedes = previous.term < term
                 || previous.term == term && !previous.committed && (is_established || previous.voted_for == candidate);
             if !supersedes {
-                let name = self.name(previous.voted_for);
+                let name = self.member_name(previous.voted_for);
                 return Err(if previous.committed {
                     Mismatch::AlreadyFollowed {
                         name,
@@ -175,12 +175,12 @@ impl ReportingNode<'_> {
             let gap = facts.possible_gap(candidate, term, by);
             gap.map(|gap| explained_by_gap((candidate, gap), action))
         };
-        let name = self.name(candidate);
+        let name = self.member_name(candidate);
         if is_established {
             return match facts.leader(term, by) {
                 Some(leader) if leader == candidate => Ok(Explanation::By(Action::Follow)),
                 Some(leader) => Err(Mismatch::OtherLeader {
-                    name: self.name(leader),
+                    name: self.member_name(leader),
                     term,
                 }),
                 None => perhaps(Action::Follow).ok_or(Mismatch::FollowedNonLeader { name, term }),
@@ -223,7 +223,7 @@ impl ReportingNode<'_> {
             return Err(Mismatch::NotCandidate { term });
         }
 
-        let voted = |voter| voter == node.member || facts.voted(term, node.member, voter, by);
+        let voted = |voter| voter == node.member || facts.has_voted(term, node.member, voter, by);
         if node
             .possible_configurations()
             .any(|configuration| configuration.is_quorum(voted))
@@ -258,7 +258,7 @@ impl ReportingNode<'_> {
         let voters = configuration.voters.iter().flatten().copied();
         let mut names: Vec<String> = voters
             .filter(|voter| did(*voter))
-            .map(|voter| self.name(voter))
+            .map(|voter| self.member_name(voter))
             .collect();
         names.sort();
         names.dedup();
@@ -406,7 +406,9 @@ impl ReportingNode<'_> {
     fn may_have_reached_quorum(&self, index: LogIndex, term: Term) -> bool {
         let Self { node, facts, by, .. } = *self;
         let leads = node.term();
-        let Some(first) = facts.first(leads) else { return false };
+        let Some(first) = facts.first_index_of_term(leads) else {
+            return false;
+        };
         let held = |voter| facts.was_durable_on(voter, leads, first.max(index), by);
         let has_it = facts.term_in_leader_log(leads, index).is_none_or(|sent| sent == term);
         has_it

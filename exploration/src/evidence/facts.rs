@@ -140,7 +140,7 @@ impl ReportedFacts {
 
     /// Records the end of an incarnation, whose last events may be missing. `next` is the term in which the node
     /// continued.
-    pub fn end(&mut self, node: &Node, at: u64, next: Option<Term>) {
+    pub fn record_incarnation_end(&mut self, node: &Node, at: u64, next: Option<Term>) {
         self.lost.push(LostTail {
             member: node.member,
             since: at,
@@ -166,7 +166,7 @@ impl ReportedFacts {
     }
 
     /// Returns the name of a member for display.
-    pub fn name(&self, member: MemberId) -> String {
+    pub fn member_name(&self, member: MemberId) -> String {
         match self.names.get(&member) {
             Some(node) => node.to_string(),
             None => format!("member {member}"),
@@ -180,7 +180,7 @@ impl ReportedFacts {
     }
 
     /// Returns true if a member voted for a candidate.
-    pub fn voted(&self, term: Term, candidate: MemberId, voter: MemberId, by: u64) -> bool {
+    pub fn has_voted(&self, term: Term, candidate: MemberId, voter: MemberId, by: u64) -> bool {
         let votes = self
             .votes
             .get(&(term, candidate))
@@ -206,7 +206,7 @@ impl ReportedFacts {
     }
 
     /// Returns the index of the entry with which the leader of a term began.
-    pub fn first(&self, leads: Term) -> Option<LogIndex> {
+    pub fn first_index_of_term(&self, leads: Term) -> Option<LogIndex> {
         Some(self.led.get(&leads)?.log.as_ref()?.next())
     }
 
@@ -228,7 +228,7 @@ impl ReportedFacts {
     }
 
     /// Returns the hash of the log up to an entry, as a node reported it.
-    pub fn chain(&self, index: LogIndex, term: Term) -> Option<Chain> {
+    pub fn chain_hash(&self, index: LogIndex, term: Term) -> Option<Chain> {
         self.chains.get(&(index, term)).copied()
     }
 

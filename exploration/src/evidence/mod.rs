@@ -109,7 +109,7 @@ impl Validator {
                 by: at_ns,
                 incarnation,
             };
-            self.validated.check(&said, node, *number, at_ns, stamped);
+            self.validated.check_event(&said, node, *number, at_ns, stamped);
         }
         self.facts.record_event(known, at_ns, stamped);
         known.observe(stamped);
@@ -124,7 +124,7 @@ impl Validator {
 
 impl ValidationResult {
     /// Explains event `place` of a node's incarnation.
-    fn check(&mut self, said: &ReportingNode<'_>, node: NodeId, place: u64, at_ns: u64, stamped: &Stamped) {
+    fn check_event(&mut self, said: &ReportingNode<'_>, node: NodeId, place: u64, at_ns: u64, stamped: &Stamped) {
         self.events += 1;
         match said.explain(stamped) {
             Ok(Explanation::By(action)) => *self.actions.entry(action).or_default() += 1,
@@ -160,7 +160,7 @@ const UNFLUSHED_MAX: u64 = 1_000_000_000;
 pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> ValidationResult {
     let mut facts = ReportedFacts::default();
     let mut known = Node::default();
-    let mut ends = EvidenceEnds::default();
+    let mut ends = IncarnationEnds::default();
     for (index, (node, _, events)) in incarnations.iter().enumerate() {
         for stamped in *events {
             facts.record_event(&known, stamped.time_ns, stamped);
@@ -173,8 +173,8 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validatio
             _ => None,
         });
         let ended = events.last().map_or(0, |last| last.time_ns);
-        facts.end(&known, ended, resumed.map(Option::unwrap_or_default));
-        ends.add(*node, &known, ended, next);
+        facts.record_incarnation_end(&known, ended, resumed.map(Option::unwrap_or_default));
+        ends.record_end(*node, &known, ended, next);
         if next.is_none() {
             known = Node::default();
         }
@@ -196,7 +196,7 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validatio
                 by: stamped.time_ns.saturating_add(CLOCK_SKEW_MAX),
                 incarnation: *incarnation,
             };
-            validated.check(&said, *node, number, stamped.time_ns, stamped);
+            validated.check_event(&said, *node, number, stamped.time_ns, stamped);
             known.observe(stamped);
         }
     }
@@ -205,7 +205,7 @@ pub fn validate(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> Validatio
 
 /// Ends of the evidence of all incarnations.
 #[derive(Default)]
-struct EvidenceEnds {
+struct IncarnationEnds {
     /// Incarnations that were followed by another one: node, member, time of the end, and time and last entry at the
     /// start of the next one.
     crashed: Vec<(NodeId, MemberId, u64, (u64, Position))>,
@@ -215,8 +215,8 @@ struct EvidenceEnds {
     configuration: Option<(LogIndex, Configuration)>,
 }
 
-impl EvidenceEnds {
-    fn add(&mut self, node: NodeId, known: &Node, at: u64, next: Option<&[Stamped]>) {
+impl IncarnationEnds {
+    fn record_end(&mut self, node: NodeId, known: &Node, at: u64, next: Option<&[Stamped]>) {
         match next.and_then(|events| Some(&events.first()?.evidence)) {
             Some(Evidence::Boot {
                 member,
@@ -265,7 +265,7 @@ fn describe_event(evidence: &Evidence, facts: &ReportedFacts) -> String {
         Evidence::Boot { vote, last, .. } => {
             let vote = vote.map_or_else(
                 || "no vote".to_owned(),
-                |vote| format!("a vote for {} in term {}", facts.name(vote.voted_for), vote.term),
+                |vote| format!("a vote for {} in term {}", facts.member_name(vote.voted_for), vote.term),
             );
             let last = last.map_or_else(
                 || "no log".to_owned(),
@@ -277,8 +277,10 @@ fn describe_event(evidence: &Evidence, facts: &ReportedFacts) -> String {
             term,
             voted_for,
             committed: true,
-        } => format!("{} is the leader of term {term}", facts.name(*voted_for)),
-        Evidence::Vote { term, voted_for, .. } => format!("it voted for {} in term {term}", facts.name(*voted_for)),
+        } => format!("{} is the leader of term {term}", facts.member_name(*voted_for)),
+        Evidence::Vote { term, voted_for, .. } => {
+            format!("it voted for {} in term {term}", facts.member_name(*voted_for))
+        }
         Evidence::Persist { from, to, term, .. } if from == to => format!("entry {to} of term {term} is durable"),
         Evidence::Persist { from, to, term, .. } => format!("entries {from} to {to} of term {term} are durable"),
         Evidence::Truncate { after: Some(after) } => format!("it truncated its log after entry {after}"),

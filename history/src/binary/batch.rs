@@ -1,7 +1,7 @@
 //! Events that are read together into reused memory.
 
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, completion_event};
-use crate::flat::{Span, Store};
+use crate::flat::{FlatValueStore, Span};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::value::Value;
 use crate::view::{CompletionView, EventView, InvocationView, ValueView};
@@ -13,7 +13,7 @@ use crate::view::{CompletionView, EventView, InvocationView, ValueView};
 pub struct Batch {
     pub(super) heads: Vec<EventHeader>,
     /// Inputs and outputs of the events, and all strings.
-    pub(super) store: Store,
+    pub(super) store: FlatValueStore,
     /// Fields of completions besides their outputs; only for completions that have any.
     pub(super) extras: Vec<CompletionDetails>,
     /// Events that are not part of an operation.
@@ -119,16 +119,16 @@ impl Batch {
                 }
                 EventHeader::Other(_) => ValueView::Null,
             };
-            (self.event_with(head, |_| Value::Null), value)
+            (self.to_event_with_value(head, |_| Value::Null), value)
         })
     }
 
     /// Returns an owned copy of an event.
-    pub(super) fn event(&self, head: &EventHeader) -> Event {
-        self.event_with(head, |index| self.store.view(index).to_value())
+    pub(super) fn to_event(&self, head: &EventHeader) -> Event {
+        self.to_event_with_value(head, |index| self.store.view(index).to_value())
     }
 
-    fn event_with(&self, head: &EventHeader, value: impl Fn(u32) -> Value) -> Event {
+    fn to_event_with_value(&self, head: &EventHeader, value: impl Fn(u32) -> Value) -> Event {
         let text = |text: Span| text.as_str(&self.store.texts).to_owned();
         match *head {
             EventHeader::Invoke {

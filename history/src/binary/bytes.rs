@@ -82,7 +82,7 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads `count` bytes.
-    pub fn take(&mut self, count: u64) -> &'a [u8] {
+    pub fn read_bytes(&mut self, count: u64) -> &'a [u8] {
         let taken = usize::try_from(count)
             .ok()
             .and_then(|count| self.rest.split_at_checked(count));
@@ -186,6 +186,6 @@ mod tests {
         };
         assert_eq!(wrong(&[0x80], |cursor| cursor.read_varint() == 0), 0);
         assert_eq!(wrong(&[0xff; 11], |cursor| cursor.read_varint() == 0), 1);
-        assert_eq!(wrong(&[1, 2], |cursor| cursor.take(u64::MAX).is_empty()), 2);
+        assert_eq!(wrong(&[1, 2], |cursor| cursor.read_bytes(u64::MAX).is_empty()), 2);
     }
 }

@@ -12,7 +12,7 @@ use super::{
     NAMED_TEXT_BYTES_MAX, VERSION, block, has, kind, tag,
 };
 use crate::event::{CauseCode, Ending, Event};
-use crate::flat::{Node, Span};
+use crate::flat::{Span, ValueNode};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
 use crate::jsonl::{Header, LINE_BYTES_MAX};
 use crate::record::Record as _;
@@ -173,7 +173,7 @@ impl Reader {
     /// Returns the next event; `None` at the end.
     pub fn next_event(&mut self) -> Result<Option<Event>, BinaryError> {
         let next = self.next_event_header()?;
-        Ok(next.map(|head| self.batch.event(&head)))
+        Ok(next.map(|head| self.batch.to_event(&head)))
     }
 
     /// Returns a view of the next event, which is several times as fast; `None` at the end.
@@ -445,7 +445,7 @@ impl Decoder<'_> {
 
     fn decode_json_event(&mut self) -> Result<EventHeader, DecodeError> {
         let length = self.cursor.read_varint();
-        let json = self.cursor.take(length);
+        let json = self.cursor.read_bytes(length);
         if let Some((what, _)) = self.cursor.first_error() {
             return Err(DecodeError::Malformed(what));
         }
@@ -498,7 +498,7 @@ impl Decoder<'_> {
         let number = self.cursor.read_varint();
         if number == 0 {
             let mut id = [0; 8];
-            let bytes = self.cursor.take(8);
+            let bytes = self.cursor.read_bytes(8);
             id[..bytes.len()].copy_from_slice(bytes);
             let id = u64::from_le_bytes(id);
             if self.tables.members.len() < NAMED_MEMBERS_MAX {
@@ -541,7 +541,7 @@ impl Decoder<'_> {
     #[cold]
     fn decode_new_text(&mut self) -> Span {
         let length = self.cursor.read_varint();
-        let bytes = self.cursor.take(length);
+        let bytes = self.cursor.read_bytes(length);
         let text = std::str::from_utf8(bytes).unwrap_or_else(|_| {
             self.cursor.record_error("expected a UTF-8 string");
             ""
@@ -566,7 +566,7 @@ impl Decoder<'_> {
         if is_there {
             self.decode_value(0);
         } else {
-            self.batch.store.nodes.push(Node::Null);
+            self.batch.store.nodes.push(ValueNode::Null);
         }
         begin
     }
@@ -575,12 +575,12 @@ impl Decoder<'_> {
     #[inline(always)]
     fn decode_value(&mut self, depth: usize) {
         let node = match self.cursor.read_byte() {
-            tag::NULL => Node::Null,
-            tag::FALSE => Node::Bool(false),
-            tag::TRUE => Node::Bool(true),
-            tag::INT => Node::Int(self.cursor.read_zigzag()),
-            tag::TEXT => Node::Text(self.decode_text()),
-            tag::LITERAL => Node::Literal(self.decode_text()),
+            tag::NULL => ValueNode::Null,
+            tag::FALSE => ValueNode::Bool(false),
+            tag::TRUE => ValueNode::Bool(true),
+            tag::INT => ValueNode::Int(self.cursor.read_zigzag()),
+            tag::TEXT => ValueNode::Text(self.decode_text()),
+            tag::LITERAL => ValueNode::Literal(self.decode_text()),
             tag @ (tag::LIST | tag::SET | tag::MAP) => return self.decode_collection(depth, tag),
             _ => return self.cursor.record_error("expected the start of a value"),
         };
@@ -596,14 +596,14 @@ impl Decoder<'_> {
             return self.cursor.record_error("a value exceeds the nesting limit");
         }
         let head = self.batch.store.nodes.len();
-        self.batch.store.nodes.push(Node::Null);
+        self.batch.store.nodes.push(ValueNode::Null);
         let mut last = None;
         // Long lists are mostly of small integers, which need no checks.
         let small = self
             .cursor
             .read_tagged_small_numbers(tag::INT, if is_map { 0 } else { count as usize });
         if !small.is_empty() {
-            let number = |[_, zigzag]: &[u8; 2]| Node::Int(i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1));
+            let number = |[_, zigzag]: &[u8; 2]| ValueNode::Int(i64::from(zigzag >> 1) ^ -i64::from(zigzag & 1));
             self.batch.store.nodes.extend(small.iter().map(number));
         }
         for _ in small.len()..count as usize {
@@ -614,7 +614,7 @@ impl Decoder<'_> {
                     self.cursor.record_error("expected sorted, unique map keys");
                 }
                 last = Some(name);
-                self.batch.store.nodes.push(Node::Text(name));
+                self.batch.store.nodes.push(ValueNode::Text(name));
             }
             self.decode_value(depth + 1);
             if self.cursor.first_error().is_some() {
@@ -624,9 +624,9 @@ impl Decoder<'_> {
         // At most two nodes per value, so the number fits.
         let nodes = (self.batch.store.nodes.len() - head - 1) as u32;
         self.batch.store.nodes[head] = match tag {
-            tag::MAP => Node::Map { count, nodes },
-            tag::SET => Node::Set { count, nodes },
-            _ => Node::List { count, nodes },
+            tag::MAP => ValueNode::Map { count, nodes },
+            tag::SET => ValueNode::Set { count, nodes },
+            _ => ValueNode::List { count, nodes },
         };
     }
 

@@ -18,7 +18,7 @@ use std::io::{self, Write};
 
 use crate::event::{Ending, Event, Phase};
 use crate::id::{NodeId, ProcessId, Seq};
-use crate::import::edn::quoted;
+use crate::import::edn::quote_string;
 use crate::import::reading::{LOG_FUNCTIONS, name_to_value};
 use crate::operation::{Operation, PairError, SESSION_FIELD, pair};
 use crate::text::{grouped, plural};
@@ -45,7 +45,7 @@ pub fn write(events: &[Event], key: Option<&str>, out: &mut impl Write) -> Resul
     if let Some(wanted) = key {
         let is_called = |operation: &Operation, name: &str| key_of(operation).and_then(Value::as_text) == Some(name);
         // A string that reads as another value, such as a number, is stored in quotes, which the caller may leave out.
-        let with_quotes = quoted(wanted);
+        let with_quotes = quote_string(wanted);
         let name = match operations.iter().any(|operation| is_called(operation, wanted)) {
             true => wanted,
             false => &with_quotes,
@@ -205,7 +205,7 @@ fn format_row(
         text.push_str(&format!(", :node \"{}\"", operation.node));
     }
     if let Some(cause) = operation.cause.as_ref().filter(|_| is_end) {
-        text.push_str(&format!(", :error {}", quoted(&cause.text)));
+        text.push_str(&format!(", :error {}", quote_string(&cause.text)));
     }
     text.push_str("}\n");
     out.write_all(text.as_bytes())
@@ -253,7 +253,7 @@ fn format_function(function: &str) -> String {
     if is_valid_keyword(function) {
         return format!(":{function}");
     }
-    quoted(function)
+    quote_string(function)
 }
 
 fn write_value(value: &Value, out: &mut String) {
@@ -261,7 +261,7 @@ fn write_value(value: &Value, out: &mut String) {
         Value::Null => out.push_str("nil"),
         Value::Bool(truth) => out.push_str(if *truth { "true" } else { "false" }),
         Value::Int(number) => out.push_str(&number.to_string()),
-        Value::Text(text) => out.push_str(&quoted(text)),
+        Value::Text(text) => out.push_str(&quote_string(text)),
         Value::Literal(text) => out.push_str(text),
         Value::List(list) => write_collection(["[", "]"], list, out),
         Value::Set(set) => write_collection(["#{", "}"], set, out),

@@ -62,7 +62,7 @@ impl FolderEffect {
         }
     }
 
-    pub(super) fn parameters(self) -> Option<String> {
+    pub(super) fn describe_parameters(self) -> Option<String> {
         match self {
             Self::Wiped => None,
             Self::Deleted { part } | Self::Restored { part } => Some(part.name().to_owned()),

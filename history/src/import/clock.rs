@@ -12,7 +12,7 @@ const NEVER: i64 = 1 << 62;
 
 /// Notation of a time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Clock {
+pub(super) enum TimeNotation {
     /// A whole number of nanoseconds, or of an unknown unit.
     #[default]
     Bare,
@@ -27,40 +27,40 @@ pub(super) enum Clock {
 pub(super) struct RecordedTime {
     /// Nanoseconds, or the number as written if its unit is unknown.
     pub ns: i64,
-    pub clock: Clock,
+    pub clock: TimeNotation,
 }
 
 impl RecordedTime {
     /// Returns true if this end time is a placeholder, because the operation never returned.
     pub fn is_unset_end(self, start: Self) -> bool {
-        let is_never = self.ns >= NEVER && !matches!(self.clock, Clock::Decimal(1..));
+        let is_never = self.ns >= NEVER && !matches!(self.clock, TimeNotation::Decimal(1..));
         is_never || self.ns <= 0 && start.ns >= 0 && self.ns < start.ns
     }
 
     /// Returns the largest scale that fits a number without a unit. `None` if it says nothing about the file's scale.
-    pub fn scale(self) -> Option<u8> {
+    pub fn largest_fitting_scale(self) -> Option<u8> {
         match self.clock {
-            Clock::Bare | Clock::Decimal(0) if self.ns >= NEVER => None,
-            Clock::Bare => Some(nanosecond_exponent(self.ns as f64)),
-            Clock::Decimal(scale) => Some(scale),
-            Clock::WithUnit => None,
+            TimeNotation::Bare | TimeNotation::Decimal(0) if self.ns >= NEVER => None,
+            TimeNotation::Bare => Some(nanosecond_exponent(self.ns as f64)),
+            TimeNotation::Decimal(scale) => Some(scale),
+            TimeNotation::WithUnit => None,
         }
     }
 
     /// Returns the nanoseconds in a file whose numbers have this scale.
-    pub fn rescaled(self, scale: u8) -> i64 {
+    pub fn nanoseconds_at_scale(self, scale: u8) -> i64 {
         match self.clock {
-            Clock::Bare => self.ns.saturating_mul(10_i64.pow(scale.into())),
-            Clock::Decimal(own) => self.ns / 10_i64.pow(own.saturating_sub(scale).into()),
-            Clock::WithUnit => self.ns,
+            TimeNotation::Bare => self.ns.saturating_mul(10_i64.pow(scale.into())),
+            TimeNotation::Decimal(own) => self.ns / 10_i64.pow(own.saturating_sub(scale).into()),
+            TimeNotation::WithUnit => self.ns,
         }
     }
 
     /// Reads a time; `None` if the value is none. The name of the member may give the unit, in nanoseconds.
-    pub fn of(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
+    pub fn parse(value: &Edn, unit_ns: Option<i64>) -> Option<Self> {
         let known = |ns| Self {
             ns,
-            clock: Clock::WithUnit,
+            clock: TimeNotation::WithUnit,
         };
         let number = |text: &str| {
             let number: f64 = text.parse().ok().filter(|number: &f64| number.is_finite())?;
@@ -68,7 +68,7 @@ impl RecordedTime {
                 Some(unit_ns) => known(multiply_decimal(text, number, unit_ns)),
                 None => Self {
                     ns: multiply_decimal(text, number, 10_i64.pow(nanosecond_exponent(number).into())),
-                    clock: Clock::Decimal(nanosecond_exponent(number)),
+                    clock: TimeNotation::Decimal(nanosecond_exponent(number)),
                 },
             })
         };
@@ -78,12 +78,12 @@ impl RecordedTime {
                 Some(unit_ns) => known(number.saturating_mul(unit_ns)),
                 None => Self {
                     ns: *number,
-                    clock: Clock::Bare,
+                    clock: TimeNotation::Bare,
                 },
             }),
             Edn::Other(text) => number(text),
             Edn::Text(text) => match text.trim().parse() {
-                Ok(whole) => Self::of(&Edn::Int(whole), unit_ns),
+                Ok(whole) => Self::parse(&Edn::Int(whole), unit_ns),
                 Err(_) => number(text.trim()).or_else(|| parse_date_ns(text.trim()).map(known)),
             },
             _ => None,
@@ -99,7 +99,7 @@ pub(super) fn parse_time_field(
     value: &Edn,
     unit_ns: Option<i64>,
 ) -> Result<Option<RecordedTime>, RowError> {
-    match (RecordedTime::of(value, unit_ns), value) {
+    match (RecordedTime::parse(value, unit_ns), value) {
         (None, Edn::Text(text)) => row_error(
             at,
             format!("expected nanoseconds or a date such as 2024-05-01T10:00:00Z as :{name}, found {text:?}"),
@@ -152,28 +152,28 @@ mod tests {
         let text = |text: &str| Edn::Text(text.to_owned());
         let decimal = |text: &str| Edn::Other(text.to_owned());
         for (value, unit_ns, expected) in [
-            (Edn::Int(5), None, Some((5, Clock::Bare))),
-            (Edn::Int(5), Some(1_000_000), Some((5_000_000, Clock::WithUnit))),
-            (text("5"), None, Some((5, Clock::Bare))),
-            (decimal("1.5"), None, Some((1_500_000_000, Clock::Decimal(9)))),
-            (text("1.5"), Some(1_000_000), Some((1_500_000, Clock::WithUnit))),
+            (Edn::Int(5), None, Some((5, TimeNotation::Bare))),
+            (Edn::Int(5), Some(1_000_000), Some((5_000_000, TimeNotation::WithUnit))),
+            (text("5"), None, Some((5, TimeNotation::Bare))),
+            (decimal("1.5"), None, Some((1_500_000_000, TimeNotation::Decimal(9)))),
+            (text("1.5"), Some(1_000_000), Some((1_500_000, TimeNotation::WithUnit))),
             // Milliseconds since 1970.
             (
                 decimal("1714557600000.5"),
                 None,
-                Some((1_714_557_600_000_500_000, Clock::Decimal(6))),
+                Some((1_714_557_600_000_500_000, TimeNotation::Decimal(6))),
             ),
             (
                 text("2024-05-01 10:00:00.5"),
                 None,
-                Some((1_714_557_600_500_000_000, Clock::WithUnit)),
+                Some((1_714_557_600_500_000_000, TimeNotation::WithUnit)),
             ),
             (text("soon"), None, None),
             (decimal("##NaN"), None, None),
             (text("inf"), None, None),
             (Edn::Nil, None, None),
         ] {
-            let found = RecordedTime::of(&value, unit_ns).map(|moment| (moment.ns, moment.clock));
+            let found = RecordedTime::parse(&value, unit_ns).map(|moment| (moment.ns, moment.clock));
             assert_eq!(found, expected, "{value}");
         }
     }

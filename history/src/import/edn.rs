@@ -70,7 +70,7 @@ impl fmt::Display for Edn {
             Self::Nil => f.write_str("nil"),
             Self::Bool(truth) => truth.fmt(f),
             Self::Int(number) => number.fmt(f),
-            Self::Text(text) => f.write_str(&quoted(text)),
+            Self::Text(text) => f.write_str(&quote_string(text)),
             Self::Keyword(name) => write!(f, ":{name}"),
             Self::Other(text) => f.write_str(text),
             Self::List(list) | Self::Set(list) => {
@@ -99,7 +99,7 @@ impl fmt::Display for Edn {
 }
 
 /// Quotes a string as in EDN.
-pub(crate) fn quoted(text: &str) -> String {
+pub(crate) fn quote_string(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 2);
     out.push('"');
     for char in text.chars() {
@@ -231,7 +231,7 @@ impl<R: BufRead> Reader<R> {
             self.has_begun = true;
             self.enter_row_list()?;
         }
-        self.skip_lines(self.around.is_none())?;
+        self.skip_non_data_lines(self.around.is_none())?;
         let at = self.hash.unwrap_or(self.at);
         if self.hash.is_none()
             && let Some((row, length)) = fast_path::parse_row(self.source.fill_buf()?, self.is_json, &mut self.stack)
@@ -251,9 +251,9 @@ impl<R: BufRead> Reader<R> {
                 ),
             ),
             (Some(byte), Some((close, _))) if byte == close => {
-                self.next()?;
+                self.next_byte()?;
                 self.around = None;
-                self.skip_lines(false)?;
+                self.skip_non_data_lines(false)?;
                 match self.peek()? {
                     None => Ok(None),
                     Some(_) => syntax_error(self.at, "expected the end of the file after the list of all rows"),
@@ -318,10 +318,10 @@ impl<R: BufRead> Reader<R> {
 
     /// Skips the next bracket and returns true, if it is this one.
     pub(super) fn take_bracket(&mut self, bracket: u8) -> Result<bool, EdnError> {
-        self.skip_lines(false)?;
+        self.skip_non_data_lines(false)?;
         let is_next = self.peek()? == Some(bracket);
         if is_next {
-            self.next()?;
+            self.next_byte()?;
         }
         Ok(is_next)
     }
@@ -337,7 +337,7 @@ impl<R: BufRead> Reader<R> {
         if self.source.fill_buf()?.starts_with(b"\xef\xbb\xbf") {
             self.source.consume(3);
         }
-        self.skip_lines(true)?;
+        self.skip_non_data_lines(true)?;
         let at = self.at;
         if self.hash.is_some() || is_vector_row(self.source.fill_buf()?) {
             return Ok(());
@@ -347,7 +347,7 @@ impl<R: BufRead> Reader<R> {
             Some(b'(') => b')',
             _ => return Ok(()),
         };
-        self.next()?;
+        self.next_byte()?;
         self.around = Some((close, at));
         Ok(())
     }
@@ -373,7 +373,10 @@ impl<R: BufRead> Reader<R> {
                     None => syntax_error(at, "expected a value, found the end of the file"),
                     Some(one) => syntax_error(
                         at,
-                        format!("unexpected end of file in the form that starts at {}", one.at()),
+                        format!(
+                            "unexpected end of file in the form that starts at {}",
+                            one.start_position()
+                        ),
                     ),
                 };
             };
@@ -392,7 +395,7 @@ impl<R: BufRead> Reader<R> {
             }
             let value = match byte {
                 b'(' | b'[' => {
-                    self.next()?;
+                    self.next_byte()?;
                     let close = if byte == b'(' { b')' } else { b']' };
                     open.push(OpenForm::List {
                         close,
@@ -402,26 +405,26 @@ impl<R: BufRead> Reader<R> {
                     continue;
                 }
                 b'{' => {
-                    self.next()?;
+                    self.next_byte()?;
                     open.push(OpenForm::Map { at, items: Vec::new() });
                     continue;
                 }
                 b'^' => {
-                    self.next()?;
+                    self.next_byte()?;
                     open.push(OpenForm::Discard { at });
                     continue;
                 }
                 b'\'' => {
-                    self.next()?;
+                    self.next_byte()?;
                     continue;
                 }
                 b')' | b']' | b'}' => {
-                    self.next()?;
+                    self.next_byte()?;
                     close_form(&mut open, byte, at)?
                 }
                 b'"' => Edn::Text(self.read_string()?),
                 b'#' => {
-                    self.next()?;
+                    self.next_byte()?;
                     match self.read_dispatch(at, &mut open)? {
                         Some(value) => value,
                         None => continue,
@@ -456,7 +459,7 @@ impl<R: BufRead> Reader<R> {
     fn read_dispatch(&mut self, at: Position, open: &mut Vec<OpenForm>) -> Result<Option<Edn>, EdnError> {
         match self.peek()? {
             Some(b'{') => {
-                self.next()?;
+                self.next_byte()?;
                 open.push(OpenForm::List {
                     close: b'}',
                     at,
@@ -465,17 +468,17 @@ impl<R: BufRead> Reader<R> {
                 Ok(None)
             }
             Some(b'_') => {
-                self.next()?;
+                self.next_byte()?;
                 open.push(OpenForm::Discard { at });
                 Ok(None)
             }
             Some(b'"') => Ok(Some(Edn::Text(self.read_string()?))),
             Some(b'#') => {
-                self.next()?;
+                self.next_byte()?;
                 Ok(Some(Edn::Other(format!("##{}", self.read_token()?))))
             }
             Some(b'\'' | b'^') => {
-                if self.next()? == Some(b'^') {
+                if self.next_byte()? == Some(b'^') {
                     open.push(OpenForm::Discard { at });
                 }
                 Ok(None)
@@ -492,14 +495,14 @@ impl<R: BufRead> Reader<R> {
     /// Reads a quoted string.
     fn read_string(&mut self) -> Result<String, EdnError> {
         let at = self.at;
-        self.next()?;
+        self.next_byte()?;
         let mut bytes = Vec::new();
         loop {
             self.take_while(&mut bytes, |byte| !matches!(byte, b'"' | b'\\' | b'\n'))?;
             if bytes.len() > TOKEN_BYTES_MAX {
                 return syntax_error(at, format!("a string is longer than {TOKEN_BYTES_MAX} bytes"));
             }
-            match self.next()? {
+            match self.next_byte()? {
                 None => {
                     return syntax_error(
                         self.at,
@@ -509,7 +512,7 @@ impl<R: BufRead> Reader<R> {
                 Some(b'"') => break,
                 Some(b'\\') => {
                     let escape = self.at;
-                    match self.next()? {
+                    match self.next_byte()? {
                         Some(b'n') => bytes.push(b'\n'),
                         Some(b't') => bytes.push(b'\t'),
                         Some(b'r') => bytes.push(b'\r'),
@@ -519,8 +522,8 @@ impl<R: BufRead> Reader<R> {
                             let mut units = vec![self.read_utf16_unit(escape)?];
                             // A character may be escaped as a surrogate pair.
                             if (0xd800..0xdc00).contains(&units[0]) && self.peek()? == Some(b'\\') {
-                                self.next()?;
-                                match self.next()? {
+                                self.next_byte()?;
+                                match self.next_byte()? {
                                     Some(b'u') => units.push(self.read_utf16_unit(escape)?),
                                     _ => return syntax_error(escape, "unpaired UTF-16 surrogate"),
                                 }
@@ -545,7 +548,7 @@ impl<R: BufRead> Reader<R> {
     fn read_utf16_unit(&mut self, escape: Position) -> Result<u16, EdnError> {
         let mut digits = String::new();
         for _ in 0..4 {
-            digits.extend(self.next()?.map(char::from));
+            digits.extend(self.next_byte()?.map(char::from));
         }
         match u16::from_str_radix(&digits, 16) {
             Ok(unit) => Ok(unit),
@@ -572,8 +575,8 @@ impl<R: BufRead> Reader<R> {
     /// Reads a character: `\a`, `\newline`, `\(`.
     fn read_character(&mut self) -> Result<String, EdnError> {
         let at = self.at;
-        let mut bytes: Vec<u8> = self.next()?.into_iter().collect();
-        match self.next()? {
+        let mut bytes: Vec<u8> = self.next_byte()?.into_iter().collect();
+        match self.next_byte()? {
             Some(byte) => bytes.push(byte),
             None => return syntax_error(at, "unexpected end of file in a character"),
         }
@@ -582,7 +585,7 @@ impl<R: BufRead> Reader<R> {
             && bytes.len() < 16
         {
             bytes.push(byte);
-            self.next()?;
+            self.next_byte()?;
         }
         decode_utf8(bytes, at)
     }
@@ -604,12 +607,12 @@ impl<R: BufRead> Reader<R> {
         loop {
             match self.peek()? {
                 Some(b' ' | b'\t' | b'\n' | b'\r' | b'\x0c' | b',') => {
-                    self.next()?;
+                    self.next_byte()?;
                 }
                 Some(b':') if self.is_json => {
-                    self.next()?;
+                    self.next_byte()?;
                 }
-                Some(b';') => while !matches!(self.next()?, None | Some(b'\n')) {},
+                Some(b';') => while !matches!(self.next_byte()?, None | Some(b'\n')) {},
                 _ => return Ok(()),
             }
         }
@@ -617,13 +620,13 @@ impl<R: BufRead> Reader<R> {
 
     /// Skips lines between two rows: comments, Markdown fences and, if rows stand alone, log lines. An object within a
     /// log line may be a row.
-    fn skip_lines(&mut self, rows_stand_alone: bool) -> Result<(), EdnError> {
+    fn skip_non_data_lines(&mut self, rows_stand_alone: bool) -> Result<(), EdnError> {
         loop {
             self.skip_whitespace()?;
             let at = self.at;
             match self.peek()? {
                 Some(b'#') if self.hash.is_none() => {
-                    self.next()?;
+                    self.next_byte()?;
                     if !matches!(self.peek()?, None | Some(b' ' | b'\t' | b'\r' | b'\n')) {
                         self.hash = Some(at);
                         return Ok(());
@@ -632,7 +635,7 @@ impl<R: BufRead> Reader<R> {
                 Some(b'`' | b'~' | b'/') => {}
                 Some(byte) if rows_stand_alone && self.hash.is_none() && starts_prose_line(byte) => {
                     while !matches!(self.peek()?, None | Some(b'\n' | b'{' | b'}')) {
-                        self.next()?;
+                        self.next_byte()?;
                     }
                     // Text before and after a row, on the same line, belongs to the row.
                     if matches!(self.peek()?, None | Some(b'\n')) && self.row_line != at.line {
@@ -642,7 +645,7 @@ impl<R: BufRead> Reader<R> {
                 }
                 _ => return Ok(()),
             }
-            while !matches!(self.next()?, None | Some(b'\n')) {}
+            while !matches!(self.next_byte()?, None | Some(b'\n')) {}
         }
     }
 
@@ -652,7 +655,7 @@ impl<R: BufRead> Reader<R> {
     }
 
     #[inline]
-    fn next(&mut self) -> Result<Option<u8>, EdnError> {
+    fn next_byte(&mut self) -> Result<Option<u8>, EdnError> {
         let byte = self.peek()?;
         if let Some(byte) = byte {
             self.source.consume(1);
@@ -682,7 +685,7 @@ fn is_vector_row(text: &[u8]) -> bool {
 }
 
 impl OpenForm {
-    fn at(&self) -> Position {
+    fn start_position(&self) -> Position {
         match self {
             Self::List { at, .. } | Self::Map { at, .. } | Self::Discard { at } | Self::Tag { at } => *at,
         }

@@ -15,11 +15,11 @@ use std::collections::BTreeSet;
 use super::clock::{RecordedTime, is_zero_date, parse_time_field};
 use super::edn::{Edn, Position};
 use super::functions::is_builtin_function;
-use super::interpretation::{Ambiguity, Entry};
+use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
-use super::outcome::{Signal, Source, known_word_meaning};
+use super::outcome::{OutcomeSignal, SignalSource, known_word_meaning};
 use super::reading::{RowError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
-use super::vocabulary::{Role, meaning_of, normalize_name};
+use super::vocabulary::{FieldRole, meaning_of, normalize_name};
 use crate::names::UnknownName;
 
 /// Most fields with unknown names that are recorded. As many again can have known names.
@@ -56,14 +56,14 @@ pub(super) struct Field {
     pub is_stated: bool,
     name: String,
     parent: Option<FieldId>,
-    role: Option<Role>,
+    role: Option<FieldRole>,
     /// Of two fields with the same role, the one with the lower rank counts.
     rank: usize,
     unit_ns: Option<i64>,
     /// True if the mapping names a field inside it.
     has_stated_children: bool,
     /// The role in which it was used, which for a few names depends on the value.
-    used_as: Option<Role>,
+    used_as: Option<FieldRole>,
     ignored: Option<IgnoredValues>,
 }
 
@@ -78,9 +78,9 @@ struct IgnoredValues {
 /// The content of one row, by role.
 #[derive(Debug, Default)]
 pub(super) struct RowCells {
-    slots: [Option<(FieldId, Edn)>; Role::Node as usize + 1],
+    slots: [Option<(FieldId, Edn)>; FieldRole::Node as usize + 1],
     /// The words that may give the type of the row or the outcome, the most reliable first.
-    pub signals: Vec<Signal>,
+    pub signals: Vec<OutcomeSignal>,
     pub time: Option<RecordedTime>,
     pub start: Option<RecordedTime>,
     pub end: Option<RecordedTime>,
@@ -96,19 +96,19 @@ pub(super) struct RowCells {
 }
 
 impl RowCells {
-    pub fn get(&self, role: Role) -> Option<&Edn> {
+    pub fn get(&self, role: FieldRole) -> Option<&Edn> {
         self.slots[role as usize].as_ref().map(|(_, value)| value)
     }
 
-    pub fn field(&self, role: Role) -> Option<FieldId> {
+    pub fn field(&self, role: FieldRole) -> Option<FieldId> {
         self.slots[role as usize].as_ref().map(|(field, _)| *field)
     }
 
-    pub fn take(&mut self, role: Role) -> Option<Edn> {
+    pub fn take(&mut self, role: FieldRole) -> Option<Edn> {
         self.slots[role as usize].take().map(|(_, value)| value)
     }
 
-    pub fn set(&mut self, role: Role, field: FieldId, value: Edn) {
+    pub fn set(&mut self, role: FieldRole, field: FieldId, value: Edn) {
         self.slots[role as usize] = Some((field, value));
     }
 }
@@ -177,10 +177,10 @@ impl FieldTable {
         let has_value = cells.is_log
             && row
                 .iter()
-                .any(|(id, _)| matches!(self[*id].role, Some(Role::Value | Role::Input)));
+                .any(|(id, _)| matches!(self[*id].role, Some(FieldRole::Value | FieldRole::Input)));
         if !options.mapping.is_empty() {
-            self.join_fields_with_same_role(&mut row, Role::Key);
-            self.join_fields_with_same_role(&mut row, Role::Client);
+            self.join_fields_with_same_role(&mut row, FieldRole::Key);
+            self.join_fields_with_same_role(&mut row, FieldRole::Client);
         }
 
         for (id, mut value) in row.drain(..) {
@@ -189,14 +189,14 @@ impl FieldTable {
             } else {
                 self[id].role
             };
-            if is_json && role.is_some_and(|role| (Role::Key..=Role::Offset).contains(&role)) {
+            if is_json && role.is_some_and(|role| (FieldRole::Key..=FieldRole::Offset).contains(&role)) {
                 value = normalize_json_numbers(value);
             }
             self.assign_to_role(at, &mut cells, (id, role), value)?;
         }
         self.row = row;
         if cells.signals.len() > 1 {
-            let order = |signal: &Signal| (signal.source, self[signal.field].rank);
+            let order = |signal: &OutcomeSignal| (signal.source, self[signal.field].rank);
             cells.signals.sort_by_key(order);
         }
         // Next to an end time, a plain time is the start.
@@ -207,7 +207,7 @@ impl FieldTable {
     }
 
     /// Joins the fields to which the mapping gives the same role, such as a table and a row that make up a key.
-    fn join_fields_with_same_role(&mut self, row: &mut Vec<(FieldId, Edn)>, role: Role) {
+    fn join_fields_with_same_role(&mut self, row: &mut Vec<(FieldId, Edn)>, role: FieldRole) {
         let is_part =
             |(id, value): &(FieldId, Edn)| self[*id].is_stated && self[*id].role == Some(role) && *value != Edn::Nil;
         if row.iter().filter(|field| is_part(field)).count() < 2 {
@@ -227,7 +227,7 @@ impl FieldTable {
     }
 
     /// Returns true if a row had a field with this name.
-    pub fn has(&self, path: &str) -> bool {
+    pub fn has_field(&self, path: &str) -> bool {
         self.fields.iter().any(|field| field.path == path)
     }
 
@@ -274,13 +274,13 @@ impl FieldTable {
         };
         let stated = mapping.role(&path);
         let meaning = meaning_of(name);
-        let in_jepsen = Role::in_jepsen(name).filter(|_| parent.is_none());
+        let in_jepsen = FieldRole::from_jepsen_name(name).filter(|_| parent.is_none());
         let inferred = meaning.and_then(|meaning| match (scope, meaning.role) {
-            (FieldScope::Input, Role::Value) => Some(Role::Input),
-            (FieldScope::Output, Role::Value) => Some(Role::Output),
+            (FieldScope::Input, FieldRole::Value) => Some(FieldRole::Input),
+            (FieldScope::Output, FieldRole::Value) => Some(FieldRole::Output),
             // A response may repeat the request or report the previous value.
-            (FieldScope::Output, Role::Key) => Some(Role::Ignore),
-            (FieldScope::Output, Role::Input | Role::Expected | Role::Function) => None,
+            (FieldScope::Output, FieldRole::Key) => Some(FieldRole::Ignore),
+            (FieldScope::Output, FieldRole::Input | FieldRole::Expected | FieldRole::Function) => None,
             (_, role) => Some(role),
         });
         let role = stated.or(in_jepsen).or(inferred);
@@ -335,9 +335,9 @@ impl FieldTable {
         }
         let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
         let is_inside = |role| inner_roles.contains(&role) && !has(role);
-        let is_nested = !has(Role::Function) && (!has(Role::Type) || inner_roles.contains(&Role::Type))
-            || is_inside(Role::Function)
-            || is_inside(Role::Key) && !options.is_for_model;
+        let is_nested = !has(FieldRole::Function) && (!has(FieldRole::Type) || inner_roles.contains(&FieldRole::Type))
+            || is_inside(FieldRole::Function)
+            || is_inside(FieldRole::Key) && !options.is_for_model;
         let mut index = 0;
         while let Some((id, value)) = row.get_mut(index) {
             let (id, field) = (*id, &self[*id]);
@@ -359,28 +359,36 @@ impl FieldTable {
         &mut self,
         at: Position,
         cells: &mut RowCells,
-        (id, role): (FieldId, Option<Role>),
+        (id, role): (FieldId, Option<FieldRole>),
         value: Edn,
     ) -> Result<(), RowError> {
         let field = &self[id];
-        let may_be_list =
-            !cells.is_log && !field.is_jepsen && !field.is_stated && !matches!(role, Some(Role::Input | Role::Output));
+        let may_be_list = !cells.is_log
+            && !field.is_jepsen
+            && !field.is_stated
+            && !matches!(role, Some(FieldRole::Input | FieldRole::Output));
         if may_be_list && matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) {
             cells.list = Some(id);
             return Ok(());
         }
-        let signal = |source, word| Signal {
+        let signal = |source, word| OutcomeSignal {
             field: id,
             source,
             word,
         };
         let role = match role {
             // Null is a value, or a missing outcome. In any other field it says nothing.
-            Some(role @ (Role::Value | Role::Input | Role::Output | Role::Result | Role::Outcome)) => role,
+            Some(
+                role @ (FieldRole::Value
+                | FieldRole::Input
+                | FieldRole::Output
+                | FieldRole::Result
+                | FieldRole::Outcome),
+            ) => role,
             _ if value == Edn::Nil => return Ok(()),
             Some(role) => role,
             None if matches!(value, Edn::Bool(_)) && field.scope != FieldScope::Input => {
-                cells.signals.push(signal(Source::Flag, value));
+                cells.signals.push(signal(SignalSource::Flag, value));
                 return Ok(());
             }
             None => {
@@ -389,31 +397,38 @@ impl FieldTable {
             }
         };
         match role {
-            Role::End if is_zero_date(&value) => return self.assign_time(at, cells, (id, role), Edn::Int(0)),
-            Role::Time | Role::Start | Role::End => return self.assign_time(at, cells, (id, role), value),
-            Role::Type => cells.signals.push(signal(Source::Type, value)),
-            Role::Outcome => cells.signals.push(signal(Source::Outcome, value)),
-            Role::Error => cells.signals.push(signal(Source::Error, value)),
-            Role::Flag => cells.signals.push(signal(Source::Flag, value)),
-            Role::Pair => match value {
+            FieldRole::End if is_zero_date(&value) => return self.assign_time(at, cells, (id, role), Edn::Int(0)),
+            FieldRole::Time | FieldRole::Start | FieldRole::End => {
+                return self.assign_time(at, cells, (id, role), value);
+            }
+            FieldRole::Type => cells.signals.push(signal(SignalSource::Type, value)),
+            FieldRole::Outcome => cells.signals.push(signal(SignalSource::Outcome, value)),
+            FieldRole::Error => cells.signals.push(signal(SignalSource::Error, value)),
+            FieldRole::Flag => cells.signals.push(signal(SignalSource::Flag, value)),
+            FieldRole::Pair => match value {
                 Edn::List(pair) if pair.len() == 2 => {
-                    let parts = [Role::Key, Role::Value].into_iter().zip(pair);
+                    let parts = [FieldRole::Key, FieldRole::Value].into_iter().zip(pair);
                     parts.for_each(|(role, part)| cells.set(role, id, part));
                 }
-                other => cells.set(Role::Value, id, other),
+                other => cells.set(FieldRole::Value, id, other),
             },
-            Role::Final => cells.is_final = parse_marker_cell(at, &field.path, &value)?,
-            Role::Ignore if field.scope == FieldScope::Row && matches!(value, Edn::Text(_)) => {
+            FieldRole::Final => cells.is_final = parse_marker_cell(at, &field.path, &value)?,
+            FieldRole::Ignore if field.scope == FieldScope::Row && matches!(value, Edn::Text(_)) => {
                 cells.remarks.push((id, value))
             }
-            Role::Ignore => {}
+            FieldRole::Ignore => {}
             _ => return self.assign_slot(cells, (id, role), value),
         }
         self.record_role(id, role);
         Ok(())
     }
 
-    fn assign_slot(&mut self, cells: &mut RowCells, (id, role): (FieldId, Role), value: Edn) -> Result<(), RowError> {
+    fn assign_slot(
+        &mut self,
+        cells: &mut RowCells,
+        (id, role): (FieldId, FieldRole),
+        value: Edn,
+    ) -> Result<(), RowError> {
         let slot = &mut cells.slots[role as usize];
         let Some(other) = slot.take() else {
             *slot = Some((id, value));
@@ -421,11 +436,12 @@ impl FieldTable {
             return Ok(());
         };
         // A struct may have one input for each function, such as `Value` and `New`, of which only one is set.
-        let order = |(id, value): &(FieldId, Edn)| (role == Role::Input && is_go_zero_value(value), self[*id].rank);
+        let order =
+            |(id, value): &(FieldId, Edn)| (role == FieldRole::Input && is_go_zero_value(value), self[*id].rank);
         let mut both = [other, (id, value)];
         both.sort_by_key(order);
         let [winner, loser] = both;
-        if !is_go_zero_value(&loser.1) && role != Role::Node {
+        if !is_go_zero_value(&loser.1) && role != FieldRole::Node {
             self.fields[loser.0].used_as = None;
             cells.unknown.push(loser);
         }
@@ -439,7 +455,7 @@ impl FieldTable {
         &mut self,
         at: Position,
         cells: &mut RowCells,
-        (id, role): (FieldId, Role),
+        (id, role): (FieldId, FieldRole),
         value: Edn,
     ) -> Result<(), RowError> {
         let field = &self[id];
@@ -447,11 +463,11 @@ impl FieldTable {
             matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
         let moment = match field.is_jepsen || field.is_stated || looks_like_date {
             true => parse_time_field(at, &field.path, &value, field.unit_ns)?,
-            false => RecordedTime::of(&value, field.unit_ns),
+            false => RecordedTime::parse(&value, field.unit_ns),
         };
         let cell = match role {
-            Role::Start => &mut cells.start,
-            Role::End => &mut cells.end,
+            FieldRole::Start => &mut cells.start,
+            FieldRole::End => &mut cells.end,
             _ => &mut cells.time,
         };
         match (role, moment) {
@@ -461,27 +477,27 @@ impl FieldTable {
             }
             (_, Some(_)) => {}
             (_, None) if field.is_jepsen => {}
-            (Role::Start, None) if is_builtin_function(&value) => {
-                return self.assign_slot(cells, (id, Role::Function), value);
+            (FieldRole::Start, None) if is_builtin_function(&value) => {
+                return self.assign_slot(cells, (id, FieldRole::Function), value);
             }
-            (Role::End, None) if known_word_meaning(&value).is_some() => {
+            (FieldRole::End, None) if known_word_meaning(&value).is_some() => {
                 let field = id;
-                let source = Source::Outcome;
-                cells.signals.push(Signal {
+                let source = SignalSource::Outcome;
+                cells.signals.push(OutcomeSignal {
                     field,
                     source,
                     word: value,
                 });
-                self.record_role(id, Role::Outcome);
+                self.record_role(id, FieldRole::Outcome);
             }
-            (Role::End, None) => return self.assign_slot(cells, (id, Role::Output), value),
+            (FieldRole::End, None) => return self.assign_slot(cells, (id, FieldRole::Output), value),
             _ => cells.unknown.push((id, value)),
         }
         Ok(())
     }
 
     /// Records the role in which a field was used.
-    pub fn record_role(&mut self, id: FieldId, role: Role) {
+    pub fn record_role(&mut self, id: FieldId, role: FieldRole) {
         if self.fields[id].used_as.replace(role).is_none() {
             self.newly_used.push(id);
         }
@@ -509,7 +525,7 @@ impl FieldTable {
 
     /// Returns the unknown fields that repeat a few values. If no operation has a key, one of them may be the key, and
     /// checking all objects as one would report false violations.
-    pub fn possible_keys(&self) -> impl Iterator<Item = Ambiguity> {
+    pub fn key_field_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
         self.fields.iter().filter_map(|field| {
             let values = field.ignored.as_ref()?;
             (values.has_repeats && values.distinct.len() > 1).then(|| Ambiguity {
@@ -517,27 +533,27 @@ impl FieldTable {
                 section: Section::Fields,
                 name: field.path.clone(),
                 guess: None,
-                alternatives: vec![Role::Key.name(), Role::Ignore.name()],
+                alternatives: vec![FieldRole::Key.name(), FieldRole::Ignore.name()],
                 problem: format!("the unknown field {:?} may be the key of the operation", field.path),
             })
         })
     }
 
     /// Returns the ignored fields whose names suggest a role that a check depends on.
-    pub fn possible_roles(&self) -> impl Iterator<Item = Ambiguity> {
-        let is_log = self.fields.iter().any(|field| field.used_as == Some(Role::Offset));
+    pub fn role_ambiguities(&self) -> impl Iterator<Item = Ambiguity> {
+        let is_log = self.fields.iter().any(|field| field.used_as == Some(FieldRole::Offset));
         self.fields
             .iter()
             .filter(|field| !field.is_stated)
             .filter_map(move |field| {
                 let (role, meaning) = match field.normalized.as_str() {
-                    "final" | "isfinal" => (Role::Final, "mark the final reads"),
-                    "topic" | "partition" if is_log => (Role::Key, "be a part of the key"),
-                    name if is_log && name.contains("offset") => (Role::Offset, "be the requested offset"),
+                    "final" | "isfinal" => (FieldRole::Final, "mark the final reads"),
+                    "topic" | "partition" if is_log => (FieldRole::Key, "be a part of the key"),
+                    name if is_log && name.contains("offset") => (FieldRole::Offset, "be the requested offset"),
                     _ => return None,
                 };
                 let is_ignored =
-                    field.used_as == Some(Role::Ignore) || field.used_as.is_none() && field.ignored.is_some();
+                    field.used_as == Some(FieldRole::Ignore) || field.used_as.is_none() && field.ignored.is_some();
                 is_ignored.then(|| Ambiguity {
                     at: field
                         .ignored
@@ -545,7 +561,7 @@ impl FieldTable {
                         .map_or(Position { line: 1, column: 1 }, |values| values.first),
                     section: Section::Fields,
                     name: field.path.clone(),
-                    guess: Some(Role::Ignore.name()),
+                    guess: Some(FieldRole::Ignore.name()),
                     alternatives: vec![role.name()],
                     problem: format!("the field {:?} may {meaning}", field.path),
                 })
@@ -554,14 +570,19 @@ impl FieldTable {
 
     /// Returns the field that has the values of operations, unless the mapping states its role.
     pub fn inferred_value_field(&self) -> Option<&str> {
-        let has_values = |field: &&Field| matches!(field.used_as, Some(Role::Value | Role::Input));
+        let has_values = |field: &&Field| matches!(field.used_as, Some(FieldRole::Value | FieldRole::Input));
         let field = self.fields.iter().find(has_values)?;
         (!field.is_stated).then_some(&field.path)
     }
 
     /// Returns true if the operations were read from Jepsen's fields alone.
-    pub fn is_jepsen(&self) -> bool {
-        let is_essential = |role| !matches!(role, Role::Ignore | Role::Error | Role::Node | Role::Time);
+    pub fn uses_only_jepsen_fields(&self) -> bool {
+        let is_essential = |role| {
+            !matches!(
+                role,
+                FieldRole::Ignore | FieldRole::Error | FieldRole::Node | FieldRole::Time
+            )
+        };
         let mut fields = self
             .fields
             .iter()
@@ -570,10 +591,10 @@ impl FieldTable {
     }
 
     /// Returns the role of each field that had a value in an operation.
-    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+    pub fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
         self.fields.iter().filter_map(|field| {
-            let role = field.used_as.or(field.ignored.as_ref().map(|_| Role::Ignore))?;
-            Some(Entry {
+            let role = field.used_as.or(field.ignored.as_ref().map(|_| FieldRole::Ignore))?;
+            Some(MappingEntry {
                 section: Section::Fields,
                 name: field.path.clone(),
                 meaning: role.name().to_owned(),
@@ -595,7 +616,7 @@ impl FieldTable {
     /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
     /// as an error field in a run without errors.
     pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
-        let is_missing = |name: &&str| !self.has(name);
+        let is_missing = |name: &&str| !self.has_field(name);
         for name in mapping.names(Section::Fields).filter(is_missing) {
             let unstated = self
                 .fields
@@ -618,9 +639,9 @@ impl Field {
     fn inner_scope(&self) -> FieldScope {
         match self.role {
             _ if self.scope != FieldScope::Row => self.scope,
-            Some(Role::Input) => FieldScope::Input,
-            Some(Role::Start) if self.normalized == "request" => FieldScope::Input,
-            Some(Role::Output | Role::Result) => FieldScope::Output,
+            Some(FieldRole::Input) => FieldScope::Input,
+            Some(FieldRole::Start) if self.normalized == "request" => FieldScope::Input,
+            Some(FieldRole::Output | FieldRole::Result) => FieldScope::Output,
             _ => FieldScope::Row,
         }
     }

@@ -1,7 +1,7 @@
 //! The functions of a file: the names that recorded words and numbers stand for.
 
 use super::edn::{Edn, Position};
-use super::interpretation::{Ambiguity, Entry};
+use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::reading::{WRITES, mapping_entry_name};
 
@@ -21,7 +21,7 @@ pub(super) struct Function {
 }
 
 /// Returns the name in the built-in specifications for any spelling of it.
-pub(super) fn usual_name(function: &str) -> Option<&'static str> {
+pub(super) fn canonical_name(function: &str) -> Option<&'static str> {
     let plain = function.trim().to_ascii_lowercase().replace(['_', ' '], "-");
     let others = [
         "cas", "read", "get", "dequeue", "drain", "generate", "txn", "send", "poll",
@@ -36,7 +36,7 @@ pub(super) fn usual_name(function: &str) -> Option<&'static str> {
 
 /// Returns true if a string names a function of a built-in specification.
 pub(super) fn is_builtin_function(value: &Edn) -> bool {
-    matches!(value, Edn::Text(name) if usual_name(name).is_some())
+    matches!(value, Edn::Text(name) if canonical_name(name).is_some())
 }
 
 #[derive(Debug)]
@@ -89,16 +89,16 @@ impl FunctionTable {
     }
 
     /// Returns true if a function occurred under this name, in the file or in the history.
-    pub fn has(&self, name: &str) -> bool {
+    pub fn has_function(&self, name: &str) -> bool {
         self.0.iter().any(|record| {
             mapping_entry_name(&record.recorded) == name
                 || record.function.as_ref().is_some_and(|function| function.name == name)
         })
     }
 
-    pub fn entries(&self) -> impl Iterator<Item = Entry> {
+    pub fn mapping_entries(&self) -> impl Iterator<Item = MappingEntry> {
         self.0.iter().filter_map(|record| {
-            Some(Entry {
+            Some(MappingEntry {
                 section: Section::Functions,
                 name: mapping_entry_name(&record.recorded),
                 meaning: record.function.as_ref()?.name.clone(),
@@ -131,7 +131,7 @@ impl FunctionTable {
     }
 
     /// Returns a mapping that renames the functions that were kept in an unusual spelling.
-    pub fn usual_names(&self, stated: &Mapping) -> Mapping {
+    pub fn canonical_name_mapping(&self, stated: &Mapping) -> Mapping {
         let mut mapping = Mapping::default();
         for record in &self.0 {
             if let (Edn::Text(name), Some(function)) = (&record.recorded, &record.function)
@@ -151,13 +151,13 @@ impl FunctionEntry {
         let name = stated.or_else(|| match &recorded {
             Edn::Keyword(name) | Edn::Other(name) => Some(name),
             Edn::Text(name) if name.starts_with(':') => Some(&name[1..]),
-            Edn::Text(name) => usual_name(name).filter(|_| !options.is_for_model).or(Some(name)),
+            Edn::Text(name) => canonical_name(name).filter(|_| !options.is_for_model).or(Some(name)),
             Edn::Int(number) => PORCUPINE_NUMBERS.get(usize::try_from(*number).ok()?).copied(),
             _ => None,
         });
         let function = name.map(|name| Function {
             name: name.to_owned(),
-            usual: usual_name(name)
+            usual: canonical_name(name)
                 .filter(|usual| options.is_for_model || *usual == name)
                 .unwrap_or_default(),
         });

@@ -76,7 +76,7 @@ pub(super) struct HistoryShape {
 pub fn guess(events: &[Event]) -> Guess {
     let mut shape = HistoryShape::default();
     events.iter().for_each(|event| shape.record_event(event));
-    shape.guess()
+    shape.guess_specification()
 }
 
 /// Returns the functions in the steps of a transaction; `None` if the input is not one.
@@ -168,7 +168,7 @@ impl HistoryShape {
     }
 
     /// Guesses the specification from all events so far.
-    pub fn guess(&self) -> Guess {
+    pub fn guess_specification(&self) -> Guess {
         use Guess::{Ask, Certain};
         if self.functions.len() > FUNCTIONS_MAX {
             return Ask(Vec::new());
@@ -251,7 +251,7 @@ impl HistoryShape {
 
     /// Returns the eventually consistent specification of a set or a counter with final reads, and the linearizable one.
     pub fn eventual_specification(&self) -> Option<(&'static str, &'static str)> {
-        match self.guess().certain().filter(|_| self.has_final_reads)? {
+        match self.guess_specification().certain().filter(|_| self.has_final_reads)? {
             "set" => Some(("g-set", "set")),
             "counter" if self.subtracts => Some(("pn-counter", "counter")),
             "counter" => Some(("g-counter", "counter")),

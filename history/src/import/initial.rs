@@ -79,7 +79,7 @@ mod tests {
     use crate::operation::pair;
 
     #[test]
-    fn initial_value_precedes_all_events() {
+    fn initial_value_write_precedes_all_operations() {
         let read = |seq, key: &str| {
             Event::Invoke(Invocation {
                 seq: Seq(seq),

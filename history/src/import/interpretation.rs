@@ -1,14 +1,14 @@
 //! The record of how a file was read: the mapping that was applied, and the guesses that a verdict may depend on.
 
-use super::edn::{Position, quoted};
+use super::edn::{Position, quote_string};
 use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
 use super::reading::RowError;
-use super::suspect_fields::SuspectField;
+use super::suspect_fields::PossibleOutcomeField;
 use crate::text::grouped;
 
 /// One entry of the mapping that was applied, stated or inferred.
 #[derive(Clone, Debug)]
-pub(super) struct Entry {
+pub(super) struct MappingEntry {
     pub section: Section,
     pub name: String,
     pub meaning: String,
@@ -75,7 +75,7 @@ impl Ambiguity {
 /// How the rows of a file were read.
 #[derive(Clone, Debug, Default)]
 pub struct Interpretation {
-    pub(super) entries: Vec<Entry>,
+    pub(super) entries: Vec<MappingEntry>,
     pub(super) ambiguities: Vec<Ambiguity>,
     /// True if the file has only Jepsen's field names, whose meaning needs no explanation.
     pub(super) is_jepsen: bool,
@@ -85,7 +85,7 @@ pub struct Interpretation {
     pub(super) usual_names: Mapping,
     /// The user's mapping.
     pub(super) stated: Mapping,
-    pub(super) suspects: Vec<SuspectField>,
+    pub(super) suspects: Vec<PossibleOutcomeField>,
 }
 
 impl Interpretation {
@@ -113,7 +113,8 @@ impl Interpretation {
             .stated
             .names(section)
             .filter_map(|name| Some((name, self.stated.get(section, name)?)));
-        let is_inferred = |entry: &&Entry| entry.section == section && self.stated.get(section, &entry.name).is_none();
+        let is_inferred =
+            |entry: &&MappingEntry| entry.section == section && self.stated.get(section, &entry.name).is_none();
         let inferred = self
             .entries
             .iter()
@@ -143,7 +144,7 @@ impl Interpretation {
     /// fields of Jepsen's formats.
     pub fn summary(&self) -> Vec<String> {
         let line = |section: Section| {
-            let is_shown = |entry: &&Entry| match section {
+            let is_shown = |entry: &&MappingEntry| match section {
                 Section::Fields => !self.is_jepsen,
                 Section::Functions | Section::Outcomes => entry.name != entry.meaning,
                 Section::Values => true,
@@ -182,7 +183,8 @@ impl Interpretation {
                 .unambiguous_entries(section)
                 .into_iter()
                 .filter(|(name, _)| open.iter().all(|one| one.name != *name));
-            let settled = settled.map(|(name, meaning)| format!("{} = {}\n", format_toml_key(name), quoted(meaning)));
+            let settled =
+                settled.map(|(name, meaning)| format!("{} = {}\n", format_toml_key(name), quote_string(meaning)));
             let open = open.iter().map(|one| {
                 let choices: Vec<&str> = one.guess.iter().chain(&one.alternatives).copied().collect();
                 format!(
@@ -215,7 +217,7 @@ impl Interpretation {
     }
 
     /// Returns an error for the first ambiguity that has no guess.
-    pub(super) fn require_guesses(&self) -> Result<(), RowError> {
+    pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), RowError> {
         let unanswered = self.ambiguities.iter().filter(|one| one.guess.is_none());
         match unanswered.min_by_key(|one| (one.at.line, one.at.column)) {
             Some(first) => Err(RowError {
@@ -232,6 +234,6 @@ fn format_toml_key(name: &str) -> String {
     let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match !name.is_empty() && name.bytes().all(is_bare) {
         true => name.to_owned(),
-        false => quoted(name),
+        false => quote_string(name),
     }
 }

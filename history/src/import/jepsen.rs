@@ -40,7 +40,7 @@ pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
     }
-    parser.skip_lines(reader.logged());
+    parser.record_skipped_lines(reader.logged());
     parser.finish()?;
     Ok(rows)
 }
@@ -54,17 +54,17 @@ pub(super) fn read_into(
     let mut value = Vec::new();
     while let Some((at, row)) = reader.next_row()? {
         rows.extend(parser.parse(at, row)?);
-        if parser.allows_direct_rows() {
+        if parser.allows_scanned_rows() {
             let offered = reader.scan_buffered_rows(|at, text, is_json| {
                 let (row, length) = row_scanner::scan_row(text, is_json, &mut value)?;
-                let names_object = rows.push_direct(at, parser.known_function(row.function)?, &row, &value);
-                parser.record_direct_row(names_object && row.ending.is_none());
+                let names_object = rows.push_scanned_row(at, parser.known_function(row.function)?, &row, &value);
+                parser.record_scanned_row(names_object && row.ending.is_none());
                 Some(length)
             });
             offered.map_err(EdnError::from)?;
         }
     }
-    parser.skip_lines(reader.logged());
+    parser.record_skipped_lines(reader.logged());
     Ok(())
 }
 
@@ -73,7 +73,7 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
     let options = ReadOptions::default();
     let mut parser = RowParser::new(&options);
     let mut rows = parser.parse(at, row)?.rows;
-    parser.require_answers()?;
+    parser.reject_unresolved_ambiguities()?;
     match (rows.pop(), rows.is_empty()) {
         (Some((row, _)), true) => Ok(row),
         (Some(_), false) => row_error(at, "expected an invocation or a completion, found both in one row"),

@@ -29,7 +29,7 @@ const ERROR_CHARS_MAX: usize = 200;
 
 /// Returns true if a line is an operation of a client or the nemesis.
 pub fn is_operation(line: &str) -> bool {
-    LogLineParts::of(line).is_some()
+    LogLineParts::parse(line).is_some()
 }
 
 /// The parts of an operation in a line.
@@ -42,7 +42,7 @@ struct LogLineParts<'a> {
 }
 
 impl<'a> LogLineParts<'a> {
-    fn of(line: &'a str) -> Option<Self> {
+    fn parse(line: &'a str) -> Option<Self> {
         let mut words = words_with_offsets(line);
         let mut process = words.next()?.1;
         let mut kind = words.next()?.1;
@@ -109,7 +109,7 @@ pub(super) fn for_each_row(mut source: impl BufRead, mut each: impl FnMut(Row)) 
             return Err(RowError { at, what }.into());
         }
         let text = String::from_utf8_lossy(&bytes);
-        let Some(fields) = LogLineParts::of(&text) else {
+        let Some(fields) = LogLineParts::parse(&text) else {
             continue;
         };
         if std::str::from_utf8(&bytes).is_err() {

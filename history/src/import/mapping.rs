@@ -21,9 +21,9 @@ use std::collections::BTreeMap;
 use std::path::PathBuf;
 
 use super::edn::Edn;
-use super::outcome::Meaning;
+use super::outcome::OutcomeMeaning;
 use super::reading::{ValueUse, mapping_entry_name};
-use super::vocabulary::Role;
+use super::vocabulary::FieldRole;
 use crate::names::UnknownName;
 use crate::text::listed;
 
@@ -59,11 +59,11 @@ impl Section {
     }
 
     /// Returns the meanings that an entry can have; empty if it can have any.
-    pub fn choices(self) -> Vec<&'static str> {
+    pub fn allowed_meanings(self) -> Vec<&'static str> {
         match self {
-            Self::Fields => Role::ALL.map(Role::name).to_vec(),
+            Self::Fields => FieldRole::ALL.map(FieldRole::name).to_vec(),
             Self::Functions => Vec::new(),
-            Self::Outcomes => Meaning::ALL.map(Meaning::name).to_vec(),
+            Self::Outcomes => OutcomeMeaning::ALL.map(OutcomeMeaning::name).to_vec(),
             Self::Values => ValueUse::ALL.map(ValueUse::name).to_vec(),
         }
     }
@@ -119,7 +119,7 @@ impl Mapping {
         let unknown = || MappingError::Table(UnknownName::new("table", table, Section::ALL.map(Section::name)));
         let section = section.ok_or_else(unknown)?;
         let name = name.to_owned();
-        let choices = section.choices();
+        let choices = section.allowed_meanings();
         if meaning == UNDECIDED || meaning.is_empty() {
             let choices = match section {
                 Section::Functions => "the name of a function".to_owned(),
@@ -159,29 +159,34 @@ impl Mapping {
         self.tables[section as usize].keys().map(String::as_str)
     }
 
-    pub(super) fn role(&self, field: &str) -> Option<Role> {
+    pub(super) fn role(&self, field: &str) -> Option<FieldRole> {
         let name = self.get(Section::Fields, field)?;
-        Role::ALL.into_iter().find(|role| role.name() == name)
+        FieldRole::ALL.into_iter().find(|role| role.name() == name)
     }
 
     /// Returns the meaning of a word in a field of a function's row. The most specific entry applies.
-    pub(super) fn outcome_of(&self, function: &str, field: &str, said: &Edn) -> Option<Meaning> {
+    pub(super) fn outcome_of(&self, function: &str, field: &str, said: &Edn) -> Option<OutcomeMeaning> {
         self.names(Section::Outcomes).next()?;
-        self.first_outcome(outcome_names(function, field, said))
+        self.first_outcome(outcome_entry_names(function, field, said))
             .map(|(_, meaning)| meaning)
     }
 
     /// Returns the first of these entries that the table of outcomes has, with its meaning.
-    pub(super) fn first_outcome(&self, names: impl IntoIterator<Item = String>) -> Option<(String, Meaning)> {
+    pub(super) fn first_outcome(&self, names: impl IntoIterator<Item = String>) -> Option<(String, OutcomeMeaning)> {
         names.into_iter().find_map(|name| {
             let stated = self.get(Section::Outcomes, &name)?;
-            Some((name, Meaning::ALL.into_iter().find(|meaning| meaning.name() == stated)?))
+            Some((
+                name,
+                OutcomeMeaning::ALL
+                    .into_iter()
+                    .find(|meaning| meaning.name() == stated)?,
+            ))
         })
     }
 }
 
 /// Returns the names of the entries that match a word in a field of a function's row, the most specific first.
-pub(super) fn outcome_names(function: &str, field: &str, said: &Edn) -> [String; 4] {
+pub(super) fn outcome_entry_names(function: &str, field: &str, said: &Edn) -> [String; 4] {
     let word = mapping_entry_name(said);
     [
         format!("{function}: {field}={word}"),

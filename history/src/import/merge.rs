@@ -6,7 +6,7 @@ use std::path::Path;
 
 use super::edn::Position;
 use super::jepsen::RowsError;
-use super::reading::{self, EventSink, Metadata, RowError, Rows};
+use super::reading::{self, EventSink, ImportMetadata, RowError, Rows};
 use super::row::RowParser;
 use super::stream::open_decompressed;
 use super::{Format, HEAD_BYTES, ImportError, ReadOptions, read_rows, text};
@@ -59,10 +59,10 @@ impl ReadOptions {
 /// Passes on the events of the file `first`, which is `opened` already, and of those that are merged with it.
 pub(super) fn for_each_event(
     first: &Path,
-    opened: (Format, text::Source),
+    opened: (Format, text::DecodedSource),
     options: &ReadOptions,
     each: &mut dyn EventSink,
-) -> Result<Metadata, ImportError> {
+) -> Result<ImportMetadata, ImportError> {
     let others = options.merged_files.iter().map(|path| {
         let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
         Ok::<_, ImportError>((path.as_path(), open_decompressed(path, file, &options.mapping)?))
@@ -95,10 +95,10 @@ pub(super) fn for_each_event(
     }
 
     let (interpretation, notes) = parser.finish().map_err(|error| located(first, error))?;
-    let mut metadata = Metadata {
+    let mut metadata = ImportMetadata {
         notes,
         interpretation: Some(interpretation),
-        ..Metadata::default()
+        ..ImportMetadata::default()
     };
     reading::for_each_event(rows, options, &mut metadata, each).map_err(|error| located(first, error))?;
     Ok(metadata)

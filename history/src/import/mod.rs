@@ -52,7 +52,7 @@ pub use stream::Stream;
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;
-use reading::{EventSink, Metadata, RowError, Rows};
+use reading::{EventSink, ImportMetadata, RowError, Rows};
 use row::RowParser;
 use sessions::SessionFormat;
 
@@ -172,7 +172,7 @@ fn detect_format(head: &[u8], mapping: &Mapping) -> Option<Format> {
     if text.lines().any(log::is_operation) {
         return Some(Format::JepsenLog);
     }
-    match SessionFormat::of(&text) {
+    match SessionFormat::detect(&text) {
         Some(SessionFormat::DbcopJson) => return Some(Format::Json),
         Some(SessionFormat::Plume | SessionFormat::DbcopText) => return Some(Format::Table),
         None => {}
@@ -282,7 +282,7 @@ fn for_each_event(
     source: impl BufRead,
     options: &ReadOptions,
     each: &mut dyn EventSink,
-) -> Result<Metadata, RowsError> {
+) -> Result<ImportMetadata, RowsError> {
     let mut rows = Rows::default();
     let parsed = match format {
         Format::Edn | Format::Json | Format::Table => {
@@ -297,10 +297,10 @@ fn for_each_event(
         Format::JsonLines | Format::Binary | Format::Etcd => None,
     };
     let (interpretation, notes) = parsed.unzip();
-    let mut metadata = Metadata {
+    let mut metadata = ImportMetadata {
         notes: notes.unwrap_or_default(),
         interpretation,
-        ..Metadata::default()
+        ..ImportMetadata::default()
     };
     reading::for_each_event(rows, options, &mut metadata, each)?;
     Ok(metadata)

@@ -1,6 +1,6 @@
 //! Outcomes of operations, in the words, flags and status codes of many tools.
 //!
-//! A row may have several [`Signal`]s: a type, a status, an error, boolean flags. Each has a [`Meaning`], from the
+//! A row may have several [`OutcomeSignal`]s: a type, a status, an error, boolean flags. Each has a [`OutcomeMeaning`], from the
 //! user's mapping or from the words below, and the one with the greatest [`Precedence`] decides. Only Jepsen's `fail`
 //! and a few synonyms mean that an operation certainly did not happen. Any other error leaves the outcome unknown. A
 //! signal that could mean something else is recorded as an [`Ambiguity`].
@@ -13,14 +13,14 @@ use self::combined::CombinedOutcome;
 use super::edn::{Edn, Position};
 use super::fields::{Field, FieldId, FieldScope, FieldTable};
 use super::functions::Function;
-use super::interpretation::{Ambiguity, Entry};
-use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_names};
+use super::interpretation::{Ambiguity, MappingEntry};
+use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_entry_names};
 use super::reading::{is_write, mapping_entry_name};
 use super::vocabulary::normalize_name;
 
 /// The meaning of a word for an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Meaning {
+pub(super) enum OutcomeMeaning {
     Ok,
     Fail,
     Info,
@@ -32,7 +32,7 @@ pub(super) enum Meaning {
     Return,
 }
 
-impl Meaning {
+impl OutcomeMeaning {
     pub const ALL: [Self; 6] = [
         Self::Ok,
         Self::Fail,
@@ -57,7 +57,7 @@ impl Meaning {
 
 /// The kind of field that a signal comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Source {
+pub(super) enum SignalSource {
     Type,
     Outcome,
     Error,
@@ -67,9 +67,9 @@ pub(super) enum Source {
 
 /// A value that may say how an operation ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Signal {
+pub(super) struct OutcomeSignal {
     pub field: FieldId,
-    pub source: Source,
+    pub source: SignalSource,
     pub word: Edn,
 }
 
@@ -94,22 +94,22 @@ enum Precedence {
 }
 
 /// Returns the meaning of a word that is recognized in any field.
-pub(super) fn known_word_meaning(said: &Edn) -> Option<Meaning> {
+pub(super) fn known_word_meaning(said: &Edn) -> Option<OutcomeMeaning> {
     let meaning = |word: &str| {
         Some(match word {
-            "invoke" | "invocation" | "call" | "begin" | "start" | "request" => Meaning::Invoke,
-            "return" | "complete" | "completed" | "end" | "finish" | "response" => Meaning::Return,
-            "ok" | "success" | "succeeded" | "true" => Meaning::Ok,
-            "fail" | "refused" | "rejected" | "aborted" => Meaning::Fail,
+            "invoke" | "invocation" | "call" | "begin" | "start" | "request" => OutcomeMeaning::Invoke,
+            "return" | "complete" | "completed" | "end" | "finish" | "response" => OutcomeMeaning::Return,
+            "ok" | "success" | "succeeded" | "true" => OutcomeMeaning::Ok,
+            "fail" | "refused" | "rejected" | "aborted" => OutcomeMeaning::Fail,
             "info" | "unknown" | "indeterminate" | "maybe" | "timeout" | "timed-out" | "timed_out" | "failed"
-            | "failure" | "error" | "exception" | "lost" | "false" => Meaning::Info,
+            | "failure" | "error" | "exception" | "lost" | "false" => OutcomeMeaning::Info,
             _ => return None,
         })
     };
     match said {
         Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&trim_word(word))),
-        Edn::Bool(true) => Some(Meaning::Ok),
-        Edn::Bool(false) => Some(Meaning::Info),
+        Edn::Bool(true) => Some(OutcomeMeaning::Ok),
+        Edn::Bool(false) => Some(OutcomeMeaning::Info),
         _ => None,
     }
 }
@@ -196,7 +196,7 @@ pub(super) fn find_indeterminate_phrase(message: &str) -> Option<&'static str> {
 /// Returns true if a value says that an operation succeeded, or that there was no error.
 pub(super) fn indicates_no_error(said: &Edn) -> bool {
     is_success(said)
-        || known_word_meaning(said) == Some(Meaning::Ok)
+        || known_word_meaning(said) == Some(OutcomeMeaning::Ok)
         || is_one_of(NO_ERRORS, &normalize_name(&mapping_entry_name(said)))
 }
 
@@ -228,12 +228,12 @@ fn may_be_not_found(said: &Edn) -> bool {
 }
 
 /// Returns the meaning of a flag with a known name: the value that says something, and what it says.
-fn known_flag_meaning(field: &Field) -> Option<(bool, Meaning)> {
+fn known_flag_meaning(field: &Field) -> Option<(bool, OutcomeMeaning)> {
     Some(match field.normalized.as_str() {
-        "found" | "exists" | "exist" | "present" | "hasvalue" => (false, Meaning::Absent),
-        "notfound" | "missing" | "absent" | "empty" | "isnil" => (true, Meaning::Absent),
-        "unknown" | "timeout" | "timedout" | "failed" | "indeterminate" | "ambiguous" => (true, Meaning::Info),
-        "swapped" => (false, Meaning::Info),
+        "found" | "exists" | "exist" | "present" | "hasvalue" => (false, OutcomeMeaning::Absent),
+        "notfound" | "missing" | "absent" | "empty" | "isnil" => (true, OutcomeMeaning::Absent),
+        "unknown" | "timeout" | "timedout" | "failed" | "indeterminate" | "ambiguous" => (true, OutcomeMeaning::Info),
+        "swapped" => (false, OutcomeMeaning::Info),
         _ => return None,
     })
 }
@@ -241,51 +241,55 @@ fn known_flag_meaning(field: &Field) -> Option<(bool, Meaning)> {
 /// A signal's meaning for one function.
 #[derive(Clone, Copy, Debug)]
 struct WeightedMeaning {
-    meaning: Meaning,
+    meaning: OutcomeMeaning,
     weight: Precedence,
     is_stated: bool,
 }
 
-impl Signal {
+impl OutcomeSignal {
     /// Returns the meaning that the mapping gives the signal.
-    pub fn mapped_meaning(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<Meaning> {
+    pub fn mapped_meaning(&self, function: &str, fields: &FieldTable, mapping: &Mapping) -> Option<OutcomeMeaning> {
         mapping.outcome_of(function, &fields[self.field].path, &self.word)
     }
 
     /// Returns its meaning for a function; `None` if it says nothing about the outcome.
     fn weighted_meaning(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
         let stated = self.mapped_meaning(&function.name, fields, mapping);
-        let known = || known_word_meaning(&self.word).filter(|_| self.source <= Source::Outcome);
+        let known = || known_word_meaning(&self.word).filter(|_| self.source <= SignalSource::Outcome);
         let (meaning, weight) = match (stated.or_else(known), self.source) {
-            (Some(Meaning::Invoke | Meaning::Return), _) => return None,
-            (Some(Meaning::Ok), Source::Type | Source::Outcome) if known_word_meaning(&self.word).is_some() => {
-                (Meaning::Ok, Precedence::Success)
+            (Some(OutcomeMeaning::Invoke | OutcomeMeaning::Return), _) => return None,
+            (Some(OutcomeMeaning::Ok), SignalSource::Type | SignalSource::Outcome)
+                if known_word_meaning(&self.word).is_some() =>
+            {
+                (OutcomeMeaning::Ok, Precedence::Success)
             }
-            (Some(Meaning::Ok), _) => (Meaning::Ok, Precedence::NoError),
-            (Some(Meaning::Absent), Source::Flag) => (Meaning::Absent, Precedence::AbsentFlag),
-            (Some(Meaning::Absent), _) => (Meaning::Absent, Precedence::NotFound),
-            (Some(Meaning::Fail), _) if stated.is_some() => (Meaning::Fail, Precedence::StatedFailure),
+            (Some(OutcomeMeaning::Ok), _) => (OutcomeMeaning::Ok, Precedence::NoError),
+            (Some(OutcomeMeaning::Absent), SignalSource::Flag) => (OutcomeMeaning::Absent, Precedence::AbsentFlag),
+            (Some(OutcomeMeaning::Absent), _) => (OutcomeMeaning::Absent, Precedence::NotFound),
+            (Some(OutcomeMeaning::Fail), _) if stated.is_some() => (OutcomeMeaning::Fail, Precedence::StatedFailure),
             (Some(meaning), _) if self.word == Edn::Bool(false) => (meaning, Precedence::False),
             (Some(meaning), _) => (meaning, Precedence::Failure),
-            (None, Source::Flag) => match known_flag_meaning(&fields[self.field])? {
-                (value, _) if self.word != Edn::Bool(value) => (Meaning::Ok, Precedence::NoError),
-                (_, Meaning::Absent) => (Meaning::Absent, Precedence::AbsentFlag),
+            (None, SignalSource::Flag) => match known_flag_meaning(&fields[self.field])? {
+                (value, _) if self.word != Edn::Bool(value) => (OutcomeMeaning::Ok, Precedence::NoError),
+                (_, OutcomeMeaning::Absent) => (OutcomeMeaning::Absent, Precedence::AbsentFlag),
                 (true, meaning) => (meaning, Precedence::Failure),
                 (false, meaning) if function.usual == "cas" => (meaning, Precedence::False),
                 (false, _) => return None,
             },
-            (None, _) if is_not_found(&self.word) => (Meaning::Absent, Precedence::NotFound),
-            (None, Source::Type) => return None,
-            (None, Source::Outcome) if is_success(&self.word) => (Meaning::Ok, Precedence::NoError),
-            (None, Source::Error) if self.is_no_error() => (Meaning::Ok, Precedence::NoError),
-            (None, _) => (Meaning::Info, Precedence::Message),
+            (None, _) if is_not_found(&self.word) => (OutcomeMeaning::Absent, Precedence::NotFound),
+            (None, SignalSource::Type) => return None,
+            (None, SignalSource::Outcome) if is_success(&self.word) => (OutcomeMeaning::Ok, Precedence::NoError),
+            (None, SignalSource::Error) if self.is_no_error() => (OutcomeMeaning::Ok, Precedence::NoError),
+            (None, _) => (OutcomeMeaning::Info, Precedence::Message),
         };
         let (meaning, weight) = match meaning {
             // Go writes the flag for every function, but only reads set it.
-            Meaning::Absent if weight == Precedence::AbsentFlag && is_write(function.usual) => return None,
+            OutcomeMeaning::Absent if weight == Precedence::AbsentFlag && is_write(function.usual) => return None,
             // Only for a delete is it clear what a missing key leaves behind.
-            Meaning::Absent if is_write(function.usual) && function.usual != "delete" || function.usual == "txn" => {
-                (Meaning::Info, Precedence::Message)
+            OutcomeMeaning::Absent
+                if is_write(function.usual) && function.usual != "delete" || function.usual == "txn" =>
+            {
+                (OutcomeMeaning::Info, Precedence::Message)
             }
             _ => (meaning, weight),
         };
@@ -318,7 +322,7 @@ const CASES_MAX: usize = 64;
 #[derive(Debug)]
 struct OutcomeCase {
     function: Function,
-    signals: Vec<Signal>,
+    signals: Vec<OutcomeSignal>,
     meanings: Vec<Option<WeightedMeaning>>,
     /// The index of the signal that decides, if one says something.
     decisive: Option<usize>,
@@ -332,7 +336,7 @@ struct OutcomeCase {
 
 /// The outcome of an operation.
 pub(super) struct ResolvedOutcome {
-    pub meaning: Meaning,
+    pub meaning: OutcomeMeaning,
     /// False if the row only reports no error, so that it also needs an end to have succeeded.
     pub is_explicit: bool,
     /// The word that best explains an outcome other than success.
@@ -357,7 +361,7 @@ impl OutcomeTable {
         &mut self,
         at: Position,
         (function, has_empty_output): (&Function, bool),
-        signals: Vec<Signal>,
+        signals: Vec<OutcomeSignal>,
         fields: &FieldTable,
         mapping: &Mapping,
     ) -> ResolvedOutcome {
@@ -373,7 +377,7 @@ impl OutcomeTable {
                 let is_plain = |case: &OutcomeCase| {
                     case.count == 1
                         && case.conflict_ambiguity().is_none()
-                        && case.alternatives(fields, true, true).is_empty()
+                        && case.alternative_meanings(fields, true, true).is_empty()
                 };
                 let rarest = || (0..self.cases.len()).min_by_key(|index| self.cases[*index].count);
                 let index = self.cases.iter().rposition(is_plain).or_else(rarest);
@@ -388,7 +392,7 @@ impl OutcomeTable {
                     same.count += evicted.count;
                 }
             }
-            if case.meaning() == Meaning::Ok && self.succeeded.len() < CASES_MAX {
+            if case.meaning() == OutcomeMeaning::Ok && self.succeeded.len() < CASES_MAX {
                 self.succeeded.insert(function.name.clone());
             }
             self.cases.push(case);
@@ -401,14 +405,14 @@ impl OutcomeTable {
             .decisive
             .and_then(|index| case.meanings[index])
             .map(|weighted| weighted.weight);
-        let is_cause = |(signal, weighted): &(&Signal, &Option<WeightedMeaning>)| {
-            signal.word != Edn::Nil && weighted.is_some_and(|weighted| weighted.meaning != Meaning::Ok)
+        let is_cause = |(signal, weighted): &(&OutcomeSignal, &Option<WeightedMeaning>)| {
+            signal.word != Edn::Nil && weighted.is_some_and(|weighted| weighted.meaning != OutcomeMeaning::Ok)
         };
         let causes = case.signals.iter().zip(&case.meanings).filter(is_cause);
         // A word such as "fail" only repeats the outcome.
-        let cause =
-            causes.filter(|(signal, _)| signal.source >= Source::Error || known_word_meaning(&signal.word).is_none());
-        let cause = cause.min_by_key(|(signal, _)| signal.source != Source::Error);
+        let cause = causes
+            .filter(|(signal, _)| signal.source >= SignalSource::Error || known_word_meaning(&signal.word).is_none());
+        let cause = cause.min_by_key(|(signal, _)| signal.source != SignalSource::Error);
         ResolvedOutcome {
             meaning: case.meaning(),
             is_explicit: weight > Some(Precedence::AbsentFlag),
@@ -423,13 +427,13 @@ impl OutcomeTable {
     fn keep_evicted_ambiguity(&mut self, case: &OutcomeCase, fields: &FieldTable) {
         let function = &case.function.name;
         let question = case.conflict_ambiguity().or_else(|| {
-            let (_, alternatives) = case.alternatives(fields, true, true).pop()?;
+            let (_, alternatives) = case.alternative_meanings(fields, true, true).pop()?;
             Some(Ambiguity {
                 at: case.first,
                 section: Section::Outcomes,
                 name: format!("{function}: {OTHER_ERRORS}"),
                 guess: Some(case.meaning().name()),
-                alternatives: alternatives.into_iter().map(Meaning::name).collect(),
+                alternatives: alternatives.into_iter().map(OutcomeMeaning::name).collect(),
                 problem: format!("it is unclear what this and many other errors mean for {function}"),
             })
         });
@@ -443,13 +447,19 @@ impl OutcomeTable {
     }
 
     /// Records the entries of the mapping that match these signals.
-    pub fn record_matches(&mut self, function: &str, signals: &[Signal], fields: &FieldTable, mapping: &Mapping) {
+    pub fn record_matches(
+        &mut self,
+        function: &str,
+        signals: &[OutcomeSignal],
+        fields: &FieldTable,
+        mapping: &Mapping,
+    ) {
         if self.unmatched_mapping_entries(mapping).next().is_none() {
             return;
         }
         let names = signals
             .iter()
-            .flat_map(|signal| outcome_names(function, &fields[signal.field].path, &signal.word));
+            .flat_map(|signal| outcome_entry_names(function, &fields[signal.field].path, &signal.word));
         self.matched
             .extend(names.filter(|name| mapping.get(Section::Outcomes, name).is_some()));
     }
@@ -466,12 +476,12 @@ impl OutcomeTable {
         let name = format!("{}: {OTHER_ERRORS}", case.function.name);
         case.count == 1
             && self.overflow.iter().any(|question| question.name == name)
-            && !case.alternatives(fields, true, true).is_empty()
+            && !case.alternative_meanings(fields, true, true).is_empty()
     }
 
     /// Returns the words that decided outcomes, each with the number of its operations.
-    pub fn entries(&self, fields: &FieldTable) -> Vec<Entry> {
-        let mut entries: Vec<Entry> = Vec::new();
+    pub fn mapping_entries(&self, fields: &FieldTable) -> Vec<MappingEntry> {
+        let mut entries: Vec<MappingEntry> = Vec::new();
         for case in self.cases.iter().filter(|case| !self.is_in_overflow(case, fields)) {
             let Some(signal) = case.decisive.map(|index| &case.signals[index]) else {
                 continue;
@@ -491,7 +501,7 @@ impl OutcomeTable {
             }
             match entries.iter_mut().find(|entry| entry.name == name) {
                 Some(entry) => entry.count += case.count,
-                None => entries.push(Entry {
+                None => entries.push(MappingEntry {
                     section: Section::Outcomes,
                     name,
                     meaning: meaning.to_owned(),
@@ -503,12 +513,12 @@ impl OutcomeTable {
     }
 
     /// Returns the flags that occurred, each with its position and true if it may affect an outcome.
-    pub fn flags(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
+    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
         let mut flags = Vec::new();
         for case in &self.cases {
             for (signal, weighted) in case.signals.iter().zip(&case.meanings) {
                 let is_varying = || self.varying_flags(case, fields).any(|flag| flag == signal);
-                if signal.source == Source::Flag {
+                if signal.source == SignalSource::Flag {
                     flags.push((signal.field, case.first, weighted.is_some() || is_varying()));
                 }
             }
@@ -527,14 +537,14 @@ impl OutcomeTable {
 
             let function = &case.function.name;
             let has_succeeded = self.succeeded.contains(function);
-            let mut found = case.alternatives(fields, has_succeeded, case.has_empty_output);
+            let mut found = case.alternative_meanings(fields, has_succeeded, case.has_empty_output);
             found.extend(self.varying_flags(case, fields).map(|signal| {
                 let may_be_fail = is_write(case.function.usual) && fields[signal.field].scope == FieldScope::Output;
                 (
                     signal,
-                    [Meaning::Info]
+                    [OutcomeMeaning::Info]
                         .into_iter()
-                        .chain(may_be_fail.then_some(Meaning::Fail))
+                        .chain(may_be_fail.then_some(OutcomeMeaning::Fail))
                         .collect(),
                 )
             }));
@@ -545,14 +555,15 @@ impl OutcomeTable {
                     continue;
                 }
                 // The word may be the file's word for success, and then there is nothing left to check.
-                let is_unknown = signal.source == Source::Outcome && !matches!(signal.word, Edn::Bool(_) | Edn::Nil);
-                let is_open = is_unknown && !has_succeeded && alternatives.contains(&Meaning::Ok);
+                let is_unknown =
+                    signal.source == SignalSource::Outcome && !matches!(signal.word, Edn::Bool(_) | Edn::Nil);
+                let is_open = is_unknown && !has_succeeded && alternatives.contains(&OutcomeMeaning::Ok);
                 ambiguities.push(Ambiguity {
                     at: case.first,
                     section: Section::Outcomes,
                     name,
                     guess: (!is_open).then(|| case.meaning().name()),
-                    alternatives: alternatives.into_iter().map(Meaning::name).collect(),
+                    alternatives: alternatives.into_iter().map(OutcomeMeaning::name).collect(),
                     problem: match is_open {
                         true => format!("unknown outcome {word:?}, and no {function} is known to have succeeded"),
                         false => format!("it is unclear what {word:?} means for {function}"),
@@ -564,15 +575,19 @@ impl OutcomeTable {
     }
 
     /// Returns the unknown flags of a successful operation that may say that it did not succeed.
-    fn varying_flags<'a>(&'a self, case: &'a OutcomeCase, fields: &'a FieldTable) -> impl Iterator<Item = &'a Signal> {
+    fn varying_flags<'a>(
+        &'a self,
+        case: &'a OutcomeCase,
+        fields: &'a FieldTable,
+    ) -> impl Iterator<Item = &'a OutcomeSignal> {
         let is_write = is_write(case.function.usual);
-        let varies = move |flag: &Signal| {
+        let varies = move |flag: &OutcomeSignal| {
             let others = self
                 .cases
                 .iter()
                 .filter(|other| !is_write || other.function.name == case.function.name);
             // If the mapping declares the other value a failure, this one is success.
-            let mut successful = others.filter(|other| other.meaning() == Meaning::Ok);
+            let mut successful = others.filter(|other| other.meaning() == OutcomeMeaning::Ok);
             let differs = |other: &OutcomeCase| match other.signals.iter().find(|signal| signal.field == flag.field) {
                 Some(signal) => signal.word != flag.word,
                 // Go's `omitempty` writes a flag only where it is set.
@@ -582,11 +597,11 @@ impl OutcomeTable {
                 || flag.word == Edn::Bool(true) && find_indeterminate_phrase(&fields[flag.field].path).is_some()
         };
         // A read that returned a value did succeed.
-        let is_doubtful = case.meaning() == Meaning::Ok && (is_write || case.has_empty_output);
+        let is_doubtful = case.meaning() == OutcomeMeaning::Ok && (is_write || case.has_empty_output);
         let signals = case.signals.iter().zip(&case.meanings);
         let unknown = signals.filter(move |(signal, weighted)| {
             is_doubtful
-                && signal.source == Source::Flag
+                && signal.source == SignalSource::Flag
                 && weighted.is_none()
                 && known_flag_meaning(&fields[signal.field]).is_none()
         });
@@ -595,7 +610,13 @@ impl OutcomeTable {
 }
 
 impl OutcomeCase {
-    fn new(first: Position, function: &Function, signals: Vec<Signal>, fields: &FieldTable, mapping: &Mapping) -> Self {
+    fn new(
+        first: Position,
+        function: &Function,
+        signals: Vec<OutcomeSignal>,
+        fields: &FieldTable,
+        mapping: &Mapping,
+    ) -> Self {
         let meanings: Vec<_> = signals
             .iter()
             .map(|signal| signal.weighted_meaning(function, fields, mapping))
@@ -609,7 +630,7 @@ impl OutcomeCase {
         let heaviest = weighed().max_by_key(|(index, weighted)| (weighted.weight, std::cmp::Reverse(*index)));
         let absent = weighed().find(|(_, weighted)| weighted.weight == Precedence::AbsentFlag);
         let decisive = match heaviest {
-            Some((_, weighted)) if weighted.meaning == Meaning::Ok => absent.or(heaviest),
+            Some((_, weighted)) if weighted.meaning == OutcomeMeaning::Ok => absent.or(heaviest),
             _ => heaviest,
         };
         let mut case = Self {
@@ -626,28 +647,28 @@ impl OutcomeCase {
         case
     }
 
-    fn meaning(&self) -> Meaning {
+    fn meaning(&self) -> OutcomeMeaning {
         if let Some(combined) = &self.combined {
             return combined.meaning;
         }
         let weighted = self.decisive.and_then(|index| self.meanings[index]);
-        weighted.map_or(Meaning::Ok, |weighted| weighted.meaning)
+        weighted.map_or(OutcomeMeaning::Ok, |weighted| weighted.meaning)
     }
 
     /// Returns the signals of an unsuccessful operation that may mean something else, each with the other meanings.
-    fn alternatives(
+    fn alternative_meanings(
         &self,
         fields: &FieldTable,
         has_succeeded: bool,
         has_empty_output: bool,
-    ) -> Vec<(&Signal, Vec<Meaning>)> {
+    ) -> Vec<(&OutcomeSignal, Vec<OutcomeMeaning>)> {
         let Some((signal, weighted)) = self
             .decisive
             .and_then(|index| Some((&self.signals[index], self.meanings[index]?)))
         else {
             return Vec::new();
         };
-        if self.combined.is_some() || !matches!(weighted.meaning, Meaning::Info | Meaning::Fail) {
+        if self.combined.is_some() || !matches!(weighted.meaning, OutcomeMeaning::Info | OutcomeMeaning::Fail) {
             return Vec::new();
         }
         let is_read = !is_write(self.function.usual) && self.function.usual != "txn";
@@ -656,7 +677,7 @@ impl OutcomeCase {
             .clone()
             .filter(|(_, weighted)| weighted.is_some_and(|weighted| !weighted.is_stated));
         if is_read && let Some((signal, _)) = guessed.find(|(signal, _)| may_be_not_found(&signal.word)) {
-            return vec![(signal, vec![Meaning::Absent])];
+            return vec![(signal, vec![OutcomeMeaning::Absent])];
         }
         let field = &fields[signal.field];
         let (may_be_ok, may_be_absent, may_be_fail) = match (weighted.weight, &signal.word) {
@@ -679,7 +700,7 @@ impl OutcomeCase {
             (Precedence::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
             (Precedence::Message, Edn::Nil) => (!has_succeeded, false, false),
             (Precedence::Message, word) if !is_error_status(word) && !is_not_found(word) => match signal.source {
-                Source::Error => (
+                SignalSource::Error => (
                     matches!(word, Edn::Int(_)) && !has_succeeded,
                     *word != Edn::Bool(true),
                     false,
@@ -689,11 +710,11 @@ impl OutcomeCase {
             _ => (false, false, false),
         };
         let all = [
-            (may_be_ok, Meaning::Ok),
-            (may_be_absent && is_read, Meaning::Absent),
-            (may_be_fail, Meaning::Fail),
+            (may_be_ok, OutcomeMeaning::Ok),
+            (may_be_absent && is_read, OutcomeMeaning::Absent),
+            (may_be_fail, OutcomeMeaning::Fail),
         ];
-        let others: Vec<Meaning> = all
+        let others: Vec<OutcomeMeaning> = all
             .into_iter()
             .filter_map(|(may_be, meaning)| may_be.then_some(meaning))
             .collect();

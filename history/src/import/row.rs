@@ -5,23 +5,25 @@
 //! mapping first and from the usual words second: [`super::fields`], [`super::functions`] and [`super::outcome`].
 
 mod fast_path;
+mod outcome_fields;
 mod summary;
 
-use super::clock::{Clock, RecordedTime};
+use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
 use super::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
 use super::functions::{Function, FunctionTable, is_builtin_function};
 use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::{
-    Meaning, OutcomeTable, Signal, Source, is_error, is_not_found, is_not_found_phrase, known_word_meaning,
+    OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, is_error, is_not_found, is_not_found_phrase,
+    known_word_meaning,
 };
 use super::reading::{
     Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
     row_error, strip_read_results,
 };
-use super::suspect_fields::SuspectTable;
-use super::vocabulary::{Role, normalize_name};
+use super::suspect_fields::PossibleOutcomeTable;
+use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
 use crate::operation::SESSION_FIELD;
 
@@ -36,7 +38,7 @@ const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average
 pub(super) struct ParsedRow {
     /// The invocation or the completion of an operation, or both, or an action of the nemesis; empty if it is no
     /// operation.
-    pub rows: Vec<(Row, Clock)>,
+    pub rows: Vec<(Row, TimeNotation)>,
     /// True if it is a whole operation of a client, with its completion if there is one.
     pub is_whole: bool,
     /// True if it is marked as a final read.
@@ -53,7 +55,7 @@ pub(super) struct RowParser<'a> {
     pub options: &'a ReadOptions,
     /// The index of the current file, if several are merged.
     file: usize,
-    suspects: SuspectTable,
+    suspects: PossibleOutcomeTable,
     fields: FieldTable,
     functions: FunctionTable,
     outcomes: OutcomeTable,
@@ -72,7 +74,7 @@ pub(super) struct RowParser<'a> {
     /// The first row that is a part of an operation, and the first that is a whole one.
     first_part: Option<Position>,
     first_whole: Option<Position>,
-    pairs: PairValues,
+    pairs: KeyValuePairStats,
     /// The first `add` that returned a number, which no built-in specification checks.
     first_returned_sum: Option<Position>,
 }
@@ -80,7 +82,7 @@ pub(super) struct RowParser<'a> {
 /// The values of a file without invocations. The invocation of a read, `[key nil]`, would show that values contain keys;
 /// a completion or a whole operation has only the result.
 #[derive(Debug, Default)]
-struct PairValues {
+struct KeyValuePairStats {
     /// True if there is a value that is not a pair.
     has_others: bool,
     /// The first part of the first pair, and the position of a pair with another first part.
@@ -95,7 +97,7 @@ impl<'a> RowParser<'a> {
         Self {
             options,
             file: 0,
-            suspects: SuspectTable::default(),
+            suspects: PossibleOutcomeTable::default(),
             fields: FieldTable::default(),
             functions: FunctionTable::default(),
             outcomes: OutcomeTable::default(),
@@ -108,7 +110,7 @@ impl<'a> RowParser<'a> {
             result_as_value: None,
             first_part: None,
             first_whole: None,
-            pairs: PairValues::default(),
+            pairs: KeyValuePairStats::default(),
             first_returned_sum: None,
         }
     }
@@ -119,7 +121,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records the number of log lines between the rows of a file, and the position of the first.
-    pub fn skip_lines(&mut self, logged: Option<(usize, Position)>) {
+    pub fn record_skipped_lines(&mut self, logged: Option<(usize, Position)>) {
         let Some((lines, at)) = logged else { return };
         let at = at.in_file(self.file);
         let (count, first) = self.skipped.get_or_insert((0, at));
@@ -142,7 +144,7 @@ impl<'a> RowParser<'a> {
         let session = session.and_then(|(_, process)| as_integer(&process)?.try_into().ok());
 
         let mut cells = self.fields.cells_by_role(at, pairs, self.options)?;
-        let who = match cells.get(Role::Client) {
+        let who = match cells.get(FieldRole::Client) {
             None => Who::Nobody,
             Some(client) => Who::of(client).ok_or_else(|| RowError {
                 at,
@@ -150,7 +152,7 @@ impl<'a> RowParser<'a> {
             })?,
         };
         let row_type = self.row_type(&cells);
-        let is_whole = row_type != Some(Meaning::Invoke) && cells.start.is_some();
+        let is_whole = row_type != Some(OutcomeMeaning::Invoke) && cells.start.is_some();
         if !self.is_operation(&mut cells, &who, row_type, is_whole) {
             return self.skip_row(at, &cells);
         }
@@ -168,10 +170,10 @@ impl<'a> RowParser<'a> {
             ending: None,
             function: String::new(),
             value: Edn::Nil,
-            key: cells.take(Role::Key),
-            index: cells.get(Role::Index).and_then(as_integer),
+            key: cells.take(FieldRole::Key),
+            index: cells.get(FieldRole::Index).and_then(as_integer),
             time_ns: None,
-            node: match cells.get(Role::Node) {
+            node: match cells.get(FieldRole::Node) {
                 Some(Edn::Text(name) | Edn::Keyword(name)) => name.parse().ok(),
                 _ => None,
             },
@@ -180,7 +182,7 @@ impl<'a> RowParser<'a> {
         let parsed = match (cells.start.filter(|_| is_whole), row_type) {
             (Some(start), _) => self.parse_operation_row(row, function, start, &mut cells)?,
             (None, _) if cells.end.is_some() && (row_type.is_none() || self.first_whole.is_some()) => {
-                return self.reject(at, &cells, "the operation has no start time");
+                return self.reject_row(at, &cells, "the operation has no start time");
             }
             (None, Some(row_type)) => {
                 self.parse_event_row(&mut row, &function, row_type, &mut cells)?;
@@ -188,47 +190,57 @@ impl<'a> RowParser<'a> {
                 row.function = function.name;
                 row.time_ns = moment.map(|moment| moment.ns);
                 ParsedRow {
-                    rows: vec![(row, moment.map_or(Clock::WithUnit, |moment| moment.clock))],
+                    rows: vec![(row, moment.map_or(TimeNotation::WithUnit, |moment| moment.clock))],
                     is_final: cells.is_final,
                     session,
                     ..ParsedRow::default()
                 }
             }
             (None, None) => {
-                let found = cells.signals.iter().find(|signal| signal.source == Source::Type);
+                let found = cells.signals.iter().find(|signal| signal.source == SignalSource::Type);
                 let found = found.map_or_else(|| "none".to_owned(), |signal| abbreviate(&signal.word));
                 let expected = "expected :invoke, :ok, :fail or :info as :type";
-                return self.reject(at, &cells, &format!("{expected}, found {found}"));
+                return self.reject_row(at, &cells, &format!("{expected}, found {found}"));
             }
         };
         self.record_row(at, &parsed, &cells)?;
         if let Some((last, _)) = parsed.rows.last().filter(|(row, _)| row.who != Who::Nemesis) {
-            self.suspects.record(last, usual_function, &cells, &self.fields);
+            self.suspects
+                .record_completion(last, usual_function, &cells, &self.fields);
         }
         Ok(parsed)
     }
 
     /// Returns whether the row is an invocation or a completion, if a word in it says so.
-    fn row_type(&self, cells: &RowCells) -> Option<Meaning> {
-        let meaning = |signal: &Signal| {
+    fn row_type(&self, cells: &RowCells) -> Option<OutcomeMeaning> {
+        let meaning = |signal: &OutcomeSignal| {
             let stated = signal.mapped_meaning("", &self.fields, &self.options.mapping);
             stated.or_else(|| known_word_meaning(&signal.word))
         };
-        let signals = cells.signals.iter().filter(|signal| signal.source <= Source::Outcome);
-        let in_result = || cells.get(Role::Result).and_then(outcome_word);
+        let signals = cells
+            .signals
+            .iter()
+            .filter(|signal| signal.source <= SignalSource::Outcome);
+        let in_result = || cells.get(FieldRole::Result).and_then(outcome_word);
         let mut meanings = signals.filter_map(meaning);
         match meanings.next() {
-            Some(Meaning::Return) => meanings.next().or_else(in_result).or(Some(Meaning::Return)),
+            Some(OutcomeMeaning::Return) => meanings.next().or_else(in_result).or(Some(OutcomeMeaning::Return)),
             first => first.or_else(in_result),
         }
     }
 
     /// Returns true if the row belongs to an operation, or to an action of the nemesis.
-    fn is_operation(&mut self, cells: &mut RowCells, who: &Who, row_type: Option<Meaning>, is_whole: bool) -> bool {
+    fn is_operation(
+        &mut self,
+        cells: &mut RowCells,
+        who: &Who,
+        row_type: Option<OutcomeMeaning>,
+        is_whole: bool,
+    ) -> bool {
         let has_ends = row_type.is_some() || is_whole;
-        if cells.get(Role::Function).is_none() {
+        if cells.get(FieldRole::Function).is_none() {
             // The type may be the function: {"client": 1, "type": "read", "start": 5, "end": 6}.
-            let is_function = |signal: &Signal| {
+            let is_function = |signal: &OutcomeSignal| {
                 let is_stated = || {
                     self.options
                         .mapping
@@ -236,26 +248,31 @@ impl<'a> RowParser<'a> {
                         .is_some()
                 };
                 let is_nested = self.fields[signal.field].scope == FieldScope::Input;
-                signal.source == Source::Type
+                signal.source == SignalSource::Type
                     && (is_nested || has_ends && (is_builtin_function(&signal.word) || is_stated()))
             };
             if let Some(index) = cells.signals.iter().position(is_function) {
                 let signal = cells.signals.remove(index);
-                self.fields.record_role(signal.field, Role::Function);
-                cells.set(Role::Function, signal.field, signal.word);
+                self.fields.record_role(signal.field, FieldRole::Function);
+                cells.set(FieldRole::Function, signal.field, signal.word);
             }
         }
-        let value = cells.get(Role::Value);
-        let has_function = cells.get(Role::Function).is_some() || value.is_some_and(is_transaction);
+        let value = cells.get(FieldRole::Value);
+        let has_function = cells.get(FieldRole::Function).is_some() || value.is_some_and(is_transaction);
         let is_summary = |role| {
             let is_word = |text: &str| SUMMARIES.contains(&normalize_name(text).as_str());
             matches!(cells.get(role), Some(Edn::Text(text)) if is_word(text))
         };
-        if !has_function && [Role::Client, Role::Key, Role::Index].into_iter().any(is_summary) {
+        if !has_function
+            && [FieldRole::Client, FieldRole::Key, FieldRole::Index]
+                .into_iter()
+                .any(is_summary)
+        {
             return false;
         }
-        let facts = [has_function, cells.get(Role::Client).is_some(), has_ends];
-        let has_content = *who == Who::Nemesis || has_function || value.is_some() || row_type != Some(Meaning::Info);
+        let facts = [has_function, cells.get(FieldRole::Client).is_some(), has_ends];
+        let has_content =
+            *who == Who::Nemesis || has_function || value.is_some() || row_type != Some(OutcomeMeaning::Info);
         has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
     }
 
@@ -278,18 +295,18 @@ impl<'a> RowParser<'a> {
 
     /// Returns the function of a row; `None` if it is a number that the mapping has to name.
     fn parse_function(&mut self, at: Position, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, RowError> {
-        let recorded = match cells.take(Role::Function) {
+        let recorded = match cells.take(FieldRole::Function) {
             Some(recorded) => recorded,
-            None if cells.get(Role::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
+            None if cells.get(FieldRole::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
             // The nemesis may report something without acting.
             None if *who == Who::Nemesis => Edn::Keyword("nothing".to_owned()),
-            None => return self.reject(at, cells, "the operation has no function"),
+            None => return self.reject_row(at, cells, "the operation has no function"),
         };
         let is_input = |id: FieldId| self.fields[id].scope == FieldScope::Input;
-        let is_key_value = cells.field(Role::Key).is_some_and(is_input)
-            && cells.get(Role::Expected).is_none()
+        let is_key_value = cells.field(FieldRole::Key).is_some_and(is_input)
+            && cells.get(FieldRole::Expected).is_none()
             && !cells.unknown.iter().any(|(id, _)| is_input(*id));
-        let porcupine_value = match cells.get(Role::Input) {
+        let porcupine_value = match cells.get(FieldRole::Input) {
             Some(Edn::Text(value)) if is_key_value => Some(value.as_str()),
             None if is_key_value => Some(""),
             _ => None,
@@ -302,15 +319,15 @@ impl<'a> RowParser<'a> {
         &mut self,
         row: &mut Row,
         function: &Function,
-        row_type: Meaning,
+        row_type: OutcomeMeaning,
         cells: &mut RowCells,
     ) -> Result<(), RowError> {
         let meaning = match row_type {
-            Meaning::Invoke => row_type,
+            OutcomeMeaning::Invoke => row_type,
             _ => self.set_outcome(row, function, cells, true),
         };
         if cells.is_log {
-            let (request, response) = self.log_values(row, function, cells);
+            let (request, response) = self.take_log_request_and_response(row, function, cells);
             row.value = if row.ending.is_none() { request } else { response };
             return Ok(());
         }
@@ -318,16 +335,16 @@ impl<'a> RowParser<'a> {
         let is_write = is_write(function.usual);
         let (value, is_needed) = match row.ending {
             None => (self.take_input(row, function, cells)?, needs_input(function.usual)),
-            Some(_) if meaning == Meaning::Absent && !is_write => (None, false),
+            Some(_) if meaning == OutcomeMeaning::Absent && !is_write => (None, false),
             Some(_) if self.options.is_for_model => (
-                self.recorded_output(function, cells).or_else(|| take_output(cells)),
+                self.take_model_output(function, cells).or_else(|| take_output(cells)),
                 false,
             ),
             Some(_) if is_write => (self.take_input(row, function, cells)?, false),
             Some(ending) => (take_output(cells), ending == Ending::Ok),
         };
         if is_needed && value.is_none() {
-            self.ask_for_value(row, cells);
+            self.record_missing_value_ambiguity(row, cells);
         }
         row.value = pad_read_steps(value.unwrap_or(Edn::Nil));
         self.record_pair_evidence(row);
@@ -351,7 +368,7 @@ impl<'a> RowParser<'a> {
         let has_one_value = self.set_values(&mut begin, &mut end, (&function, meaning), cells)?;
         self.record_pair_evidence(&end);
         let end = match (
-            finish.or(cells.end.filter(|end| end.ns > 0 && meaning == Meaning::Ok)),
+            finish.or(cells.end.filter(|end| end.ns > 0 && meaning == OutcomeMeaning::Ok)),
             end.ending,
         ) {
             (Some(finish), _) => {
@@ -394,25 +411,29 @@ impl<'a> RowParser<'a> {
         &mut self,
         begin: &mut Row,
         end: &mut Row,
-        (function, meaning): (&Function, Meaning),
+        (function, meaning): (&Function, OutcomeMeaning),
         cells: &mut RowCells,
     ) -> Result<bool, RowError> {
         if cells.is_log {
-            (begin.value, end.value) = self.log_values(end, function, cells);
+            (begin.value, end.value) = self.take_log_request_and_response(end, function, cells);
             return Ok(false);
         }
 
         let is_write = is_write(function.usual);
         let is_for_model = self.options.is_for_model;
-        let recorded = is_for_model.then(|| self.recorded_output(function, cells)).flatten();
-        let has_one_value = is_for_model && recorded.is_none() && cells.get(Role::Input).is_none();
+        let recorded = is_for_model.then(|| self.take_model_output(function, cells)).flatten();
+        let has_one_value = is_for_model && recorded.is_none() && cells.get(FieldRole::Input).is_none();
         let returned = match recorded {
-            _ if has_one_value => cells.get(Role::Value).cloned(),
+            _ if has_one_value => cells.get(FieldRole::Value).cloned(),
             None if !is_write => take_output(cells),
             recorded => recorded,
         };
-        let is_missing = !is_write && returned.is_none() && meaning == Meaning::Ok && !is_for_model;
-        end.value = pad_read_steps(returned.filter(|_| meaning != Meaning::Absent).unwrap_or(Edn::Nil));
+        let is_missing = !is_write && returned.is_none() && meaning == OutcomeMeaning::Ok && !is_for_model;
+        end.value = pad_read_steps(
+            returned
+                .filter(|_| meaning != OutcomeMeaning::Absent)
+                .unwrap_or(Edn::Nil),
+        );
         if is_transaction(&end.value) {
             begin.value = strip_read_results(&end.value);
             return Ok(false);
@@ -423,7 +444,7 @@ impl<'a> RowParser<'a> {
             || input.is_none() && needs_input(function.usual)
             || function.usual == "cas" && !is_pair && !is_for_model
         {
-            self.ask_for_value(begin, cells);
+            self.record_missing_value_ambiguity(begin, cells);
         }
         begin.value = input.unwrap_or(Edn::Nil);
         if is_write && !is_for_model {
@@ -433,11 +454,11 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
-    fn log_values(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
-        let has_value_field = [Role::Value, Role::Output, Role::Result]
+    fn take_log_request_and_response(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
+        let has_value_field = [FieldRole::Value, FieldRole::Output, FieldRole::Result]
             .into_iter()
             .any(|role| cells.get(role).is_some());
-        let mut take = |roles: &[Role]| {
+        let mut take = |roles: &[FieldRole]| {
             let mut values = roles.iter().filter_map(|role| cells.take(*role));
             values.find(|value| *value != Edn::Nil).unwrap_or(Edn::Nil)
         };
@@ -445,14 +466,14 @@ impl<'a> RowParser<'a> {
 
         let (values, is_complete) = match function.name.as_str() {
             "send" => {
-                let message = take(&[Role::Input, Role::Value]);
-                let offset = take(&[Role::Offset, Role::Output, Role::Result]);
+                let message = take(&[FieldRole::Input, FieldRole::Value]);
+                let offset = take(&[FieldRole::Offset, FieldRole::Output, FieldRole::Result]);
                 let is_complete = offset != Edn::Nil;
                 ((field("message", message), field("offset", offset)), is_complete)
             }
             "poll" | "consume" => {
-                let offset = take(&[Role::Offset, Role::Input]);
-                let (from, messages) = match take(&[Role::Output, Role::Value, Role::Result]) {
+                let offset = take(&[FieldRole::Offset, FieldRole::Input]);
+                let (from, messages) = match take(&[FieldRole::Output, FieldRole::Value, FieldRole::Result]) {
                     messages @ (Edn::Nil | Edn::List(_) | Edn::Map(_)) => (offset, messages),
                     Edn::Text(text) if text.is_empty() => (offset, Edn::Nil),
                     // Next to a single message, the offset is that of the message.
@@ -467,158 +488,31 @@ impl<'a> RowParser<'a> {
                 ((field("offsets", from), field("messages", messages)), is_complete)
             }
             _ => {
-                let offsets = field("offsets", take(&[Role::Offset, Role::Value, Role::Output]));
+                let offsets = field(
+                    "offsets",
+                    take(&[FieldRole::Offset, FieldRole::Value, FieldRole::Output]),
+                );
                 ((offsets.clone(), offsets), true)
             }
         };
 
         if !is_complete && row.ending == Some(Ending::Ok) {
-            self.ask_for_value(row, cells);
+            self.record_missing_value_ambiguity(row, cells);
         }
         values
-    }
-
-    /// Sets the ending and the error of a completion, and returns the meaning of its signals.
-    fn set_outcome(&mut self, row: &mut Row, function: &Function, cells: &mut RowCells, has_end: bool) -> Meaning {
-        let mapping = &self.options.mapping;
-        let is_stated = |signal: &Signal| signal.mapped_meaning(&function.name, &self.fields, mapping).is_some();
-        // Jepsen's `:type` is the outcome, whatever the error says.
-        let jepsen_type = cells
-            .signals
-            .first()
-            .filter(|first| self.fields[first.field].is_jepsen && first.source == Source::Type);
-        let jepsen_type = jepsen_type.filter(|_| self.fields.is_jepsen() && !cells.signals.iter().any(is_stated));
-        let (meaning, cause) = match jepsen_type.and_then(|signal| outcome_word(&signal.word)) {
-            Some(meaning) => {
-                let error = cells.signals.iter().find(|signal| signal.source == Source::Error);
-                (meaning, error.map(|signal| abbreviate(&signal.word)))
-            }
-            None => {
-                self.take_result_as_outcome(row.at, function, cells);
-                self.add_outcome_in_output(row.at, function, cells);
-                let outputs = [Role::Value, Role::Output, Role::Result];
-                let has_empty_output = outputs
-                    .into_iter()
-                    .filter_map(|role| cells.get(role))
-                    .all(is_go_zero_value);
-                let signals = std::mem::take(&mut cells.signals);
-                let mapping = &self.options.mapping;
-                let resolved =
-                    self.outcomes
-                        .resolve(row.at, (function, has_empty_output), signals, &self.fields, mapping);
-                match has_end || resolved.is_explicit {
-                    true => (resolved.meaning, resolved.cause.as_ref().map(abbreviate)),
-                    false => (Meaning::Info, None),
-                }
-            }
-        };
-        row.error = cause.filter(|_| meaning != Meaning::Absent);
-        row.ending = Some(match meaning {
-            Meaning::Ok | Meaning::Absent => Ending::Ok,
-            Meaning::Fail => Ending::Fail,
-            Meaning::Info | Meaning::Invoke | Meaning::Return => Ending::Info,
-        });
-        meaning
-    }
-
-    /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
-    fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
-        let (Some(field), Some(result)) = (cells.field(Role::Result), cells.get(Role::Result)) else {
-            return;
-        };
-        let is_write = is_write(function.usual);
-        let values = || {
-            [Role::Value, Role::Output]
-                .into_iter()
-                .filter_map(|role| cells.get(role))
-        };
-        let has_column = values().next().is_some();
-        let has_own_value = values().any(|value| *value != Edn::Nil && !is_transaction(value) && value != result);
-        if *result != Edn::Nil && !is_write && has_own_value && !self.options.is_for_model {
-            self.result_as_outcome.get_or_insert(at);
-        }
-        let has_outcome = cells.signals.iter().any(|signal| {
-            signal.source == Source::Outcome || signal.source == Source::Type && outcome_word(&signal.word).is_some()
-        });
-        let signal = Signal {
-            field,
-            source: Source::Outcome,
-            word: result.clone(),
-        };
-        let is_outcome = match result {
-            _ if signal
-                .mapped_meaning(&function.name, &self.fields, &self.options.mapping)
-                .is_some() =>
-            {
-                true
-            }
-            Edn::Bool(_) if self.options.is_for_model && (has_outcome || !is_write) => false,
-            _ if outcome_word(result).is_some() => true,
-            _ if Some(result) == cells.get(Role::Value) => false,
-            Edn::Text(_) if is_not_found(result) && (has_column || !has_outcome) => true,
-            _ if has_outcome => return,
-            // The response to a write is not a value of the object, but it may be a number such as a version.
-            Edn::Text(_) if is_write => true,
-            Edn::Int(number) if is_write => is_error(result) || *number == 0 && function.usual == "cas",
-            Edn::Text(_) | Edn::Int(_) if has_column && self.result_as_outcome.is_some() => true,
-            Edn::Text(text) => text.contains(' ') || has_column && is_error(result),
-            _ => false,
-        };
-        if is_outcome {
-            cells.take(Role::Result);
-            cells.signals.push(signal);
-        } else if has_column && *result != Edn::Nil && !is_write && !has_own_value {
-            self.result_as_value.get_or_insert((at, field));
-        }
-    }
-
-    /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
-    fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
-        match (function.usual, cells.field(Role::Output).zip(cells.get(Role::Output))) {
-            _ if self.options.is_for_model => return,
-            ("read" | "get", _) => {}
-            ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
-                let source = Source::Outcome;
-                let word = word.clone();
-                return cells.signals.push(Signal { field, source, word });
-            }
-            ("add", Some((_, Edn::Int(sum)))) if *sum != 0 => {
-                self.first_returned_sum.get_or_insert(at);
-                return;
-            }
-            _ => return,
-        }
-        for role in [Role::Value, Role::Output] {
-            let (Some(field), Some(word @ Edn::Text(text))) = (cells.field(role), cells.get(role)) else {
-                continue;
-            };
-            // Shorter words, such as "missing" and "404", are likely enough to be stored values.
-            let is_phrase = || text.len() < 32 && text.contains(['N', 'n']) && is_not_found_phrase(text);
-            let is_stated = || {
-                self.options
-                    .mapping
-                    .outcome_of(&function.name, &self.fields[field].path, word)
-                    .is_some()
-            };
-            if is_phrase() || is_stated() {
-                let source = Source::Error;
-                let word = word.clone();
-                cells.signals.push(Signal { field, source, word });
-            }
-        }
     }
 
     /// Takes the value that the operation sent to the store; `None` if no field has it.
     fn take_input(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> Result<Option<Edn>, RowError> {
         let is_nested = cells
-            .field(Role::Input)
+            .field(FieldRole::Input)
             .is_some_and(|id| self.fields[id].scope == FieldScope::Input);
         // Go writes every field of a struct, including those that a function does not use.
         let is_unused = |input: &Edn| {
             let is_unset = !self.options.is_for_model || *input == Edn::Text(String::new());
             *input == Edn::Nil || is_nested && !is_write(function.usual) && is_unset
         };
-        let input = cells.take(Role::Input).filter(|input| !is_unused(input));
+        let input = cells.take(FieldRole::Input).filter(|input| !is_unused(input));
         if let ("read" | "get", Some(input), None) = (function.usual, &input, &row.key)
             && !is_transaction(input)
             && !self.options.is_for_model
@@ -627,19 +521,19 @@ impl<'a> RowParser<'a> {
                 "the read has the argument {}: if that names the object, put it in a \"key\" field",
                 abbreviate(input)
             );
-            return self.reject(row.at, cells, &what);
+            return self.reject_row(row.at, cells, &what);
         }
-        let value = input.or_else(|| cells.take(Role::Value));
+        let value = input.or_else(|| cells.take(FieldRole::Value));
         let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
-        Ok(match cells.take(Role::Expected) {
+        Ok(match cells.take(FieldRole::Expected) {
             Some(expected) if function.usual == "cas" => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
             _ => value,
         })
     }
 
     /// Takes the output for a model, if the row has a field for it.
-    fn recorded_output(&mut self, function: &Function, cells: &mut RowCells) -> Option<Edn> {
-        let outputs = [Role::Output, Role::Result].map(|role| cells.take(role));
+    fn take_model_output(&mut self, function: &Function, cells: &mut RowCells) -> Option<Edn> {
+        let outputs = [FieldRole::Output, FieldRole::Result].map(|role| cells.take(role));
         let output = outputs.into_iter().flatten().min_by_key(|output| *output == Edn::Nil);
         match output.or_else(|| self.take_unknown_fields(cells, FieldScope::Output)) {
             // The value of a read is its output, even next to an empty column.
@@ -660,8 +554,12 @@ impl<'a> RowParser<'a> {
     }
 
     /// Asks for the role of the unknown fields in a row that lacks a value.
-    fn ask_for_value(&mut self, row: &Row, cells: &RowCells) {
-        let other_role = if cells.is_log { Role::Offset } else { Role::Expected };
+    fn record_missing_value_ambiguity(&mut self, row: &Row, cells: &RowCells) {
+        let other_role = if cells.is_log {
+            FieldRole::Offset
+        } else {
+            FieldRole::Expected
+        };
         for (id, _) in cells.unknown.iter().filter(|_| row.who != Who::Nemesis) {
             let name = &self.fields[*id].path;
             if self.questions.iter().all(|question| question.name != *name) {
@@ -670,7 +568,9 @@ impl<'a> RowParser<'a> {
                     section: Section::Fields,
                     name: name.clone(),
                     guess: None,
-                    alternatives: [Role::Value, other_role, Role::Ignore].map(Role::name).to_vec(),
+                    alternatives: [FieldRole::Value, other_role, FieldRole::Ignore]
+                        .map(FieldRole::name)
+                        .to_vec(),
                     problem: format!("the operation has no value, but has the unknown field {name:?}"),
                 });
             }
@@ -678,13 +578,13 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
-    fn reject<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
+    fn reject_row<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
         for (id, value) in &cells.unknown {
             self.fields.record_ignored_value(at, *id, value, false);
         }
-        match self.fields.is_jepsen() && cells.unknown.is_empty() {
+        match self.fields.uses_only_jepsen_fields() && cells.unknown.is_empty() {
             true => row_error(at, what),
-            false => row_error(at, format!("{what}\n{}", self.interpretation().template())),
+            false => row_error(at, format!("{what}\n{}", self.build_interpretation().template())),
         }
     }
 
@@ -713,7 +613,10 @@ impl<'a> RowParser<'a> {
         if row.function == "acquire" && matches!(&row.value, Edn::List(pair) if pair.len() == 2) {
             self.pairs.first_lock.get_or_insert(at);
         }
-        let flags = cells.signals.iter().filter(|signal| signal.source == Source::Flag);
+        let flags = cells
+            .signals
+            .iter()
+            .filter(|signal| signal.source == SignalSource::Flag);
         let flags = flags.map(|signal| (signal.field, &signal.word));
         for (id, value) in cells.unknown.iter().map(|(id, value)| (*id, value)).chain(flags) {
             self.fields.record_ignored_value(at, id, value, is_invocation);
@@ -759,17 +662,20 @@ fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
 }
 
 /// Returns the meaning of a known word, if it is an outcome.
-fn outcome_word(word: &Edn) -> Option<Meaning> {
-    known_word_meaning(word).filter(|meaning| !matches!(meaning, Meaning::Invoke | Meaning::Return))
+fn outcome_word(word: &Edn) -> Option<OutcomeMeaning> {
+    known_word_meaning(word).filter(|meaning| !matches!(meaning, OutcomeMeaning::Invoke | OutcomeMeaning::Return))
 }
 
 /// Takes the value that a read returned; `None` if no field has it.
 fn take_output(cells: &mut RowCells) -> Option<Edn> {
-    let value = cells.take(Role::Value);
+    let value = cells.take(FieldRole::Value);
     if value.as_ref().is_some_and(|value| *value != Edn::Nil) {
         return value;
     }
-    cells.take(Role::Output).or_else(|| cells.take(Role::Result)).or(value)
+    cells
+        .take(FieldRole::Output)
+        .or_else(|| cells.take(FieldRole::Result))
+        .or(value)
 }
 
 fn as_integer(value: &Edn) -> Option<i64> {

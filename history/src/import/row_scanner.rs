@@ -12,7 +12,7 @@ const DEPTH_MAX: usize = 8;
 
 /// A row with only the fields below and a value.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct DirectRow<'a> {
+pub(super) struct ScannedRow<'a> {
     pub client: u32,
     pub ending: Option<Ending>,
     pub function: &'a [u8],
@@ -23,7 +23,7 @@ pub(super) struct DirectRow<'a> {
 }
 
 /// Returns the row at the start of `text` and its length in bytes, and replaces `value` with its packed value.
-pub(super) fn scan_row<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Option<(DirectRow<'a>, usize)> {
+pub(super) fn scan_row<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -> Option<(ScannedRow<'a>, usize)> {
     let mut scanner = Scanner {
         rest: text.strip_prefix(b"{")?,
         is_json,
@@ -49,7 +49,7 @@ pub(super) fn scan_row<'a>(text: &'a [u8], is_json: bool, value: &mut Vec<u8>) -
             return None;
         }
     }
-    let row = DirectRow {
+    let row = ScannedRow {
         client: u32::try_from(client?).ok()?,
         ending: ending?,
         function: function?,

@@ -33,7 +33,7 @@ pub(super) enum SessionFormat {
 
 impl SessionFormat {
     /// Returns the notation of a file that begins with `head`, if it is one of these.
-    pub fn of(head: &str) -> Option<Self> {
+    pub fn detect(head: &str) -> Option<Self> {
         let lines = head.lines().map(str::trim).filter(|line| !is_blank_or_comment(line));
         let dense: String = lines
             .flat_map(str::chars)
@@ -136,7 +136,7 @@ impl Sessions {
     }
 
     /// Appends a transaction, unless it is empty.
-    fn push(&mut self, transaction: Transaction, steps: Vec<ParsedStep>) {
+    fn push_transaction(&mut self, transaction: Transaction, steps: Vec<ParsedStep>) {
         if !steps.is_empty() {
             self.transactions.push(transaction);
             steps.into_iter().for_each(|step| self.push_step(step));
@@ -330,7 +330,7 @@ fn parse_dbcop_text(source: impl BufRead) -> Result<Sessions, RowsError> {
             let (Some(steps), Some((_, rest))) = (steps, parts) else {
                 return unexpected_input_error(at, "a transaction such as [x:=1 y==2 z==?]", line);
             };
-            sessions.push(
+            sessions.push_transaction(
                 Transaction {
                     at,
                     session,
@@ -382,7 +382,7 @@ fn parse_dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsEr
                     format!("expected a transaction such as {expected}, found {}", abbreviate(&form)),
                 )?);
             };
-            sessions.push(
+            sessions.push_transaction(
                 Transaction {
                     at,
                     session,

@@ -6,7 +6,7 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
-use super::reading::Metadata;
+use super::reading::ImportMetadata;
 use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
@@ -25,7 +25,7 @@ use crate::{binary, jsonl};
 pub struct Stream {
     format: Format,
     guess: Guess,
-    metadata: Metadata,
+    metadata: ImportMetadata,
     events: EventSource,
     /// Path and events of a foreign history.
     encoded: Option<(PathBuf, EncodedEvents)>,
@@ -57,7 +57,7 @@ impl Stream {
     ) -> Result<Self, ImportError> {
         let (format, whole) = open_decompressed(path, source, &options.mapping)?;
         if !options.merged_files.is_empty() {
-            return Self::encode(path, format, options, |encoder| {
+            return Self::from_encoded_events(path, format, options, |encoder| {
                 merge::for_each_event(path, (format, whole), options, encoder)
             });
         }
@@ -66,21 +66,21 @@ impl Stream {
             Format::JsonLines => EventSource::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => EventSource::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
-                return Self::encode(path, format, options, |encoder| {
-                    etcd::read(path, whole, &mut |event| encoder.add(&event))?;
-                    Ok(Metadata::default())
+                return Self::from_encoded_events(path, format, options, |encoder| {
+                    etcd::read_report_file(path, whole, &mut |event| encoder.add(&event))?;
+                    Ok(ImportMetadata::default())
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
                 // Parsers look at each byte, which is slow through a trait object.
                 let mut whole = BufReader::with_capacity(HEAD_BYTES, whole);
                 let head = whole.fill_buf().map_err(|source| ImportError::io(path, source))?;
-                if let Some(notation) = SessionFormat::of(&String::from_utf8_lossy(head)) {
+                if let Some(notation) = SessionFormat::detect(&String::from_utf8_lossy(head)) {
                     let sessions = Sessions::read(notation, whole).map_err(|wrong| wrong.with_path(path))?;
                     return Self::from_sessions(path, format, sessions, options);
                 }
 
-                return Self::encode(path, format, options, |encoder| {
+                return Self::from_encoded_events(path, format, options, |encoder| {
                     let metadata = for_each_event(format, whole, options, encoder);
                     metadata.map_err(|wrong| wrong.with_path(path))
                 });
@@ -89,7 +89,7 @@ impl Stream {
         Ok(Self {
             format,
             guess: Guess::Ask(Vec::new()),
-            metadata: Metadata::default(),
+            metadata: ImportMetadata::default(),
             events,
             encoded: None,
         })
@@ -97,9 +97,9 @@ impl Stream {
 
     /// Opens a directory with reports of etcd's robustness tests: see [`etcd::read_reports`].
     pub fn of_reports(directory: &Path) -> Result<Self, ImportError> {
-        Self::encode(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
+        Self::from_encoded_events(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
             etcd::for_each_report_event(directory, &mut |event| encoder.add(&event))?;
-            Ok(Metadata::default())
+            Ok(ImportMetadata::default())
         })
     }
 
@@ -110,13 +110,13 @@ impl Stream {
         options: &ReadOptions,
     ) -> Result<Self, ImportError> {
         let events = SessionEvents::new(sessions, options.has_labels);
-        let counted = Self::encode(path, format, options, |encoder| {
-            for (at, is_committed) in events.transactions() {
+        let counted = Self::from_encoded_events(path, format, options, |encoder| {
+            for (at, is_committed) in events.transaction_outcomes() {
                 encoder.count_transaction(at, is_committed);
             }
-            Ok(Metadata {
+            Ok(ImportMetadata {
                 is_sessions: true,
-                ..Metadata::default()
+                ..ImportMetadata::default()
             })
         })?;
         Ok(Self {
@@ -126,11 +126,11 @@ impl Stream {
     }
 
     /// Holds the events that `read` passes on.
-    fn encode(
+    fn from_encoded_events(
         path: &Path,
         format: Format,
         options: &ReadOptions,
-        read: impl FnOnce(&mut Encoder) -> Result<Metadata, ImportError>,
+        read: impl FnOnce(&mut Encoder) -> Result<ImportMetadata, ImportError>,
     ) -> Result<Self, ImportError> {
         let failed = |source| ImportError::io(path, source);
         let mut encoder = Encoder::new().map_err(failed)?;
@@ -150,7 +150,7 @@ impl Stream {
             guess: match format {
                 Format::Etcd => Guess::Certain("etcd-kv"),
                 _ if metadata.is_sessions => Guess::Certain("rw-register"),
-                _ => eventual.map_or_else(|| shape.guess(), |(name, _)| Guess::Certain(name)),
+                _ => eventual.map_or_else(|| shape.guess_specification(), |(name, _)| Guess::Certain(name)),
             },
             metadata,
             events: EventSource::Binary(Box::new(encoded.reader(path)?)),
@@ -167,7 +167,7 @@ impl Stream {
             guess: self.guess.clone(),
             metadata: self.metadata.clone(),
             events: match &self.events {
-                EventSource::Sessions(events, _) => EventSource::Sessions(Box::new(events.rewound()), None),
+                EventSource::Sessions(events, _) => EventSource::Sessions(Box::new(events.clone_at_start()), None),
                 _ => EventSource::Binary(Box::new(encoded.reader(path).ok()?)),
             },
             encoded: self.encoded.clone(),
@@ -360,8 +360,8 @@ pub(super) fn open_decompressed(
     path: &Path,
     source: impl Read + Send + 'static,
     mapping: &Mapping,
-) -> Result<(Format, text::Source), ImportError> {
-    let mut source = text::open(path, source)?;
+) -> Result<(Format, text::DecodedSource), ImportError> {
+    let mut source = text::open_decoded(path, source)?;
     let head = read_format_prefix(&mut source).map_err(|source| ImportError::io(path, source))?;
     let format = detect_format(&head, mapping).ok_or_else(|| {
         let path = path.to_owned();

@@ -9,10 +9,10 @@ use super::fields::{FieldId, FieldTable, RowCells, is_go_zero_value};
 use super::interpretation::Ambiguity;
 use super::mapping::Section;
 use super::outcome::{
-    Meaning, contains_any, find_indeterminate_phrase, indicates_no_error, is_not_found, known_word_meaning,
+    OutcomeMeaning, contains_any, find_indeterminate_phrase, indicates_no_error, is_not_found, known_word_meaning,
 };
 use super::reading::{Row, mapping_entry_name};
-use super::vocabulary::{Role, normalize_name};
+use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
 
 /// Parts of the names of fields that hold outcomes.
@@ -23,7 +23,7 @@ const ERROR_WORDS: &str = "error fail exception unavailable unreachable refused 
 
 /// An ignored field, and the rows in which it may say that the operation had another outcome.
 #[derive(Clone, Debug)]
-pub(super) struct SuspectField {
+pub(super) struct PossibleOutcomeField {
     pub question: Ambiguity,
     pub rows: Vec<Position>,
 }
@@ -46,11 +46,11 @@ struct FunctionRows {
 
 /// Collects the suspect values of a file.
 #[derive(Debug, Default)]
-pub(super) struct SuspectTable(BTreeMap<&'static str, FunctionRows>);
+pub(super) struct PossibleOutcomeTable(BTreeMap<&'static str, FunctionRows>);
 
-impl SuspectTable {
+impl PossibleOutcomeTable {
     /// Examines the ignored fields of a completion. `function` is its usual name.
-    pub fn record(&mut self, row: &Row, function: &'static str, cells: &RowCells, fields: &FieldTable) {
+    pub fn record_completion(&mut self, row: &Row, function: &'static str, cells: &RowCells, fields: &FieldTable) {
         let is_ok = match row.ending {
             None | Some(Ending::Info) => return,
             Some(ending) => ending == Ending::Ok,
@@ -76,7 +76,7 @@ impl SuspectTable {
                 has_outcome_name
                     || contains_any(ERROR_WORDS, &text)
                     || is_not_found(value)
-                    || known_word_meaning(value) == Some(Meaning::Info)
+                    || known_word_meaning(value) == Some(OutcomeMeaning::Info)
             };
             let rows = of_function.fields.entry(*id).or_default();
             if is_set_flag || find_indeterminate_phrase(&text).is_some() || is_ok && is_error() {
@@ -88,7 +88,7 @@ impl SuspectTable {
     }
 
     /// Returns the fields that have suspect values.
-    pub fn fields(&self, fields: &FieldTable) -> Vec<SuspectField> {
+    pub fn possible_outcome_fields(&self, fields: &FieldTable) -> Vec<PossibleOutcomeField> {
         let mut by_field: BTreeMap<FieldId, Vec<Position>> = BTreeMap::new();
         for of_function in self.0.values() {
             for (id, FieldRows { errors, texts }) in &of_function.fields {
@@ -107,10 +107,12 @@ impl SuspectTable {
                 section: Section::Fields,
                 name: name.clone(),
                 guess: None,
-                alternatives: [Role::Error, Role::Outcome, Role::Ignore].map(Role::name).to_vec(),
+                alternatives: [FieldRole::Error, FieldRole::Outcome, FieldRole::Ignore]
+                    .map(FieldRole::name)
+                    .to_vec(),
                 problem: format!("the ignored field {name:?} may be the outcome of this operation"),
             };
-            Some(SuspectField { question, rows })
+            Some(PossibleOutcomeField { question, rows })
         });
         suspects.collect()
     }

@@ -21,7 +21,7 @@ use super::mapping::Mapping;
 use super::reading::RowError;
 use super::row::{ParsedRow, RowParser};
 use super::text::invalid_utf8_message;
-use super::vocabulary::{Role, meaning_of};
+use super::vocabulary::{FieldRole, meaning_of};
 use super::{HEAD_BYTES, is_comment};
 
 /// Separators of cells.
@@ -39,13 +39,14 @@ fn header_separator(line: &str, mapping: &Mapping) -> Option<u8> {
         return None;
     }
     let has = |divider: &char| {
-        let roles: Vec<Role> = line
+        let roles: Vec<FieldRole> = line
             .split(*divider)
             .filter_map(|name| column_role(column_name(name), mapping))
             .collect();
-        let has_function = roles.contains(&Role::Function);
-        let is_timed = roles.contains(&Role::Start) || roles.contains(&Role::Type) || roles.contains(&Role::End);
-        has_function && roles.len() > 2 && (is_timed || roles.contains(&Role::Client))
+        let has_function = roles.contains(&FieldRole::Function);
+        let is_timed =
+            roles.contains(&FieldRole::Start) || roles.contains(&FieldRole::Type) || roles.contains(&FieldRole::End);
+        has_function && roles.len() > 2 && (is_timed || roles.contains(&FieldRole::Client))
     };
     DIVIDERS
         .iter()
@@ -57,7 +58,7 @@ fn column_name(cell: &str) -> &str {
     cell.trim().trim_matches('"').trim()
 }
 
-fn column_role(name: &str, mapping: &Mapping) -> Option<Role> {
+fn column_role(name: &str, mapping: &Mapping) -> Option<FieldRole> {
     mapping.role(name).or_else(|| Some(meaning_of(name)?.role))
 }
 
@@ -87,7 +88,7 @@ pub(super) fn for_each_row(
     let is_time = |name: &String| {
         matches!(
             column_role(name, &options.mapping),
-            Some(Role::Time | Role::Start | Role::End)
+            Some(FieldRole::Time | FieldRole::Start | FieldRole::End)
         )
     };
     let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
@@ -137,7 +138,7 @@ pub(super) fn for_each_row(
         );
         each(parser.parse(at, row)?);
     }
-    parser.skip_lines(logged);
+    parser.record_skipped_lines(logged);
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use super::{HEAD_BYTES, ImportError};
 pub(super) use crate::jsonl::invalid_utf8_message;
 
 /// A source without compression, in UTF-8 if it is text.
-pub(super) type Source = Box<dyn BufRead + Send>;
+pub(super) type DecodedSource = Box<dyn BufRead + Send>;
 
 /// Most layers of compression that are unpacked.
 const LAYERS_MAX: usize = 4;
@@ -53,13 +53,13 @@ const FOREIGN: [(&[u8], &str); 8] = [
 ];
 
 /// Opens a source in any supported compression and encoding; `path` is for messages.
-pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<Source, ImportError> {
+pub(super) fn open_decoded(path: &Path, source: impl Read + Send + 'static) -> Result<DecodedSource, ImportError> {
     let failed = |source| ImportError::io(path, source);
     let unreadable = |what: &str| ImportError::Unreadable {
         path: path.to_owned(),
         what: what.to_owned(),
     };
-    let mut source: Source = Box::new(BufReader::with_capacity(HEAD_BYTES, source));
+    let mut source: DecodedSource = Box::new(BufReader::with_capacity(HEAD_BYTES, source));
     for _ in 0..LAYERS_MAX {
         let head = source.fill_buf().map_err(failed)?;
         if !head.starts_with(&[0x1f, 0x8b]) {
@@ -107,7 +107,7 @@ pub(super) fn open(path: &Path, source: impl Read + Send + 'static) -> Result<So
 
 /// Returns the text `head` followed by `rest`. If its lines end with a carriage return alone, they end with a line feed
 /// instead.
-pub(super) fn normalize_line_endings(head: Vec<u8>, rest: Source) -> Source {
+pub(super) fn normalize_line_endings(head: Vec<u8>, rest: DecodedSource) -> DecodedSource {
     if head.contains(&b'\n') || !head.contains(&b'\r') {
         return prepend_bytes(head, rest);
     }
@@ -116,7 +116,7 @@ pub(super) fn normalize_line_endings(head: Vec<u8>, rest: Source) -> Source {
 }
 
 /// Returns `head` followed by `rest`.
-pub(super) fn prepend_bytes(head: Vec<u8>, rest: Source) -> Source {
+pub(super) fn prepend_bytes(head: Vec<u8>, rest: DecodedSource) -> DecodedSource {
     Box::new(BufReader::with_capacity(HEAD_BYTES, io::Cursor::new(head).chain(rest)))
 }
 
@@ -208,7 +208,8 @@ mod tests {
 
     fn read(bytes: &[u8]) -> Result<String, String> {
         let mut text = String::new();
-        let mut source = open(Path::new("x"), io::Cursor::new(bytes.to_vec())).map_err(|error| error.to_string())?;
+        let mut source =
+            open_decoded(Path::new("x"), io::Cursor::new(bytes.to_vec())).map_err(|error| error.to_string())?;
         let mut head = Vec::new();
         source
             .by_ref()

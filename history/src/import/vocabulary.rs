@@ -3,9 +3,9 @@
 //! Jepsen's names come first. Other tools use `client`, `op`, `k` or `start_ms`; spelling does not matter, so `Client
 //! ID`, `client_id` and `clientId` are the same name.
 
-/// The role of a field. A row has at most one value for each role up to [`Role::Node`].
+/// The role of a field. A row has at most one value for each role up to [`FieldRole::Node`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Role {
+pub(super) enum FieldRole {
     Client,
     Function,
     Key,
@@ -39,7 +39,7 @@ pub(super) enum Role {
     Ignore,
 }
 
-impl Role {
+impl FieldRole {
     pub const ALL: [Self; 21] = [
         Self::Client,
         Self::Function,
@@ -92,7 +92,7 @@ impl Role {
     }
 
     /// Returns the role of one of Jepsen's own names.
-    pub fn in_jepsen(name: &str) -> Option<Self> {
+    pub fn from_jepsen_name(name: &str) -> Option<Self> {
         Some(match name {
             "process" => Self::Client,
             "f" => Self::Function,
@@ -110,45 +110,48 @@ impl Role {
 }
 
 /// The names of each role, the most common first.
-const NAMES: [(Role, &str); 15] = [
+const NAMES: [(FieldRole, &str); 15] = [
     (
-        Role::Client,
+        FieldRole::Client,
         "process client clientid clientname processid proc p worker workerid thread threadid session sessionid actor user \
          caller connection pid",
     ),
     (
-        Role::Function,
+        FieldRole::Function,
         "f fn func function op operation opname optype operationtype action method command cmd verb",
     ),
-    (Role::Type, "type event eventtype kind state phase"),
-    (Role::Outcome, "outcome status ok success succeeded"),
-    (Role::Value, "value v val data"),
+    (FieldRole::Type, "type event eventtype kind state phase"),
+    (FieldRole::Outcome, "outcome status ok success succeeded"),
+    (FieldRole::Value, "value v val data"),
     (
-        Role::Input,
+        FieldRole::Input,
         "input arg args argument arguments params payload written wrote new newvalue",
     ),
     (
-        Role::Output,
+        FieldRole::Output,
         "output out returned returnvalue ret response reply answer got observed seen",
     ),
-    (Role::Result, "result res"),
-    (Role::Expected, "expected expect old oldvalue compare previous prev"),
+    (FieldRole::Result, "result res"),
     (
-        Role::Key,
+        FieldRole::Expected,
+        "expected expect old oldvalue compare previous prev",
+    ),
+    (
+        FieldRole::Key,
         "key k keyname register reg object obj item resource variable var lock queue",
     ),
-    (Role::Index, "index idx"),
-    (Role::Time, "time t ts timestamp datetime date at when"),
+    (FieldRole::Index, "index idx"),
+    (FieldRole::Time, "time t ts timestamp datetime date at when"),
     (
-        Role::Node,
+        FieldRole::Node,
         "node nodeid host hostname server replica member endpoint address target",
     ),
     (
-        Role::Error,
+        FieldRole::Error,
         "error exception err reason errormessage message msg detail",
     ),
     (
-        Role::Ignore,
+        FieldRole::Ignore,
         "duration elapsed latency took rtt attempt attempts retry retries bytes size id opid uuid requestid seq revision \
          version term leader comment note final isfinal debug level logger link metadata \
          cached retried created existed replaced forwarded redirected replayed",
@@ -175,7 +178,7 @@ const UNITS: [(&str, Option<i64>); 5] = [
 /// Meaning of a name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct NameMeaning {
-    pub role: Role,
+    pub role: FieldRole,
     /// Position among the names of the role: of two fields with the same role, the lower one counts.
     pub rank: usize,
     /// Unit of a time in nanoseconds, if the name gives it.
@@ -214,10 +217,10 @@ fn meaning_of_time(plain: &str) -> Option<NameMeaning> {
             heads.any(|head| !head.is_empty() && words.split(' ').any(|word| word == head))
         };
         let role = match rest {
-            "time" | "ts" | "timestamp" | "t" => Role::Time,
-            "duration" | "elapsed" | "latency" | "took" | "rtt" => Role::Ignore,
-            _ if is(STARTS) => Role::Start,
-            _ if is(ENDS) => Role::End,
+            "time" | "ts" | "timestamp" | "t" => FieldRole::Time,
+            "duration" | "elapsed" | "latency" | "took" | "rtt" => FieldRole::Ignore,
+            _ if is(STARTS) => FieldRole::Start,
+            _ if is(ENDS) => FieldRole::End,
             _ => return None,
         };
         Some(NameMeaning { role, rank: 0, unit_ns })
@@ -231,21 +234,21 @@ mod tests {
     #[test]
     fn recognizes_field_names_in_any_spelling() {
         for (name, role, unit_ns) in [
-            ("process", Role::Client, None),
-            ("Client ID", Role::Client, None),
-            ("clientId", Role::Client, None),
-            ("k", Role::Key, None),
-            ("v", Role::Value, None),
-            ("t", Role::Time, None),
-            ("ts", Role::Time, None),
-            ("time_ms", Role::Time, Some(1_000_000)),
-            ("start", Role::Start, None),
-            ("invoke_ts", Role::Start, None),
-            ("start_time_us", Role::Start, Some(1_000)),
-            ("startedAt", Role::Start, None),
-            ("return_ts", Role::End, None),
-            ("end (s)", Role::End, Some(1_000_000_000)),
-            ("latency_ms", Role::Ignore, Some(1_000_000)),
+            ("process", FieldRole::Client, None),
+            ("Client ID", FieldRole::Client, None),
+            ("clientId", FieldRole::Client, None),
+            ("k", FieldRole::Key, None),
+            ("v", FieldRole::Value, None),
+            ("t", FieldRole::Time, None),
+            ("ts", FieldRole::Time, None),
+            ("time_ms", FieldRole::Time, Some(1_000_000)),
+            ("start", FieldRole::Start, None),
+            ("invoke_ts", FieldRole::Start, None),
+            ("start_time_us", FieldRole::Start, Some(1_000)),
+            ("startedAt", FieldRole::Start, None),
+            ("return_ts", FieldRole::End, None),
+            ("end (s)", FieldRole::End, Some(1_000_000_000)),
+            ("latency_ms", FieldRole::Ignore, Some(1_000_000)),
         ] {
             let found = meaning_of(name).map(|meaning| (meaning.role, meaning.unit_ns));
             assert_eq!(found, Some((role, unit_ns)), "{name}");

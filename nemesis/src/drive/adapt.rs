@@ -115,7 +115,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     /// Ends an active step whose time is over, after a failover if one is due.
-    pub(super) async fn finish_on_time(&mut self, index: usize) {
+    pub(super) async fn finish_expired_step(&mut self, index: usize) {
         let kind = self.step(self.active[index].number).fault.kind();
         self.await_failover(index, kind).await;
 

@@ -7,7 +7,7 @@ use tribunal_history::{Select, Step};
 
 use super::Driver;
 use crate::requests::{FaultRequests, Request, RequestState, RequestedFault};
-use crate::resolve::with_select;
+use crate::resolve::with_target;
 use crate::target::{NemesisRecorder, Target};
 
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
@@ -34,17 +34,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             at_ms: self.now().saturating_sub(self.began).as_millis() as u64,
             // A request has no duration, so the step is planned up to the time limit. `Request::Stop` ends it earlier.
             duration_ms: self.end.saturating_sub(self.now()).as_millis() as u64,
-            fault: with_select(requested.fault.clone(), Select::Nodes { nodes: nodes.clone() }),
+            fault: with_target(requested.fault.clone(), Select::Nodes { nodes: nodes.clone() }),
         };
 
         let members = self.target.nodes();
-        if !nodes.iter().all(|node| members.contains(node)) || !self.has_room_for(&step.fault, &nodes) {
+        if !nodes.iter().all(|node| members.contains(node)) || !self.can_start_without_conflict(&step.fault, &nodes) {
             return requested.set_state(RequestState::Ended("another fault was in the way".to_owned()));
         }
 
         let number = self.steps.len() as u32;
         self.steps.push(step);
         self.requested.insert(number, requested);
-        self.inject(number, nodes, false).await;
+        self.inject_fault(number, nodes, false).await;
     }
 }

@@ -129,18 +129,18 @@ impl Canvas {
 
     /// Returns the drawing for a page that contains [`STYLE`]. `label` is for screen readers.
     pub fn inline(self, height: f64, label: &str) -> String {
-        self.finish(height, label, "", "")
+        self.into_svg(height, label, "", "")
     }
 
     /// Returns the drawing as a separate file.
     pub fn standalone(self, height: f64, label: &str) -> String {
         let style = format!("<style>{STYLE}</style>");
         let ground = r#"<rect class="ground" width="100%" height="100%"/>"#;
-        let canvas = self.finish(height, label, &style, ground);
+        let canvas = self.into_svg(height, label, &style, ground);
         format!("<?xml version=\"1.0\" encoding=\"UTF-8\"?>\n{canvas}\n")
     }
 
-    fn finish(self, height: f64, label: &str, style: &str, ground: &str) -> String {
+    fn into_svg(self, height: f64, label: &str, style: &str, ground: &str) -> String {
         let [width, height] = [self.width, height].map(number);
         let name = &self.name;
         let body = &self.body;
@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn coordinates_are_short() {
+    fn coordinates_are_rounded_to_one_decimal() {
         assert_eq!(
             [0.0, -0.01, 12.0, 12.34, -3.05].map(number),
             ["0", "0", "12", "12.3", "-3.1"]

@@ -106,7 +106,7 @@ impl BrokenAxis {
                 from.saturating_sub(500_000).saturating_add(1_000_000),
             ];
         }
-        let short = short_operation(intervals, &points).max(length_ns.div_ceil(WAIT_MAX));
+        let short = lower_quartile_duration(intervals, &points).max(length_ns.div_ceil(WAIT_MAX));
         let spans: Vec<(u64, u64, bool)> = points
             .windows(2)
             .map(|pair| {
@@ -224,7 +224,7 @@ fn sorted_times(intervals: &[(u64, Option<u64>)]) -> Vec<u64> {
 }
 
 /// Returns the length of a short operation, the lower quartile of those that ended: it must remain visible.
-fn short_operation(intervals: &[(u64, Option<u64>)], points: &[u64]) -> u64 {
+fn lower_quartile_duration(intervals: &[(u64, Option<u64>)], points: &[u64]) -> u64 {
     let mut lengths: Vec<u64> = intervals
         .iter()
         .filter_map(|(from, to)| to.map(|to| to.saturating_sub(*from)))
@@ -245,7 +245,7 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     #[test]
-    fn operations_close_together_need_no_gap() {
+    fn axis_has_no_gap_between_nearby_operations() {
         let axis = BrokenAxis::new(
             &[(0, Some(2 * MS)), (MS, Some(3 * MS)), (5 * MS, Some(8 * MS))],
             0.0,
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn operations_seconds_apart_keep_their_scale_around_a_gap() {
+    fn axis_has_same_scale_on_both_sides_of_gap() {
         let axis = BrokenAxis::new(&[(0, Some(2 * MS)), (2_400 * MS, Some(2_404 * MS))], 100.0, 1_000.0);
         let gaps: Vec<_> = axis.segments().iter().filter(|segment| segment.gap).collect();
         assert_eq!(gaps.len(), 1);

@@ -38,9 +38,9 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
     }
     let mut y = top;
     if chips.iter().map(|chip| chip.width + SPACING).sum::<f64>() <= layout.end - layout.left {
-        spread(&mut chips, layout);
+        spread_chips_apart(&mut chips, layout);
         for pair in chips.windows(2) {
-            arrow(canvas, pair[0].x + pair[0].width, pair[1].x, y);
+            draw_arrow(canvas, pair[0].x + pair[0].width, pair[1].x, y);
         }
         for chip in &chips {
             chip.draw(canvas, [chip.x, y]);
@@ -53,7 +53,7 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
                 y += ROW;
             }
             if x > layout.left {
-                arrow(canvas, x - SPACING, x, y);
+                draw_arrow(canvas, x - SPACING, x, y);
             }
             chip.draw(canvas, [x, y]);
             x += chip.width + SPACING;
@@ -62,7 +62,7 @@ pub fn draw(canvas: &mut Canvas, layout: Layout, finding: &Finding, centers: &[O
     y + ROW + 4.0
 }
 
-fn arrow(canvas: &mut Canvas, from: f64, to: f64, y: f64) {
+fn draw_arrow(canvas: &mut Canvas, from: f64, to: f64, y: f64) {
     canvas.line("then", [from + 3.0, y + 12.0], [to - 3.0, y + 12.0]);
 }
 
@@ -113,7 +113,7 @@ impl StateChip {
 
 /// Moves chips apart, in their order: first to the right, then back to the left if they are beyond the edge. There must
 /// be room for all of them.
-fn spread(chips: &mut [StateChip], layout: Layout) {
+fn spread_chips_apart(chips: &mut [StateChip], layout: Layout) {
     let mut free_from = layout.left;
     for chip in chips.iter_mut() {
         chip.x = chip.x.max(free_from);
@@ -137,7 +137,7 @@ mod tests {
             .into_iter()
             .map(|x| StateChip::new(Some(1), &Value::Int(17), x))
             .collect();
-        spread(&mut chips, Layout::new(WIDE));
+        spread_chips_apart(&mut chips, Layout::new(WIDE));
         assert!(chips[0].x >= LEFT);
         for pair in chips.windows(2) {
             assert!(pair[0].x + pair[0].width + SPACING <= pair[1].x + 0.001);

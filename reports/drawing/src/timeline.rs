@@ -53,7 +53,7 @@ impl Layout {
     }
 
     /// Returns the number of characters of a font size that fit on a line.
-    fn chars(self, size: f64, mono: bool) -> usize {
+    fn chars_per_line(self, size: f64, mono: bool) -> usize {
         ((self.end - 8.0) / text_width("x", size, mono)) as usize
     }
 }
@@ -89,7 +89,7 @@ pub fn timeline_svg(finding: &Finding, faults: &[FaultSummary]) -> String {
 /// Like [`timeline_svg`], with the changes of leadership at the time.
 pub fn standalone(finding: &Finding, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> String {
     let (canvas, height) = draw("timeline", finding, (faults, leaders), WIDE);
-    canvas.standalone(height, &label(finding))
+    canvas.standalone(height, &accessible_label(finding))
 }
 
 /// Returns the drawing of a finding for a page; the name must be unique on it.
@@ -100,15 +100,15 @@ pub fn inline(name: &str, finding: &Finding, faults: &[FaultSummary], leaders: &
 /// Like [`inline`], at a width such as [`WIDE`] or [`NARROW`].
 pub fn inline_within(name: &str, finding: &Finding, run: (&[FaultSummary], &[LeaderSpan]), width: f64) -> String {
     let (canvas, height) = draw(name, finding, run, width);
-    canvas.inline(height, &label(finding))
+    canvas.inline(height, &accessible_label(finding))
 }
 
-fn label(finding: &Finding) -> String {
+fn accessible_label(finding: &Finding) -> String {
     words::clip(&finding.sentence, 1_000)
 }
 
 /// The lane of a client.
-struct Lane<'a> {
+struct ClientLane<'a> {
     process: ProcessId,
     /// The operations, each with its index in the finding.
     operations: Vec<(usize, &'a DrawnOperation)>,
@@ -160,7 +160,7 @@ fn draw(
     let guilty = finding.culprits().into_iter().filter_map(|index| intervals.get(index));
     let guilty_ns = guilty.filter_map(|(from, to)| Some((*to)? - from)).max().unwrap_or(0);
     let axis = BrokenAxis::with_unbroken_length(guilty_ns, &intervals, layout.left + 12.0, layout.end - 38.0);
-    let mut drawing = Drawing {
+    let mut drawing = TimelineDrawing {
         canvas: Canvas::new(name, width),
         layout,
         finding,
@@ -168,33 +168,33 @@ fn draw(
         axis,
         centers: vec![None; finding.operations.len()],
     };
-    let lanes = lanes(shown);
-    let arrange = |drawing: &Drawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.lane_labels(lane)));
+    let lanes = group_into_lanes(shown);
+    let arrange = |drawing: &TimelineDrawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.lane_labels(lane)));
     let mut texts = arrange(&drawing);
     if texts
         .iter()
-        .any(|texts| LaneLabels::rows(&texts.labels) > LABEL_ROWS_MAX)
+        .any(|texts| LaneLabels::row_count(&texts.labels) > LABEL_ROWS_MAX)
         && let Some(axis) = BrokenAxis::evenly_spaced(&intervals, layout.left + 12.0, layout.end - 38.0)
     {
         drawing.axis = axis;
         texts = arrange(&drawing);
     }
-    let bands = drawing.bands(faults);
+    let bands = drawing.fault_bands(faults);
     let band_rows = bands.iter().map(|band| band.row + 1).max().unwrap_or(0);
-    let changes = drawing.changes(leaders);
+    let changes = drawing.leader_changes(leaders);
     let change_rows = changes.iter().map(|change| change.row + 1).max().unwrap_or(0);
     let faults_bottom = 6.0 + ROW * band_rows as f64;
     let top = faults_bottom + ROW * change_rows as f64;
     let bottom = top + texts.iter().map(LaneLabels::height).sum::<f64>();
     drawing.draw_bands(&bands, bottom);
-    drawing.draw_changes(&changes, faults_bottom, bottom);
+    drawing.draw_leader_changes(&changes, faults_bottom, bottom);
     let mut y = top;
     for (lane, texts) in lanes.iter().zip(&texts) {
         drawing.draw_bars(lane, y, texts);
         y += texts.height();
     }
     drawing.draw_axis(top, bottom);
-    drawing.draw_order();
+    drawing.draw_linearization_order();
     let mut y = top;
     for (lane, texts) in lanes.iter().zip(&texts) {
         drawing.draw_texts(lane, y, texts);
@@ -210,12 +210,12 @@ fn draw(
 }
 
 /// Returns the lanes of the clients, in order of their first operation.
-fn lanes(operations: &[DrawnOperation]) -> Vec<Lane<'_>> {
-    let mut lanes: Vec<Lane<'_>> = Vec::new();
+fn group_into_lanes(operations: &[DrawnOperation]) -> Vec<ClientLane<'_>> {
+    let mut lanes: Vec<ClientLane<'_>> = Vec::new();
     for (index, operation) in operations.iter().enumerate() {
         match lanes.iter_mut().find(|lane| lane.process == operation.process) {
             Some(lane) => lane.operations.push((index, operation)),
-            None => lanes.push(Lane {
+            None => lanes.push(ClientLane {
                 process: operation.process,
                 operations: vec![(index, operation)],
             }),
@@ -233,17 +233,17 @@ struct LaneLabels {
 }
 
 impl LaneLabels {
-    fn rows(notes: &[BarLabel]) -> f64 {
+    fn row_count(notes: &[BarLabel]) -> f64 {
         notes.iter().map(|note| note.row + 1).max().unwrap_or(0) as f64
     }
 
     /// Returns the distance from the top of the lane to the top of its bars.
     fn bar_top(&self) -> f64 {
-        4.0 + self.name_row + ROW * Self::rows(&self.labels)
+        4.0 + self.name_row + ROW * Self::row_count(&self.labels)
     }
 
     fn height(&self) -> f64 {
-        self.bar_top() + BAR + ROW * Self::rows(&self.reasons) + 8.0
+        self.bar_top() + BAR + ROW * Self::row_count(&self.reasons) + 8.0
     }
 }
 
@@ -266,7 +266,7 @@ struct LeaderChange {
     text: String,
 }
 
-struct Drawing<'a> {
+struct TimelineDrawing<'a> {
     canvas: Canvas,
     layout: Layout,
     finding: &'a Finding,
@@ -277,9 +277,9 @@ struct Drawing<'a> {
     centers: Vec<Option<[f64; 2]>>,
 }
 
-impl<'a> Drawing<'a> {
+impl<'a> TimelineDrawing<'a> {
     /// Returns why an operation is at fault. Cycles and watches have pictures of their own for that.
-    fn reason(&self, index: usize) -> Option<&'a str> {
+    fn violation_reason(&self, index: usize) -> Option<&'a str> {
         self.finding
             .blocked
             .iter()
@@ -289,7 +289,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Returns the position at which a span starts: the left edge if it began before the first operation.
-    fn start(&self, ns: u64) -> f64 {
+    fn span_start_x(&self, ns: u64) -> f64 {
         match ns < self.axis.first_ns() {
             true => self.layout.left,
             false => self.axis.x(ns),
@@ -297,7 +297,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Returns the left and right end of a bar.
-    fn bar(&self, operation: &DrawnOperation) -> (f64, f64) {
+    fn bar_x_range(&self, operation: &DrawnOperation) -> (f64, f64) {
         let left = self.axis.x(operation.invoked_ns);
         let right = match (operation.ending, operation.completed_ns) {
             (Ending::Ok | Ending::Fail, Some(ns)) => self.axis.x(ns.max(operation.invoked_ns)),
@@ -307,7 +307,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Arranges the labels and reasons of a lane.
-    fn lane_labels(&self, lane: &Lane<'_>) -> LaneLabels {
+    fn lane_labels(&self, lane: &ClientLane<'_>) -> LaneLabels {
         let mut labels = Vec::new();
         let mut reasons = Vec::new();
         for (index, operation) in &lane.operations {
@@ -319,15 +319,21 @@ impl<'a> Drawing<'a> {
                 text,
                 then,
             };
-            let text = sanitize(&operation.label, LABEL_CHARS_MAX.min(self.layout.chars(13.0, true)));
+            let text = sanitize(
+                &operation.label,
+                LABEL_CHARS_MAX.min(self.layout.chars_per_line(13.0, true)),
+            );
             let width = text_width(&text, 13.0, true);
-            let then = meta(operation);
+            let then = timing_label(operation);
             match width + 8.0 + text_width(&then, 11.0, false) {
                 both if both < self.layout.end && self.axis.is_to_scale() => labels.push(note(text, both, then)),
                 _ => labels.push(note(text, width, String::new())),
             }
-            if let Some(reason) = self.reason(*index) {
-                let lines = words::wrapped(&sanitize(reason, REASON_CHARS_MAX), self.layout.chars(12.5, false));
+            if let Some(reason) = self.violation_reason(*index) {
+                let lines = words::wrapped(
+                    &sanitize(reason, REASON_CHARS_MAX),
+                    self.layout.chars_per_line(12.5, false),
+                );
                 let widths = lines.iter().map(|line| text_width(line, 12.5, false));
                 let width = widths.fold(0.0, f64::max);
                 reasons.extend(lines.into_iter().map(|line| note(line, width, String::new())));
@@ -340,7 +346,7 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn bands<'f>(&self, faults: &'f [FaultSummary]) -> Vec<FaultBand<'f>> {
+    fn fault_bands<'f>(&self, faults: &'f [FaultSummary]) -> Vec<FaultBand<'f>> {
         let from = self.axis.first_ns();
         let to = self.axis.last_ns();
         // Operations without times cannot be related to a fault with a time.
@@ -360,7 +366,7 @@ impl<'a> Drawing<'a> {
         let mut bands = Vec::new();
         for group in active.chunk_by(|one, next| gap_of(one).is_some() && gap_of(one) == gap_of(next)) {
             let fault = group[0];
-            let left = self.start(fault.start_ns);
+            let left = self.span_start_x(fault.start_ns);
             let right = match group.iter().map(|fault| fault.stop_ns).max().flatten() {
                 Some(stop) if stop <= to => self.axis.x(stop),
                 _ => self.layout.end,
@@ -379,7 +385,7 @@ impl<'a> Drawing<'a> {
                     Vec::from_iter(group.iter().copied().map(words::fault)).join(", "),
                 ),
             };
-            let text = words::clip(&text, self.layout.chars(12.0, false));
+            let text = words::clip(&text, self.layout.chars_per_line(12.0, false));
             let width = text_width(&text, 12.0, false);
             let text_x = left.min(self.layout.end - width).max(0.0);
             bands.push(FaultBand {
@@ -413,7 +419,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Returns the leader at the start, and all later ones.
-    fn changes(&self, leaders: &[LeaderSpan]) -> Vec<LeaderChange> {
+    fn leader_changes(&self, leaders: &[LeaderSpan]) -> Vec<LeaderChange> {
         let from = self.axis.first_ns();
         let to = self.axis.last_ns();
         let mut rows = Rows::default();
@@ -425,7 +431,7 @@ impl<'a> Drawing<'a> {
                 false => format!("leader {}", span.node),
             };
             let width = text_width(&text, 12.0, false);
-            let x = self.start(span.start_ns);
+            let x = self.span_start_x(span.start_ns);
             let text_x = (x + 4.0).min(self.layout.end - width);
             changes.push(LeaderChange {
                 x,
@@ -437,7 +443,7 @@ impl<'a> Drawing<'a> {
         changes
     }
 
-    fn draw_changes(&mut self, changes: &[LeaderChange], top: f64, bottom: f64) {
+    fn draw_leader_changes(&mut self, changes: &[LeaderChange], top: f64, bottom: f64) {
         for change in changes {
             let y = top + ROW * change.row as f64;
             self.canvas.line("leader", [change.x, y], [change.x, bottom]);
@@ -446,13 +452,13 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn draw_bars(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
+    fn draw_bars(&mut self, lane: &ClientLane<'_>, y: f64, texts: &LaneLabels) {
         let top = y + texts.bar_top();
         let middle = top + BAR / 2.0;
         self.canvas
             .line("lane", [self.layout.left, middle], [self.layout.end, middle]);
         for (index, operation) in &lane.operations {
-            let (left, right) = self.bar(operation);
+            let (left, right) = self.bar_x_range(operation);
             let blocked = self.culprits.contains(index);
             let class = match operation.ending {
                 _ if blocked => "bar blocked",
@@ -464,7 +470,7 @@ impl<'a> Drawing<'a> {
                 .completed_ns
                 .filter(|_| operation.ending == Ending::Info)
                 .map(|ns| self.axis.x(ns));
-            self.canvas.titled(&title(operation), |canvas| {
+            self.canvas.titled(&operation_tooltip(operation), |canvas| {
                 if operation.ending == Ending::Info || operation.completed_ns.is_none() {
                     let [l, r, t, b] = [left, right, top, top + BAR].map(super::number);
                     canvas.path(&format!("{class} open"), &format!("M{r} {t}H{l}V{b}H{r}"));
@@ -523,7 +529,7 @@ impl<'a> Drawing<'a> {
                 // The label of a tick must leave room for that of the next gap.
                 let is_last = segment.to_ns == self.axis.last_ns() || !self.axis.is_to_scale();
                 let free_to = if is_last { text_end } else { segment.right + 4.0 };
-                for ns in self.ticks(&segment) {
+                for ns in self.tick_times(&segment) {
                     let x = self.axis.x(ns);
                     let text = words::moment(ns);
                     self.canvas.line("axis", [x, bottom], [x, bottom + 5.0]);
@@ -543,7 +549,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Returns the times of the ticks in a segment: round times, or its start if it has none.
-    fn ticks(&self, segment: &Segment) -> Vec<u64> {
+    fn tick_times(&self, segment: &Segment) -> Vec<u64> {
         if !self.axis.is_to_scale() || !is_time(segment.from_ns) {
             return vec![segment.from_ns];
         }
@@ -556,7 +562,7 @@ impl<'a> Drawing<'a> {
     }
 
     /// Draws the numbers of the legal order with a line between them, and the crosses.
-    fn draw_order(&mut self) {
+    fn draw_linearization_order(&mut self) {
         let finding = self.finding;
         let order: Vec<[f64; 2]> = finding
             .longest_legal
@@ -580,7 +586,7 @@ impl<'a> Drawing<'a> {
         }
     }
 
-    fn draw_texts(&mut self, lane: &Lane<'_>, y: f64, texts: &LaneLabels) {
+    fn draw_texts(&mut self, lane: &ClientLane<'_>, y: f64, texts: &LaneLabels) {
         let bar_top = y + texts.bar_top();
         let mut nodes: Vec<_> = lane.operations.iter().map(|(_, operation)| operation.node).collect();
         nodes.dedup();
@@ -613,14 +619,14 @@ impl<'a> Drawing<'a> {
                 "label"
             };
             let operation = lane.operations.iter().find(|(index, _)| *index == note.index);
-            let title = operation.map_or_else(String::new, |(_, operation)| title(operation));
+            let title = operation.map_or_else(String::new, |(_, operation)| operation_tooltip(operation));
             self.canvas.titled(&title, |canvas| {
                 canvas.text_with(class, [note.x, y], &note.text, "meta", &note.then);
             });
         }
         for note in &texts.reasons {
             let y = bar_top + BAR + 14.0 + ROW * note.row as f64;
-            let reason = self.reason(note.index).unwrap_or_default();
+            let reason = self.violation_reason(note.index).unwrap_or_default();
             self.canvas.titled(&words::clip(reason, 1_000), |canvas| {
                 canvas.text("reason", [note.x, y], &note.text);
             });
@@ -634,7 +640,7 @@ fn sanitize(text: &str, chars_max: usize) -> String {
 }
 
 /// Returns the start of an operation, and its duration or result.
-fn meta(operation: &DrawnOperation) -> String {
+fn timing_label(operation: &DrawnOperation) -> String {
     let from = words::moment(operation.invoked_ns);
     match (operation.ending, operation.completed_ns) {
         (Ending::Ok, Some(to)) => {
@@ -649,7 +655,7 @@ fn meta(operation: &DrawnOperation) -> String {
 }
 
 /// Returns all details of an operation, for its tooltip.
-fn title(operation: &DrawnOperation) -> String {
+fn operation_tooltip(operation: &DrawnOperation) -> String {
     let point = |seq, ns| match is_time(ns) {
         true => format!("{} (event {seq})", words::moment(ns)),
         false => words::moment(ns),

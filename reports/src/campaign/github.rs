@@ -30,11 +30,11 @@ pub fn annotations(summary: &CampaignSummary) -> String {
                 sanitize_log_line(&describe_occurrences(failure, summary)),
             ]
             .join("\n");
-            command(&mut text, level, &format!("{title}: {}", failure.id), &message);
+            append_workflow_command(&mut text, level, &format!("{title}: {}", failure.id), &message);
         }
     }
     if new.is_empty() && known.is_empty() && summary.exit_code != 0 {
-        command(
+        append_workflow_command(
             &mut text,
             "error",
             &format!("Campaign {}", summary.name),
@@ -44,7 +44,7 @@ pub fn annotations(summary: &CampaignSummary) -> String {
     text
 }
 
-fn command(text: &mut String, level: &str, title: &str, message: &str) {
+fn append_workflow_command(text: &mut String, level: &str, title: &str, message: &str) {
     let clean = |text: &str| {
         let text = words::clip(text, TEXT_CHARS_MAX);
         text.replace('%', "%25").replace('\r', "%0D").replace('\n', "%0A")

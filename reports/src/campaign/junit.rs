@@ -12,22 +12,22 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::{Outcome, Property, PropertyClass};
 
 use super::describe_occurrences;
-use crate::junit::{TEXT_CHARS_MAX, clean, not_passed, of_property};
+use crate::junit::{TEXT_CHARS_MAX, non_passing_status, sanitize_text, status_from_verdict};
 use crate::{JunitError, words};
 
 /// Returns the campaign as JUnit XML.
 pub fn junit(summary: &CampaignSummary) -> Result<String, JunitError> {
-    let mut whole = quick_junit::Report::new(clean(&summary.name));
+    let mut whole = quick_junit::Report::new(sanitize_text(&summary.name));
     let took: u64 = summary.cases.iter().map(|case| case.took_ms).sum();
     whole.set_time(Duration::from_millis(took));
     for case in summary.cases.iter().filter(|case| case.planned > 0 || case.runs > 0) {
-        whole.add_test_suite(suite(summary, case));
+        whole.add_test_suite(case_to_test_suite(summary, case));
     }
     Ok(whole.to_string()?)
 }
 
-fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
-    let mut suite = TestSuite::new(clean(&case.name));
+fn case_to_test_suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
+    let mut suite = TestSuite::new(sanitize_text(&case.name));
     let took = Duration::from_millis(case.took_ms);
     suite.set_time(took);
     let properties = [
@@ -37,7 +37,7 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
         ("block", summary.block.to_string()),
     ];
     for (name, value) in properties {
-        suite.add_property((name, clean(&value).as_str()));
+        suite.add_property((name, sanitize_text(&value).as_str()));
     }
     let here = |failure: &&SeenFailure| failure.examples.iter().any(|example| example.case == case.name);
     let failures: Vec<&SeenFailure> = summary.failures.iter().filter(here).collect();
@@ -45,7 +45,7 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
     for property in &case.properties {
         let mut own = failures.clone();
         own.retain(|failure| failure.property == property.id);
-        tests.push((&*property.id, status(summary, case, property, &own)));
+        tests.push((&*property.id, property_test_status(summary, case, property, &own)));
     }
     // A run without a report has no properties.
     for failure in &failures {
@@ -58,19 +58,19 @@ fn suite(summary: &CampaignSummary, case: &CaseSummary) -> TestSuite {
     }
     if tests.is_empty() {
         let why = "skipped because the budget ran out or the campaign was interrupted";
-        tests.push(("run", not_passed(None, "not-run", why)));
+        tests.push(("run", non_passing_status(None, "not-run", why)));
     }
     // All runs of a case test all of its properties; an equal share makes the times add up.
     let share = took / u32::try_from(tests.len()).unwrap_or(u32::MAX);
     for (name, status) in tests {
-        let mut test = TestCase::new(clean(name), status);
-        test.set_classname(clean(&case.name)).set_time(share);
+        let mut test = TestCase::new(sanitize_text(name), status);
+        test.set_classname(sanitize_text(&case.name)).set_time(share);
         suite.add_test_case(test);
     }
     suite
 }
 
-fn status(
+fn property_test_status(
     summary: &CampaignSummary,
     case: &CaseSummary,
     property: &Property,
@@ -91,15 +91,15 @@ fn status(
             FailureStatus::Follows => "follows",
             _ => "known",
         };
-        return not_passed(
+        return non_passing_status(
             None,
             of_type,
             &format!("{}: {}", failure.id, describe_occurrences(failure, summary)),
         );
     }
     match property.verdict {
-        Outcome::Fail if summary.shard.of != 1 => not_passed(None, "not-exercised", &property.detail),
-        _ => of_property(property),
+        Outcome::Fail if summary.shard.of != 1 => non_passing_status(None, "not-exercised", &property.detail),
+        _ => status_from_verdict(property),
     }
 }
 
@@ -112,15 +112,15 @@ fn failure_status(
 ) -> TestCaseStatus {
     let mut text = String::new();
     for failure in failures {
-        let _ = writeln!(text, "{}", clean(&failure.id));
-        let _ = writeln!(text, "{}", clean(&describe_occurrences(failure, summary)));
+        let _ = writeln!(text, "{}", sanitize_text(&failure.id));
+        let _ = writeln!(text, "{}", sanitize_text(&describe_occurrences(failure, summary)));
         for example in failure.examples.iter().filter(|example| example.case == case.name) {
-            let _ = writeln!(text, "\nseed {}: {}", example.seed, clean(&example.sentence));
+            let _ = writeln!(text, "\nseed {}: {}", example.seed, sanitize_text(&example.sentence));
             if let Some(dir) = &example.dir {
-                let _ = writeln!(text, "report: {}/report.html", clean(dir));
+                let _ = writeln!(text, "report: {}/report.html", sanitize_text(dir));
             }
             if !example.command.is_empty() {
-                let _ = writeln!(text, "repeat: {}", clean(&example.command));
+                let _ = writeln!(text, "repeat: {}", sanitize_text(&example.command));
             }
         }
         text.push('\n');
@@ -130,7 +130,9 @@ fn failure_status(
         // The failure's own sentence may describe a run of another case.
         let here = first.examples.iter().find(|example| example.case == case.name);
         let sentence = here.map_or(&first.sentence, |example| &example.sentence);
-        status.set_type(clean(&first.id)).set_message(clean(sentence));
+        status
+            .set_type(sanitize_text(&first.id))
+            .set_message(sanitize_text(sentence));
     }
     status.set_description(words::clip(&text, TEXT_CHARS_MAX * 5));
     status

@@ -6,8 +6,8 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
-use super::{Notes, STATUSES, describe_occurrences, describe_seeds, heading, of_status};
-use crate::summary::{join, more_rows};
+use super::{Notes, STATUSES, describe_occurrences, describe_seeds, failures_with_status, status_heading};
+use crate::summary::{append_omitted_rows_note, join_blocks_within_limit};
 use crate::text::markdown as escape;
 use crate::words;
 
@@ -19,10 +19,10 @@ const ROWS_MAX: usize = 100;
 
 /// Returns the campaign in Markdown.
 pub fn markdown(summary: &CampaignSummary) -> String {
-    with_notes(summary, &Notes::default())
+    markdown_with_notes(summary, &Notes::default())
 }
 
-pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
+pub(super) fn markdown_with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
     let sign = match summary.outcome {
         RunOutcome::Pass => "✅",
         RunOutcome::Violation => "❌",
@@ -43,11 +43,11 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
         blocks.push(format!("- ⚠️ {}\n", escape(problem)));
     }
     for status in STATUSES {
-        let failures = of_status(summary, status);
+        let failures = failures_with_status(summary, status);
         // The heading is part of the first block, so that it is never left alone.
-        let mut heading = format!("### {}\n\n", heading(status));
+        let mut heading = format!("### {}\n\n", status_heading(status));
         for failure in failures.iter().take(FAILURES_MAX) {
-            blocks.push(std::mem::take(&mut heading) + &describe(failure, summary, notes));
+            blocks.push(std::mem::take(&mut heading) + &describe_failure(failure, summary, notes));
         }
         blocks.extend(words::left_out(failures.len(), FAILURES_MAX).map(|more| format!("{more} in index.html\n")));
     }
@@ -55,18 +55,18 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes) -> String {
         let lines = lines.iter().map(|line| format!("- {}\n", escape(line)));
         blocks.push(lines.fold(format!("### {}\n\n", escape(heading)), |text, line| text + &line));
     }
-    blocks.push(cases(&summary.cases));
-    join(blocks.into_iter(), "index.html")
+    blocks.push(cases_table(&summary.cases));
+    join_blocks_within_limit(blocks.into_iter(), "index.html")
 }
 
-fn describe(failure: &SeenFailure, summary: &CampaignSummary, notes: &Notes) -> String {
+fn describe_failure(failure: &SeenFailure, summary: &CampaignSummary, notes: &Notes) -> String {
     let mut text = format!(
         "- **{}** {}\n  <br>{}\n",
         escape(&failure.id),
         escape(&failure.sentence),
         escape(&describe_occurrences(failure, summary))
     );
-    for note in notes.of_failure(&failure.id) {
+    for note in notes.lines_for_failure(&failure.id) {
         let _ = writeln!(text, "  <br>{}", escape(note));
     }
     let example = failure
@@ -79,7 +79,7 @@ fn describe(failure: &SeenFailure, summary: &CampaignSummary, notes: &Notes) -> 
     text
 }
 
-fn cases(cases: &[CaseSummary]) -> String {
+fn cases_table(cases: &[CaseSummary]) -> String {
     let mut text = "### Runs\n\n| case | system | runs | failing | successful operations | failed properties |\n\
                     |---|---|--:|--:|--:|---|\n"
         .to_owned();
@@ -89,18 +89,18 @@ fn cases(cases: &[CaseSummary]) -> String {
             "| {} | {} | {} | {} | {} | {} |",
             escape(&case.name),
             escape(&case.system),
-            runs(case),
+            format_run_count(case),
             words::grouped(case.failing),
             words::grouped(case.ok),
             escape(&properties_not_holding(&case.properties))
         );
     }
-    more_rows(&mut text, cases.len(), ROWS_MAX);
+    append_omitted_rows_note(&mut text, cases.len(), ROWS_MAX);
     text
 }
 
 /// Returns the number of runs, with the planned number if it differs.
-pub(super) fn runs(case: &CaseSummary) -> String {
+pub(super) fn format_run_count(case: &CaseSummary) -> String {
     if case.runs == case.planned {
         words::grouped(case.runs)
     } else {

@@ -50,9 +50,12 @@ pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) ->
         .is_some_and(|name| name.to_string_lossy().starts_with(&summary.started));
     replace(
         &dir.join("index.html"),
-        page::with_notes(summary, notes, is_listed).as_bytes(),
+        page::render_page_with_notes(summary, notes, is_listed).as_bytes(),
     )?;
-    replace(&dir.join("summary.md"), markdown::with_notes(summary, notes).as_bytes())?;
+    replace(
+        &dir.join("summary.md"),
+        markdown::markdown_with_notes(summary, notes).as_bytes(),
+    )?;
     replace(
         &dir.join("junit.xml"),
         junit(summary).map_err(io::Error::other)?.as_bytes(),
@@ -61,7 +64,7 @@ pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) ->
 }
 
 /// Returns the failures with a status. Those that were already gone in the baseline are left out.
-fn of_status(summary: &CampaignSummary, status: FailureStatus) -> Vec<&SeenFailure> {
+fn failures_with_status(summary: &CampaignSummary, status: FailureStatus) -> Vec<&SeenFailure> {
     let is_reported = |failure: &&SeenFailure| {
         failure.status == status
             && (status != FailureStatus::Gone
@@ -71,7 +74,7 @@ fn of_status(summary: &CampaignSummary, status: FailureStatus) -> Vec<&SeenFailu
 }
 
 /// Returns the heading for a status.
-fn heading(status: FailureStatus) -> &'static str {
+fn status_heading(status: FailureStatus) -> &'static str {
     match status {
         FailureStatus::New => "New",
         FailureStatus::Known => "Known",

@@ -55,7 +55,7 @@ impl Notes {
         cell.failing += failing;
     }
 
-    pub(super) fn of_failure(&self, id: &str) -> &[String] {
+    pub(super) fn lines_for_failure(&self, id: &str) -> &[String] {
         self.failures.get(id).map_or(&[], Vec::as_slice)
     }
 }

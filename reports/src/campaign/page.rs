@@ -8,9 +8,9 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailingRun, Failu
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
-use super::markdown::runs;
-use super::{Notes, STATUSES, describe_occurrences, describe_seeds, heading, of_status};
-use crate::html::{STYLE, render, tone};
+use super::markdown::format_run_count;
+use super::{Notes, STATUSES, describe_occurrences, describe_seeds, failures_with_status, status_heading};
+use crate::html::{STYLE, outcome_css_class, render};
 use crate::index::url_path;
 use crate::words::{self, visible};
 
@@ -21,12 +21,14 @@ const FAILURES_MAX: usize = 200;
 
 /// Returns the page of a campaign.
 pub fn page(summary: &CampaignSummary) -> String {
-    with_notes(summary, &Notes::default(), false)
+    render_page_with_notes(summary, &Notes::default(), false)
 }
 
 /// A page that `is_listed` links to the list of runs.
-pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
-    let groups = STATUSES.into_iter().filter_map(|status| group(status, summary, notes));
+pub(super) fn render_page_with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
+    let groups = STATUSES
+        .into_iter()
+        .filter_map(|status| failure_group_view(status, summary, notes));
     let facts = [
         match notes.is_search {
             true => ("Search", Some(describe_seeds(summary).replace("seed block", "seed"))),
@@ -48,30 +50,36 @@ pub(super) fn with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bo
     ];
     let facts = facts.map(|(name, text)| Some(context! { name, text => visible(&text?) }));
     let mut cases: Vec<&CaseSummary> = summary.cases.iter().collect();
-    cases.sort_by_key(|case| (case.runs == 0, case.failing == 0, verdict(case, summary).1 == "pass"));
+    cases.sort_by_key(|case| {
+        (
+            case.runs == 0,
+            case.failing == 0,
+            verdict_and_css_class(case, summary).1 == "pass",
+        )
+    });
     let page = context! {
         name => visible(&summary.name),
-        tone => tone(summary.outcome),
+        tone => outcome_css_class(summary.outcome),
         outcome => words::run_outcome(summary.outcome),
         headline => visible(&summary.headline),
         facts => TemplateValue::from_iter(facts.into_iter().flatten()),
-        problems => lines(&summary.problems),
-        warnings => lines(&notes.warnings),
+        problems => split_code_spans(&summary.problems),
+        warnings => split_code_spans(&notes.warnings),
         is_search => notes.is_search,
         is_listed,
-        grid => grid(notes),
+        grid => coverage_grid_view(notes),
         sections => TemplateValue::from_iter(notes.sections.iter().map(|(heading, text)| {
-            context! { heading => visible(heading), lines => lines(text) }
+            context! { heading => visible(heading), lines => split_code_spans(text) }
         })),
         groups => TemplateValue::from_iter(groups),
-        cases => TemplateValue::from_iter(cases.into_iter().map(|one| case(one, summary, notes))),
+        cases => TemplateValue::from_iter(cases.into_iter().map(|one| case_view(one, summary, notes))),
     };
     let style = TemplateValue::from_safe_string(STYLE.to_owned());
     render(PAGE, context! { style, page })
 }
 
 /// Returns the grid of a search, with a row for each group of faults and a column for each workload.
-fn grid(notes: &Notes) -> TemplateValue {
+fn coverage_grid_view(notes: &Notes) -> TemplateValue {
     let workloads: BTreeSet<&String> = notes.grid.values().flat_map(BTreeMap::keys).collect();
     let rows = notes.grid.iter().map(|(fault, row)| {
         let cells = workloads.iter().map(|workload| {
@@ -87,7 +95,7 @@ fn grid(notes: &Notes) -> TemplateValue {
 }
 
 /// Splits each line at its backticks, if they come in pairs. Every second part is code.
-fn lines(lines: &[String]) -> TemplateValue {
+fn split_code_spans(lines: &[String]) -> TemplateValue {
     let parts = |line: &String| match line.matches('`').count() % 2 {
         0 => line.split('`').map(visible).collect(),
         _ => vec![visible(line)],
@@ -96,54 +104,54 @@ fn lines(lines: &[String]) -> TemplateValue {
 }
 
 /// Returns the failures with a status, if there are any.
-fn group(status: FailureStatus, summary: &CampaignSummary, notes: &Notes) -> Option<TemplateValue> {
-    let failures = Some(of_status(summary, status)).filter(|failures| !failures.is_empty())?;
+fn failure_group_view(status: FailureStatus, summary: &CampaignSummary, notes: &Notes) -> Option<TemplateValue> {
+    let failures = Some(failures_with_status(summary, status)).filter(|failures| !failures.is_empty())?;
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
         context! {
             id => visible(&failure.id),
             tone => if failure.counts { "violation" } else { "neutral" },
             sentence => visible(&failure.sentence),
             circumstances => visible(&describe_occurrences(failure, summary)),
-            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| example(run, summary, notes))),
-            notes => lines(notes.of_failure(&failure.id)),
+            examples => TemplateValue::from_iter(failure.examples.iter().map(|run| failing_run_view(run, summary, notes))),
+            notes => split_code_spans(notes.lines_for_failure(&failure.id)),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });
     Some(context! {
-        heading => heading(status),
+        heading => status_heading(status),
         count => failures.len(),
         more => words::left_out(failures.len(), FAILURES_MAX),
         failures => TemplateValue::from_iter(shown),
     })
 }
 
-fn example(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
+fn failing_run_view(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
     let case = summary.cases.iter().find(|case| case.name == run.case);
     context! {
-        title => visible(&case.map_or_else(|| run.case.clone(), |case| title(case, notes))),
-        settings => case.filter(|_| !notes.is_search).map(settings),
+        title => visible(&case.map_or_else(|| run.case.clone(), |case| case_title(case, notes))),
+        settings => case.filter(|_| !notes.is_search).map(flags_without_workload),
         seed => run.seed,
         sentence => visible(&run.sentence),
         command => visible(&run.command),
-        link => link(run),
+        link => report_link(run),
     }
 }
 
-fn case(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
-    let (verdict, tone) = verdict(case, summary);
+fn case_view(case: &CaseSummary, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {
+    let (verdict, tone) = verdict_and_css_class(case, summary);
     let mut examples = failures_of(case, summary).flat_map(|failure| &failure.examples);
     context! {
         verdict,
         tone,
         name => visible(&case.name),
-        title => visible(&title(case, notes)),
-        settings => (!notes.is_search).then(|| settings(case)),
-        runs => runs(case),
+        title => visible(&case_title(case, notes)),
+        settings => (!notes.is_search).then(|| flags_without_workload(case)),
+        runs => format_run_count(case),
         failing => words::grouped(case.failing),
         ok => words::grouped(case.ok),
         took => if case.runs == 0 { "–".to_owned() } else { words::duration(case.took_ms.saturating_mul(1_000_000)) },
         not_holding => visible(&super::markdown::properties_not_holding(&case.properties)),
-        link => examples.find_map(|run| link(run).filter(|_| run.case == case.name)),
+        link => examples.find_map(|run| report_link(run).filter(|_| run.case == case.name)),
     }
 }
 
@@ -153,7 +161,7 @@ fn failures_of<'a>(case: &'a CaseSummary, summary: &'a CampaignSummary) -> impl 
 }
 
 /// Returns the verdict of a case, and its CSS class.
-fn verdict(case: &CaseSummary, summary: &CampaignSummary) -> (&'static str, &'static str) {
+fn verdict_and_css_class(case: &CaseSummary, summary: &CampaignSummary) -> (&'static str, &'static str) {
     let has = |wanted: Outcome, classes: &[PropertyClass]| {
         let mut properties = case.properties.iter();
         properties.any(|property| property.verdict == wanted && classes.contains(&property.class))
@@ -169,34 +177,34 @@ fn verdict(case: &CaseSummary, summary: &CampaignSummary) -> (&'static str, &'st
         1.. => RunOutcome::HarnessError,
         0 if case.properties.iter().any(|one| one.verdict == Outcome::Unknown) => RunOutcome::Inconclusive,
         0 if has(Outcome::Fail, &[PropertyClass::Coverage]) => RunOutcome::InsufficientCoverage,
-        0 if flag(case, "--defect=").or(flag(case, "--lie=")).is_some() => return ("NOT CAUGHT", "doubt"),
+        0 if flag_value(case, "--defect=").or(flag_value(case, "--lie=")).is_some() => return ("NOT CAUGHT", "doubt"),
         0 => RunOutcome::Pass,
     };
-    (words::run_outcome(outcome), tone(outcome))
+    (words::run_outcome(outcome), outcome_css_class(outcome))
 }
 
-fn flag<'a>(case: &'a CaseSummary, prefix: &str) -> Option<&'a str> {
+fn flag_value<'a>(case: &'a CaseSummary, prefix: &str) -> Option<&'a str> {
     case.flags.iter().find_map(|flag| flag.strip_prefix(prefix))
 }
 
 /// Returns the system and the workload of a case, such as `etcd 3.5.21 · append`.
-fn title(case: &CaseSummary, notes: &Notes) -> String {
+fn case_title(case: &CaseSummary, notes: &Notes) -> String {
     if notes.is_search {
         return case.name.clone();
     }
     let system = Some(&case.system).filter(|system| !system.is_empty());
     let system = system.unwrap_or(&case.name);
-    flag(case, "--workload=").map_or_else(|| system.clone(), |workload| format!("{system} · {workload}"))
+    flag_value(case, "--workload=").map_or_else(|| system.clone(), |workload| format!("{system} · {workload}"))
 }
 
 /// Returns the flags of a case, except the workload, which is in its title.
-fn settings(case: &CaseSummary) -> Vec<String> {
+fn flags_without_workload(case: &CaseSummary) -> Vec<String> {
     let flags = case.flags.iter().filter(|flag| !flag.starts_with("--workload="));
     flags.map(|flag| visible(flag.trim_start_matches('-'))).collect()
 }
 
 /// Returns the address of a run's report, if its directory was kept. It is percent-encoded, so it needs no escaping.
-fn link(run: &FailingRun) -> Option<TemplateValue> {
+fn report_link(run: &FailingRun) -> Option<TemplateValue> {
     let dir = url_path(run.dir.as_ref()?.as_bytes());
     Some(TemplateValue::from_safe_string(format!("./{dir}/report.html")))
 }

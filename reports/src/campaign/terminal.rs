@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
-use super::{Notes, STATUSES, describe_occurrences, heading, of_status, sanitize_log_line};
+use super::{Notes, STATUSES, describe_occurrences, failures_with_status, sanitize_log_line, status_heading};
 use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
@@ -26,15 +26,15 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
         }
     }
     for status in STATUSES {
-        let failures = of_status(summary, status);
+        let failures = failures_with_status(summary, status);
         for failure in failures.iter().take(FAILURES_MAX) {
-            let _ = writeln!(text, "{}: {}", heading(status), sanitize_log_line(&failure.id));
+            let _ = writeln!(text, "{}: {}", status_heading(status), sanitize_log_line(&failure.id));
             let _ = writeln!(text, "  {}", sanitize_log_line(&describe_occurrences(failure, summary)));
             if status == FailureStatus::Gone {
                 continue;
             }
             let _ = writeln!(text, "  {}", sanitize_log_line(&failure.sentence));
-            for note in notes.of_failure(&failure.id) {
+            for note in notes.lines_for_failure(&failure.id) {
                 let _ = writeln!(text, "  {}", sanitize_log_line(note));
             }
             if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
@@ -51,7 +51,7 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
         }
         if failures.len() > FAILURES_MAX {
             let more = plural((failures.len() - FAILURES_MAX) as u64, "more failure");
-            let _ = writeln!(text, "{}: {more}", heading(status));
+            let _ = writeln!(text, "{}: {more}", status_heading(status));
         }
     }
     for problem in &summary.problems {

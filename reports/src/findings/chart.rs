@@ -117,7 +117,7 @@ impl Chart {
     }
 
     /// Draws a tick for each time in the picture, at most one per unit of width.
-    pub fn ticks(&mut self, class: &str, row: usize, times_ns: impl Iterator<Item = u64>) {
+    pub fn draw_ticks(&mut self, class: &str, row: usize, times_ns: impl Iterator<Item = u64>) {
         let shown = times_ns.filter(|ns| (self.range_ns.0..=self.range_ns.1).contains(ns));
         let positions: BTreeSet<u32> = shown.map(|ns| self.x(ns).round() as u32).collect();
         let top = number(self.y(row) - MARK);
@@ -147,7 +147,7 @@ pub(super) fn with_margins((from, to): (u64, u64), events: &[Event]) -> Option<(
 }
 
 /// Returns the successful operations of a history, in order of completion, without copying their values.
-pub(super) fn succeeded(events: &[Event]) -> impl Iterator<Item = (&Invocation, &Completion)> {
+pub(super) fn successful_operations(events: &[Event]) -> impl Iterator<Item = (&Invocation, &Completion)> {
     let mut open = BTreeMap::new();
     events.iter().filter_map(move |event| match event {
         Event::Invoke(invocation) => {

@@ -41,7 +41,7 @@ pub(super) fn edges(finding: &Finding) -> Vec<(&DrawnOperation, Dependency)> {
 }
 
 /// Returns the label of an edge: `write-read on k3`.
-pub(super) fn label(edge: &Dependency) -> String {
+pub(super) fn edge_label(edge: &Dependency) -> String {
     match &edge.key {
         Some(key) => format!("{} on {key}", edge.kind),
         None => edge.kind.clone(),
@@ -54,7 +54,7 @@ pub(super) fn draw(name: &str, finding: &Finding, edges: &[(&DrawnOperation, Dep
     let mut y = 2.0;
     let mut incoming = closing;
     for (index, (operation, edge)) in edges.iter().enumerate() {
-        y += transaction(&mut canvas, y, operation, [incoming, edge]);
+        y += draw_transaction(&mut canvas, y, operation, [incoming, edge]);
         let class = if edge.key.is_some() { "f-edge" } else { "f-edge order" };
         canvas.titled(&words::clip(&edge.evidence, 1_000), |canvas| {
             if index + 1 < edges.len() {
@@ -68,19 +68,19 @@ pub(super) fn draw(name: &str, finding: &Finding, edges: &[(&DrawnOperation, Dep
                 canvas.polyline(class, way);
                 canvas.path("f-head", &format!("M{} {high}l9 -5v10Z", right + 1.0));
             }
-            canvas.text("name", [DOWN + 12.0, y + 22.0], &words::clip(&label(edge), 38));
+            canvas.text("name", [DOWN + 12.0, y + 22.0], &words::clip(&edge_label(edge), 38));
         });
         y += ARROW;
         incoming = edge;
     }
     Some(Figure {
-        html: canvas.inline(y, &words::clip(super::prose::lead(finding), 1_000)),
+        html: canvas.inline(y, &words::clip(super::prose::opening_sentence(finding), 1_000)),
         caption: "An arrow means \"must come before\". The reads and writes in red cause the arrows.".to_owned(),
     })
 }
 
 /// Draws the box of a transaction, and returns its height.
-fn transaction(canvas: &mut Canvas, top: f64, operation: &DrawnOperation, edges: [&Dependency; 2]) -> f64 {
+fn draw_transaction(canvas: &mut Canvas, top: f64, operation: &DrawnOperation, edges: [&Dependency; 2]) -> f64 {
     let label = operation.label.as_str();
     let steps = label.split_once(": ").map_or(label, |(_, steps)| steps).split(", ");
     let mut steps: Vec<(&str, bool)> = steps.map(|step| (step, forms_edge(step, edges))).collect();

@@ -7,7 +7,7 @@ use minijinja::{Value as TemplateValue, context};
 use serde::{Deserialize, Serialize};
 use tribunal_history::file::within;
 
-use super::clean;
+use super::sanitize_text;
 
 /// The file with the rows of the picture, in the directory of a finding.
 pub const FILE_OPERATIONS_FILE: &str = "file-operations.json";
@@ -66,7 +66,7 @@ impl FileOperationRow {
 }
 
 /// Returns the picture of finding `number` for the template, if the run directory has its rows.
-pub(super) fn table(dir: &Path, number: usize) -> Option<TemplateValue> {
+pub(super) fn file_operations_table(dir: &Path, number: usize) -> Option<TemplateValue> {
     let path = within(dir, format!("findings/{number}/{FILE_OPERATIONS_FILE}")).ok()??;
     let file = std::fs::File::open(path).ok()?.take(FILE_BYTES_MAX);
     let mut rows: Vec<FileOperationRow> = serde_json::from_reader(std::io::BufReader::new(file)).ok()?;
@@ -88,12 +88,12 @@ pub(super) fn table(dir: &Path, number: usize) -> Option<TemplateValue> {
             mark => format!("{:?}", row.mark).to_lowercase(),
             is_operation => !row.file.is_empty(),
             lane => lane.unwrap_or(LANES_MAX - 1),
-            text => clean(&if is_other { format!("{}: {}", row.file, row.text) } else { row.text.clone() }),
-            note => clean(&row.note),
+            text => sanitize_text(&if is_other { format!("{}: {}", row.file, row.text) } else { row.text.clone() }),
+            note => sanitize_text(&row.note),
         }
     });
     Some(context! {
         rows => TemplateValue::from_iter(rows),
-        lanes => TemplateValue::from_iter(lanes.iter().map(|lane| clean(lane))),
+        lanes => TemplateValue::from_iter(lanes.iter().map(|lane| sanitize_text(lane))),
     })
 }

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{DrawnOperation, Event, Finding, ProcessId, Report, Seq, Value};
 
-use super::chart::{Chart, MARK, succeeded, with_margins};
-use super::{Figure, at_both_widths, range_ns};
+use super::chart::{Chart, MARK, successful_operations, with_margins};
+use super::{Figure, draw_wide_and_narrow, time_range_ns};
 
 /// Maximum number of clients with a row. Those of the finding come first.
 const CLIENTS_MAX: usize = 12;
@@ -35,13 +35,13 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let lock = finding
         .operations
         .iter()
-        .find_map(|operation| lock_of(operation, events));
+        .find_map(|operation| lock_name(operation, events));
     let lock = lock.filter(|_| finding.property == "lock")?;
     let mut holds = lock_grants(lock, finding, events);
     let involved = || holds.iter().filter(|hold| hold.is_involved);
     let first_ns = involved().map(|hold| hold.requested_ns).min();
     let period = first_ns.zip(involved().map(LockGrant::end_ns).max());
-    let (from_ns, to_ns) = period.unwrap_or_else(|| range_ns(finding));
+    let (from_ns, to_ns) = period.unwrap_or_else(|| time_range_ns(finding));
     let range = with_margins((from_ns, to_ns.max(finding.time_ns)), events)?;
     holds.retain(|hold| hold.is_involved || hold.granted_ns <= range.1 && hold.end_ns() >= range.0);
     holds.sort_by_key(|hold| !hold.is_involved);
@@ -100,13 +100,13 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
                     true => "f-tick",
                     false => "f-tick other",
                 };
-                chart.ticks(class, row, [*ns].into_iter());
+                chart.draw_ticks(class, row, [*ns].into_iter());
             }
         }
         chart.finish(marked, what)
     };
     Some(Figure {
-        html: at_both_widths(name, picture),
+        html: draw_wide_and_narrow(name, picture),
         caption: format!(
             "Each bar is a client holding {lock}, from the grant to the unlock request; it is dashed if no unlock \
              succeeded. The line before a bar is the wait for the lock. A tick is a write under the lock, gray if it \
@@ -116,15 +116,16 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
 }
 
 /// Returns the name of the lock that an operation acquires, or that guards its key.
-fn lock_of<'a>(operation: &'a DrawnOperation, events: &'a [Event]) -> Option<&'a str> {
+fn lock_name<'a>(operation: &'a DrawnOperation, events: &'a [Event]) -> Option<&'a str> {
     if operation.function == "lock" {
-        return text(&operation.input, "name");
+        return text_field(&operation.input, "name");
     }
-    let key = text(&operation.input, "key")?;
-    let mut on_key = succeeded(events).filter(|(request, _)| text(&request.input, "key") == Some(key));
+    let key = text_field(&operation.input, "key")?;
+    let mut on_key =
+        successful_operations(events).filter(|(request, _)| text_field(&request.input, "key") == Some(key));
     // The key of a lock is its name, a slash and the holder's lease.
     let (name, _) = on_key
-        .find_map(|(request, _)| text(&request.input, "lock"))?
+        .find_map(|(request, _)| text_field(&request.input, "lock"))?
         .rsplit_once('/')?;
     Some(name)
 }
@@ -134,11 +135,11 @@ fn lock_grants(lock: &str, finding: &Finding, events: &[Event]) -> Vec<LockGrant
     let is_involved = |invoked: Seq| finding.operations.iter().any(|operation| operation.invoked == invoked);
     let mut holds: Vec<LockGrant> = Vec::new();
     let mut by_key: BTreeMap<&str, usize> = BTreeMap::new();
-    for (request, response) in succeeded(events) {
-        let holder = |field| by_key.get(text(&request.input, field)?).copied();
+    for (request, response) in successful_operations(events) {
+        let holder = |field| by_key.get(text_field(&request.input, field)?).copied();
         match (request.function.as_str(), holder("lock"), holder("key")) {
-            ("lock", ..) if text(&request.input, "name") == Some(lock) => {
-                by_key.extend(text(&response.output, "key").map(|key| (key, holds.len())));
+            ("lock", ..) if text_field(&request.input, "name") == Some(lock) => {
+                by_key.extend(text_field(&response.output, "key").map(|key| (key, holds.len())));
                 holds.push(LockGrant {
                     process: request.process,
                     requested_ns: request.time_ns,
@@ -160,6 +161,6 @@ fn lock_grants(lock: &str, finding: &Finding, events: &[Event]) -> Vec<LockGrant
     holds
 }
 
-fn text<'a>(value: &'a Value, field: &str) -> Option<&'a str> {
+fn text_field<'a>(value: &'a Value, field: &str) -> Option<&'a str> {
     value.get(field)?.as_text()
 }

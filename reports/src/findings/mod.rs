@@ -77,7 +77,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let is_drawn = index < DRAWN_MAX;
     let figure = is_drawn.then(|| match extras.trace {
         Some(trace) => Some(Figure {
-            html: at_both_widths(&name, |name, width| sequence::inline(name, trace, width)),
+            html: draw_wide_and_narrow(&name, |name, width| sequence::inline_svg(name, trace, width)),
             caption: "The shortest sequence of steps that leads to the violation. Green marks a leader.".to_owned(),
         }),
         None => cycle::draw(&name, finding, &edges)
@@ -86,48 +86,49 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
             .or_else(|| lock::draw(&name, finding, report, events)),
     });
     let operations = (is_drawn && !finding.operations.is_empty()).then(|| {
-        at_both_widths(&format!("{name}-operations"), |name, width| {
+        draw_wide_and_narrow(&format!("{name}-operations"), |name, width| {
             timeline::inline_within(name, finding, (&report.faults, &report.leaders), width)
         })
     });
     let messages = extras.dir.filter(|_| index == 0).and_then(messages::load);
-    let messages = messages.map(|sent| at_both_widths("messages", |name, width| messages::inline(name, &sent, width)));
+    let messages =
+        messages.map(|sent| draw_wide_and_narrow("messages", |name, width| messages::inline_svg(name, &sent, width)));
     let data = context! {
-        sentence => TemplateValue::from_iter(prose::lead_parts(finding).into_iter().map(clean)),
-        context => extras.trace.is_none().then(|| clean(&prose::context(finding, report))),
-        excerpts => TemplateValue::from_iter(crate::outage::split_context(finding).1.into_iter().map(excerpt)),
+        sentence => TemplateValue::from_iter(prose::split_sentence_at_labels(finding).into_iter().map(sanitize_text)),
+        context => extras.trace.is_none().then(|| sanitize_text(&prose::describe_faults_and_leaders(finding, report))),
+        excerpts => TemplateValue::from_iter(crate::outage::split_context(finding).1.into_iter().map(excerpt_view)),
         figure => figure.flatten().map(|figure| context! {
             html => TemplateValue::from_safe_string(figure.html),
-            caption => clean(&figure.caption),
+            caption => sanitize_text(&figure.caption),
         }),
         edges => TemplateValue::from_iter(edges.iter().take(cycle::EDGES_MAX).map(|(_, edge)| context! {
             from => edge.from,
             to => edge.to,
-            kind => clean(&cycle::label(edge)),
-            evidence => clean(&edge.evidence),
+            kind => sanitize_text(&cycle::edge_label(edge)),
+            evidence => sanitize_text(&edge.evidence),
         })),
         operations => operations.map(TemplateValue::from_safe_string),
-        statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script(dir, finding)),
-        disk => extras.dir.filter(|_| is_drawn).and_then(|dir| disk::table(dir, index + 1)),
+        statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script_for_finding(dir, finding)),
+        disk => extras.dir.filter(|_| is_drawn).and_then(|dir| disk::file_operations_table(dir, index + 1)),
         legend => prose::legend(finding),
-        table => finding.picture.as_ref().map(table),
+        table => finding.picture.as_ref().map(cluster_state_table),
         messages => messages.map(TemplateValue::from_safe_string),
-        footnote => extras.trace.is_none().then(|| clean(&prose::footnote(finding))),
+        footnote => extras.trace.is_none().then(|| sanitize_text(&prose::footnote(finding))),
     };
     let culprits = finding.culprits().into_iter().map(|index| &finding.operations[index]);
     let keys = edges.iter().filter_map(|(_, edge)| edge.key.clone());
     RenderedFinding {
-        title: clean(&prose::title(finding)),
-        summary: clean(&prose::summary(finding)),
+        title: sanitize_text(&prose::title(finding)),
+        summary: sanitize_text(&prose::summary(finding)),
         body: crate::html::render(TEMPLATE, data),
-        range_ns: range_ns(finding),
+        range_ns: time_range_ns(finding),
         guilty: culprits.map(|operation| operation.invoked).collect(),
         keys: Vec::from_iter(keys.chain(finding.key.clone()).collect::<BTreeSet<_>>()),
     }
 }
 
-fn excerpt((heading, text): (&str, &str)) -> TemplateValue {
-    context! { heading => clean(heading), text => Vec::from_iter(text.lines().map(clean)).join("\n") }
+fn excerpt_view((heading, text): (&str, &str)) -> TemplateValue {
+    context! { heading => sanitize_text(heading), text => Vec::from_iter(text.lines().map(sanitize_text)).join("\n") }
 }
 
 /// A picture with its caption.
@@ -137,7 +138,7 @@ struct Figure {
 }
 
 /// Draws a picture for wide screens and for phones. `draw` gets a unique name and the width.
-fn at_both_widths(name: &str, draw: impl Fn(&str, f64) -> String) -> String {
+fn draw_wide_and_narrow(name: &str, draw: impl Fn(&str, f64) -> String) -> String {
     format!(
         r#"<div class="f-wide">{}</div><div class="f-narrow">{}</div>"#,
         draw(name, timeline::WIDE),
@@ -145,7 +146,7 @@ fn at_both_widths(name: &str, draw: impl Fn(&str, f64) -> String) -> String {
     )
 }
 
-fn range_ns(finding: &Finding) -> (u64, u64) {
+fn time_range_ns(finding: &Finding) -> (u64, u64) {
     let operations = finding.operations.iter();
     let times = operations.flat_map(|operation| [Some(operation.invoked_ns), operation.completed_ns]);
     let times: BTreeSet<u64> = times.flatten().collect();
@@ -153,15 +154,15 @@ fn range_ns(finding: &Finding) -> (u64, u64) {
     (or_violation(times.first()), or_violation(times.last()))
 }
 
-fn table(state: &Picture) -> TemplateValue {
+fn cluster_state_table(state: &Picture) -> TemplateValue {
     let rows = state.members.iter().take(cluster_state::MEMBERS_MAX).map(|member| {
         context! {
-            cells => cluster_state::row(member).map(|cell| clean(&cell)),
-            tone => cluster_state::tone(member.holds),
+            cells => cluster_state::member_row(member).map(|cell| sanitize_text(&cell)),
+            tone => cluster_state::css_class(member.holds),
         }
     });
     context! {
-        caption => clean(&cluster_state::caption(state)),
+        caption => sanitize_text(&cluster_state::caption(state)),
         heads => cluster_state::HEADS.to_vec(),
         has_entry => state.entry.is_some(),
         rows => TemplateValue::from_iter(rows),
@@ -169,6 +170,6 @@ fn table(state: &Picture) -> TemplateValue {
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.
-fn clean(text: &str) -> String {
+fn sanitize_text(text: &str) -> String {
     words::visible(&words::clip(text, TEXT_CHARS_MAX))
 }

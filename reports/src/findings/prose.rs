@@ -13,20 +13,23 @@ const SUMMARY_CHARS_MAX: usize = 110;
 /// Returns the sentence of a finding as lines: one, or for a dependency cycle one more for each edge.
 pub fn finding_lines(finding: &Finding) -> Vec<String> {
     let edges = cycle::edges(finding).into_iter().map(|(_, edge)| edge.to_string());
-    let edges = edges.filter(|_| lead(finding).len() < finding.sentence.len());
-    [lead(finding).to_owned()].into_iter().chain(edges).collect()
+    let edges = edges.filter(|_| opening_sentence(finding).len() < finding.sentence.len());
+    [opening_sentence(finding).to_owned()]
+        .into_iter()
+        .chain(edges)
+        .collect()
 }
 
 /// Returns the sentence without the edges of a cycle, which are listed separately.
-pub(super) fn lead(finding: &Finding) -> &str {
+pub(super) fn opening_sentence(finding: &Finding) -> &str {
     let edges = finding.sentence.find(" T1 must precede T");
     let edges = edges.filter(|_| !cycle::edges(finding).is_empty());
     &finding.sentence[..edges.unwrap_or(finding.sentence.len())]
 }
 
 /// Splits the sentence at the backticks around the labels of operations. Every second part is a label.
-pub(super) fn lead_parts(finding: &Finding) -> Vec<&str> {
-    let lead = lead(finding);
+pub(super) fn split_sentence_at_labels(finding: &Finding) -> Vec<&str> {
+    let lead = opening_sentence(finding);
     let is_quoted = |one: &DrawnOperation| !one.label.contains('`') && lead.contains(&format!("`{}`", one.label));
     // Other backticks belong to keys or values, and must stay visible.
     match lead.matches('`').count() == 2 && finding.operations.iter().any(is_quoted) {
@@ -75,7 +78,7 @@ pub(super) fn summary(finding: &Finding) -> String {
 
 /// Returns the faults and the leaders at the time. If the responses came from different terms, or from a term that was
 /// already over, it also names the leader of each, which often is the cause.
-pub(super) fn context(finding: &Finding, report: &Report) -> String {
+pub(super) fn describe_faults_and_leaders(finding: &Finding, report: &Report) -> String {
     let culprits = finding.culprits();
     let term = |operation: &DrawnOperation| operation.term.map(|term| term.0).filter(|term| *term > 0);
     let Some(culprit) = culprits.first().map(|index| &finding.operations[*index]) else {

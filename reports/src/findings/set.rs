@@ -7,8 +7,8 @@ use tribunal_history::event::{Completion, Invocation};
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Report, Value};
 
-use super::chart::{Chart, succeeded, with_margins};
-use super::{Figure, at_both_widths};
+use super::chart::{Chart, successful_operations, with_margins};
+use super::{Figure, draw_wide_and_narrow};
 use crate::words;
 
 /// The functions that add an element.
@@ -26,7 +26,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
     let read =
         read.filter(|read| is_about_elements && (read.output.is_null() || read.output.as_elements().is_some()))?;
     let key = read.input.get("key");
-    let on_key = || succeeded(events).filter(|(request, _)| request.input.get("key") == key);
+    let on_key = || successful_operations(events).filter(|(request, _)| request.input.get("key") == key);
     let present = elements(&read.output);
     let mut adds: BTreeMap<NodeId, Vec<(&Value, &Completion)>> = BTreeMap::new();
     for (request, response) in on_key().filter(|(request, _)| ADDS.contains(&request.function.as_str())) {
@@ -62,12 +62,12 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
         for (row, adds) in adds.values().take(NODES_MAX).enumerate() {
             let (seen, unseen): (Vec<_>, Vec<_>) = adds.iter().partition(|(element, _)| present.contains(element));
             let time = |(_, ack): &(&Value, &Completion)| ack.time_ns;
-            chart.ticks("f-tick other", row, unseen.iter().copied().map(time));
-            chart.ticks("f-tick", row, seen.into_iter().map(time));
-            chart.ticks("f-tick wrong", row, unseen.into_iter().filter(is_missing).map(time));
+            chart.draw_ticks("f-tick other", row, unseen.iter().copied().map(time));
+            chart.draw_ticks("f-tick", row, seen.into_iter().map(time));
+            chart.draw_ticks("f-tick wrong", row, unseen.into_iter().filter(is_missing).map(time));
         }
         for (class, reads) in [("f-tick", &complete), ("f-tick wrong", &incomplete)] {
-            chart.ticks(class, names.len() - 1, reads.iter().map(|(request, _)| request.time_ns));
+            chart.draw_ticks(class, names.len() - 1, reads.iter().map(|(request, _)| request.time_ns));
         }
         chart.finish((read.invoked_ns, read.invoked_ns), &label)
     };
@@ -78,7 +78,7 @@ pub(super) fn draw(name: &str, finding: &Finding, report: &Report, events: &[Eve
         .map(|(node, count)| format!("{} added on {node}", grouped(count)))
         .collect();
     Some(Figure {
-        html: at_both_widths(name, picture),
+        html: draw_wide_and_narrow(name, picture),
         caption: format!(
             "Each tick is an acknowledged add. Blue: returned by the read at {}. Red: missing from it{}. Gray: added \
              after it. In the last row, the red reads are those that are missing a red element.",

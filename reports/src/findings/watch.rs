@@ -8,7 +8,7 @@ use tribunal_history::reason::WatchViolation;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::{AnomalyClass, DrawnOperation, Finding, Value};
 
-use super::{Figure, at_both_widths};
+use super::{Figure, draw_wide_and_narrow};
 use crate::svg::{Canvas, text_width};
 use crate::words;
 
@@ -27,7 +27,7 @@ const ALL: i64 = -1;
 
 /// A row of the picture.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Row<'a> {
+enum ResponseRow<'a> {
     /// Consecutive events of a response, each with its revision and key.
     Events(Vec<(i64, &'a str)>),
     /// A progress notification.
@@ -40,7 +40,7 @@ enum Row<'a> {
     Skipped(usize),
 }
 
-impl Row<'_> {
+impl ResponseRow<'_> {
     fn revisions(&self) -> Vec<i64> {
         match self {
             Self::Events(events) => events.iter().map(|(revision, _)| *revision).collect(),
@@ -56,26 +56,26 @@ pub(super) fn draw(name: &str, finding: &Finding) -> Option<Figure> {
         finding.operations.get(blocked.operation)?,
         WatchViolation::parse(&blocked.why)?,
     );
-    let (start, responses) = responses(stream, violation.watch)?;
-    let rows = excerpt(responses, violation.revision, finding.class);
+    let (start, responses) = parse_watch_responses(stream, violation.watch)?;
+    let rows = rows_around_revision(responses, violation.revision, finding.class);
     let picture = |name: &str, width| {
-        let (canvas, height) = axis(name, width, (start, violation.revision), &rows, finding.class);
+        let (canvas, height) = draw_revision_chart(name, width, (start, violation.revision), &rows, finding.class);
         canvas.inline(height, &words::clip(&finding.sentence, 1_000))
     };
     let mut caption =
         "The rows show what the watch received, in order of arrival. Each dot is an event, labeled with its key."
             .to_owned();
-    if rows.iter().any(|row| matches!(row, Row::Progress(_))) {
+    if rows.iter().any(|row| matches!(row, ResponseRow::Progress(_))) {
         caption += " A progress notification promises that all events up to the end of its bar have arrived.";
     }
     Some(Figure {
-        html: at_both_widths(name, picture),
+        html: draw_wide_and_narrow(name, picture),
         caption,
     })
 }
 
 /// Returns the start revision and the responses of one watch of a stream, as the `watch` workload records them.
-fn responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<Row<'_>>)> {
+fn parse_watch_responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<ResponseRow<'_>>)> {
     let number = |value: &Value, name| value.get(name).and_then(Value::as_int).unwrap_or(0);
     let requests = stream.input.get("watches")?.as_elements()?;
     let mut start = number(requests.get(usize::try_from(id).ok()?.checked_sub(1)?)?, "revision");
@@ -92,16 +92,16 @@ fn responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<Row<'_>>)> {
             start = if start == 0 { revision.saturating_add(1) } else { start };
         } else if number(response, "compacted") > 0 {
             is_open = false;
-            rows.push(Row::Compacted(number(response, "compacted")));
+            rows.push(ResponseRow::Compacted(number(response, "compacted")));
         } else if let Some(events) = response.get("events").and_then(Value::as_elements) {
             // A step back within a response starts a new row, so that it can be seen.
-            let events: Vec<_> = events.iter().filter_map(event).collect();
+            let events: Vec<_> = events.iter().filter_map(event_revision_and_key).collect();
             let ascending = events.chunk_by(|one, next| one.0 <= next.0 && one != next);
-            rows.extend(ascending.map(|events| Row::Events(events.to_vec())));
+            rows.extend(ascending.map(|events| ResponseRow::Events(events.to_vec())));
         } else if response.get("canceled").is_some() {
             is_open = false;
         } else {
-            rows.push(Row::Progress(revision));
+            rows.push(ResponseRow::Progress(revision));
         }
     }
     Some((start, rows))
@@ -109,7 +109,7 @@ fn responses(stream: &DrawnOperation, id: i64) -> Option<(i64, Vec<Row<'_>>)> {
 
 /// Returns the revision and the key of `{"put":[KEY,VALUE,CREATED,MODIFIED,…]}` or `{"delete":[KEY,REVISION]}`.
 /// Imported histories have a map in place of the first list.
-fn event(event: &Value) -> Option<(i64, &str)> {
+fn event_revision_and_key(event: &Value) -> Option<(i64, &str)> {
     if let Some(put) = event.get("put").filter(|put| put.get("key").is_some()) {
         return Some((put.get("mod")?.as_int()?, put.get("key")?.as_text()?));
     }
@@ -122,17 +122,18 @@ fn event(event: &Value) -> Option<(i64, &str)> {
 }
 
 /// Keeps the responses around those that concern the revision, and adds a row for an event that never arrived.
-fn excerpt(mut rows: Vec<Row<'_>>, revision: i64, class: AnomalyClass) -> Vec<Row<'_>> {
+fn rows_around_revision(mut rows: Vec<ResponseRow<'_>>, revision: i64, class: AnomalyClass) -> Vec<ResponseRow<'_>> {
     use AnomalyClass::{WatchMissedEvent, WatchNotResumed, WatchProgressAhead};
-    let delivers = |row: &Row<'_>| !matches!(row, Row::Progress(_)) && row.revisions().contains(&revision);
-    let reaches = |row: &Row<'_>| row.revisions().iter().any(|other| *other >= revision);
+    let delivers =
+        |row: &ResponseRow<'_>| !matches!(row, ResponseRow::Progress(_)) && row.revisions().contains(&revision);
+    let reaches = |row: &ResponseRow<'_>| row.revisions().iter().any(|other| *other >= revision);
     let reached = rows.iter().position(reaches).unwrap_or(rows.len());
-    let is_later = |row: &Row<'_>| matches!(row, Row::Events(_)) && reaches(row);
+    let is_later = |row: &ResponseRow<'_>| matches!(row, ResponseRow::Events(_)) && reaches(row);
     let is_missing = [WatchMissedEvent, WatchNotResumed, WatchProgressAhead].contains(&class)
         && !rows.iter().any(delivers)
         && (class != WatchMissedEvent || rows[reached..].iter().any(is_later) || reached == rows.len());
     if is_missing {
-        rows.insert(reached, Row::Missing(revision));
+        rows.insert(reached, ResponseRow::Missing(revision));
     }
     let anchors = [
         Some(reached),
@@ -144,15 +145,15 @@ fn excerpt(mut rows: Vec<Row<'_>>, revision: i64, class: AnomalyClass) -> Vec<Ro
         let is_near = anchors.iter().flatten().any(|anchor| anchor.abs_diff(index) <= AROUND);
         match (is_near, shown.last_mut()) {
             (true, _) => shown.push(row),
-            (false, Some(Row::Skipped(count))) => *count += 1,
-            (false, _) => shown.push(Row::Skipped(1)),
+            (false, Some(ResponseRow::Skipped(count))) => *count += 1,
+            (false, _) => shown.push(ResponseRow::Skipped(1)),
         }
     }
     shown
 }
 
 /// Returns at most `count` revisions in order: the last one of each row, and those nearest to the `wrong` one.
-fn columns(rows: &[Row<'_>], [start, wrong]: [i64; 2], count: usize) -> Vec<i64> {
+fn column_revisions(rows: &[ResponseRow<'_>], [start, wrong]: [i64; 2], count: usize) -> Vec<i64> {
     let by_distance = |revisions: BTreeSet<i64>| {
         let mut revisions = Vec::from_iter(revisions);
         revisions.sort_by_key(|revision| revision.abs_diff(wrong));
@@ -161,7 +162,7 @@ fn columns(rows: &[Row<'_>], [start, wrong]: [i64; 2], count: usize) -> Vec<i64>
     let nearest = rows
         .iter()
         .filter_map(|row| row.revisions().into_iter().min_by_key(|one| one.abs_diff(wrong)));
-    let all = rows.iter().flat_map(Row::revisions);
+    let all = rows.iter().flat_map(ResponseRow::revisions);
     let wanted = [
         vec![wrong, start],
         by_distance(nearest.collect()),
@@ -176,10 +177,16 @@ fn columns(rows: &[Row<'_>], [start, wrong]: [i64; 2], count: usize) -> Vec<i64>
     Vec::from_iter(columns)
 }
 
-fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], class: AnomalyClass) -> (Canvas, f64) {
+fn draw_revision_chart(
+    name: &str,
+    width: f64,
+    (start, wrong): (i64, i64),
+    rows: &[ResponseRow<'_>],
+    class: AnomalyClass,
+) -> (Canvas, f64) {
     let mut canvas = Canvas::new(name, width);
     let least = COLUMN[0].max(text_width(&wrong.to_string(), 12.0, true) + 8.0);
-    let columns = columns(rows, [start, wrong], (((width - LEFT) / least) as usize).clamp(2, 20));
+    let columns = column_revisions(rows, [start, wrong], (((width - LEFT) / least) as usize).clamp(2, 20));
     let column = ((width - LEFT) / columns.len() as f64).min(COLUMN[1]);
     let at = |index: f64| LEFT + column * (index + 0.5);
     // A revision without a column lies between its neighbors.
@@ -207,7 +214,7 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
     for (index, row) in rows.iter().enumerate() {
         let y = HEAD + ROW * index as f64 + 11.0;
         let (name, is_wrong) = match row {
-            Row::Events(events) => {
+            ResponseRow::Events(events) => {
                 for revision in &columns {
                     let keys = events
                         .iter()
@@ -227,8 +234,8 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
                 is_red |= events.iter().any(|(revision, _)| *revision >= wrong);
                 (plural(events.len(), "event"), is_wrong)
             }
-            Row::Progress(revision) | Row::Compacted(revision) => {
-                let is_progress = matches!(row, Row::Progress(_));
+            ResponseRow::Progress(revision) | ResponseRow::Compacted(revision) => {
+                let is_progress = matches!(row, ResponseRow::Progress(_));
                 let is_wrong = match class {
                     AnomalyClass::WatchProgressAhead => is_progress && *revision >= wrong,
                     AnomalyClass::WatchBeforeStart => *revision == wrong,
@@ -239,11 +246,11 @@ fn axis(name: &str, width: f64, (start, wrong): (i64, i64), rows: &[Row<'_>], cl
                 let name = if is_progress { "progress" } else { "compacted" };
                 (format!("{name} {revision}"), is_wrong)
             }
-            Row::Missing(revision) => {
+            ResponseRow::Missing(revision) => {
                 canvas.circle("f-missing", [x(*revision), y], 7.0);
                 ("never received".to_owned(), true)
             }
-            Row::Skipped(count) => {
+            ResponseRow::Skipped(count) => {
                 canvas.text("quiet halo", [4.0, y + 4.0], &format!("⋯ {} more", grouped(count)));
                 continue;
             }

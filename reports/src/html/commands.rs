@@ -4,10 +4,10 @@ use minijinja::{Value as TemplateValue, context};
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 
-use super::view::clean;
+use super::view::sanitize_text;
 
 /// Returns the commands, grouped by the directory in which they work.
-pub fn groups(report: &Report) -> Vec<TemplateValue> {
+pub fn commands_by_directory(report: &Report) -> Vec<TemplateValue> {
     let Some(first) = report.commands.first() else {
         return Vec::new();
     };
@@ -32,10 +32,10 @@ pub fn groups(report: &Report) -> Vec<TemplateValue> {
         steps.push(("Check the recorded history again", "check ."));
     }
 
-    let step = |what: &str, command: &str| context! { what, command => clean(command) };
+    let step = |what: &str, command: &str| context! { what, command => sanitize_text(command) };
     let steps = steps.into_iter();
     let steps: Vec<TemplateValue> = steps
-        .map(|(what, words)| step(what, &format!("{} {words}", program(first))))
+        .map(|(what, words)| step(what, &format!("{} {words}", program_name(first))))
         .collect();
     let mut groups = vec![context! {
         place => "In the directory where you started the test",
@@ -47,7 +47,7 @@ pub fn groups(report: &Report) -> Vec<TemplateValue> {
 
 /// Returns the program of one of Tribunal's commands. A relative path is replaced by `tribunal`, since it would not
 /// work in the run directory.
-pub(crate) fn program(command: &str) -> &str {
+pub(crate) fn program_name(command: &str) -> &str {
     let called = match command.split_once(" -- ") {
         Some((cargo, _)) if cargo.starts_with("cargo run") => return &command[..cargo.len() + " --".len()],
         _ if command.starts_with('\'') => command[1..].find('\'').map_or("", |end| &command[..end + 2]),
@@ -65,7 +65,7 @@ mod tests {
 
     #[test]
     fn page_commands_use_original_program_name() {
-        let called = |command| program(command);
+        let called = |command| program_name(command);
         assert_eq!(called("cargo run --release -- run --seed 1"), "cargo run --release --");
         assert_eq!(called("/opt/tribunal run --seed 1"), "/opt/tribunal");
         assert_eq!(called("'/my tools/tribunal' run"), "'/my tools/tribunal'");

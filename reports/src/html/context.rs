@@ -72,7 +72,7 @@ impl<'a> RunData<'a> {
             Ok(operations) => (operations, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let (lanes, lane_count) = lanes::assign(&operations, report.run.clients);
+        let (lanes, lane_count) = lanes::assign_lanes(&operations, report.run.clients);
         let mut run = Self {
             report,
             events,
@@ -82,13 +82,13 @@ impl<'a> RunData<'a> {
             lane_count,
             findings: Vec::new(),
             logs: Logs::default(),
-            origin: dir.and_then(origin),
+            origin: dir.and_then(read_start_timestamp),
             is_in_campaign: dir.is_some_and(|dir| dir.join("../../../campaign.json").is_file()),
         };
         for (index, finding) in report.findings.iter().enumerate().take(FINDINGS_MAX) {
             let trace = traces.get(index).and_then(Option::as_ref);
             let rendered = findings::render(report, events, index, FindingSources { trace, dir });
-            run.findings.push(run.context(finding, rendered));
+            run.findings.push(run.finding_context(finding, rendered));
         }
         if let Some(dir) = dir {
             run.read_logs(dir);
@@ -97,17 +97,17 @@ impl<'a> RunData<'a> {
     }
 
     /// Returns the index of a finding's operation in the history, if it is from there.
-    pub fn find(&self, drawn: &DrawnOperation) -> Option<usize> {
+    pub fn operation_index(&self, drawn: &DrawnOperation) -> Option<usize> {
         let index = self.operations.binary_search_by_key(&drawn.invoked, |one| one.invoked);
         index
             .ok()
             .filter(|index| self.operations[*index].invoked_ns == drawn.invoked_ns)
     }
 
-    /// Like [`RunData::find`], but for a transaction that was reduced and repeated on another cluster, returns the
+    /// Like [`RunData::operation_index`], but for a transaction that was reduced and repeated on another cluster, returns the
     /// original: the last one before the violation that has its writes, whose values are unique, or else all its steps.
-    fn find_original(&self, drawn: &DrawnOperation, before_ns: u64) -> Option<usize> {
-        self.find(drawn).or_else(|| {
+    fn original_operation_index(&self, drawn: &DrawnOperation, before_ns: u64) -> Option<usize> {
+        self.operation_index(drawn).or_else(|| {
             let mut steps = operations::keyed_requests(&drawn.input);
             if steps.iter().any(|step| step.get("value").is_some()) {
                 steps.retain(|step| step.get("value").is_some());
@@ -123,11 +123,11 @@ impl<'a> RunData<'a> {
         })
     }
 
-    fn context(&self, finding: &Finding, rendered: RenderedFinding) -> FindingContext {
+    fn finding_context(&self, finding: &Finding, rendered: RenderedFinding) -> FindingContext {
         let found = finding.operations.iter().filter_map(|drawn| {
-            let index = self.find_original(drawn, finding.time_ns)?;
+            let index = self.original_operation_index(drawn, finding.time_ns)?;
             // Only the request at fault is repeated on another cluster.
-            let is_repeated = self.find(drawn).is_none();
+            let is_repeated = self.operation_index(drawn).is_none();
             Some((index, is_repeated || rendered.guilty.contains(&drawn.invoked)))
         });
         let found: Vec<(usize, bool)> = found.collect();
@@ -144,7 +144,7 @@ impl<'a> RunData<'a> {
         let changes = changes.filter(|ns| *ns <= end_ns && ns.abs_diff(pivot_ns) <= LEADER_NEAR_NS);
         moments_ns.extend(changes.min_by_key(|ns| (*ns < pivot_ns, ns.abs_diff(pivot_ns))));
         let labels = finding.operations.iter();
-        let labels = labels.filter_map(|drawn| Some((self.find(drawn)?, drawn.label.clone())));
+        let labels = labels.filter_map(|drawn| Some((self.operation_index(drawn)?, drawn.label.clone())));
         FindingContext {
             rendered,
             time_ns: finding.time_ns,
@@ -180,7 +180,9 @@ impl<'a> RunData<'a> {
             // A watch can ask for writes from long ago, but only the time since it was opened can explain its error.
             let watch = recorded.operations.iter().find(|one| one.function == "watch");
             let start_ns = watch.map_or(start_ns, |watch| watch.invoked_ns.max(start_ns));
-            finding.lines = self.logs.notable(&finding.moments_ns, &(start_ns..=end_ns));
+            finding.lines = self
+                .logs
+                .notable_line_indexes(&finding.moments_ns, &(start_ns..=end_ns));
             finding.lines.truncate(LINES_MARKED_MAX);
             let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);
             finding.range_ns = padded_range(finding.moments_ns.iter().copied().chain(top));
@@ -188,7 +190,7 @@ impl<'a> RunData<'a> {
     }
 }
 
-fn origin(dir: &Path) -> Option<String> {
+fn read_start_timestamp(dir: &Path) -> Option<String> {
     let file = File::open(file::within(dir, ORIGIN_FILE).ok()??).ok()?;
     Some(io::read_to_string(file.take(40)).ok()?.trim().to_owned())
 }

@@ -22,12 +22,16 @@ pub struct ShortLine {
 }
 
 impl ShortLine {
-    pub fn of(line: &str) -> Self {
+    pub fn parse(line: &str) -> Self {
         let fields = line.starts_with('{').then(|| serde_json::from_str(line).ok());
-        fields.flatten().and_then(Self::of_json).unwrap_or_else(|| {
+        fields.flatten().and_then(Self::from_json_fields).unwrap_or_else(|| {
             let text = without_timestamp(&without_colors(line)).to_owned();
             let mut words = text.split(|c: char| !c.is_alphabetic()).filter(|word| !word.is_empty());
-            let first = words.by_ref().take(3).map(level).find(|level| *level != Level::Other);
+            let first = words
+                .by_ref()
+                .take(3)
+                .map(parse_level)
+                .find(|level| *level != Level::Other);
             Self {
                 level: first.unwrap_or(Level::Other),
                 message_bytes: text.len(),
@@ -36,7 +40,7 @@ impl ShortLine {
         })
     }
 
-    fn of_json(fields: Map<String, Json>) -> Option<Self> {
+    fn from_json_fields(fields: Map<String, Json>) -> Option<Self> {
         let message = fields.get("msg").or_else(|| fields.get("message"))?.as_str()?;
         let mut text = message.to_owned();
         let others = fields
@@ -47,7 +51,10 @@ impl ShortLine {
             _ => format!("  {name}={value}"),
         }));
         Some(Self {
-            level: fields.get("level").and_then(Json::as_str).map_or(Level::Other, level),
+            level: fields
+                .get("level")
+                .and_then(Json::as_str)
+                .map_or(Level::Other, parse_level),
             text,
             message_bytes: message.len(),
         })
@@ -59,7 +66,7 @@ impl ShortLine {
     }
 }
 
-fn level(word: &str) -> Level {
+fn parse_level(word: &str) -> Level {
     match word.to_ascii_lowercase().as_str() {
         "warn" | "warning" | "wrn" => Level::Warning,
         "error" | "err" | "fatal" | "ftl" | "panic" | "panicked" | "critical" => Level::Error,
@@ -119,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn timestamps_and_colors_are_removed_and_the_message_comes_first() {
+    fn short_log_line_drops_timestamp_and_colors() {
         for (line, level, text) in [
             ("812:X 26 Dec 2026 02:55:31.633 # +sdown", Level::Other, "# +sdown"),
             (
@@ -145,7 +152,7 @@ mod tests {
             ),
             (r#"{"src":"n1"}"#, Level::Other, r#"{"src":"n1"}"#),
         ] {
-            let readable = ShortLine::of(line);
+            let readable = ShortLine::parse(line);
             assert_eq!((readable.level, readable.text.as_str()), (level, text));
         }
     }

@@ -51,7 +51,7 @@ const NEW_LEADER: [&str; 8] = [
 
 /// A line that is on the page.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
-pub struct Line {
+pub struct ShownLogLine {
     pub time_ns: u64,
     pub node: NodeId,
     /// Its position in the node's log, from 0.
@@ -65,7 +65,7 @@ pub struct Line {
 #[derive(Default)]
 pub struct Logs {
     /// The lines, in order of time.
-    pub lines: Vec<Line>,
+    pub lines: Vec<ShownLogLine>,
     /// Number of lines in the files.
     pub total: u64,
     /// For each kind, the seconds of the run in which it was logged. Counting stops once a kind is common.
@@ -92,19 +92,19 @@ impl Logs {
         let mut kept = BinaryHeap::new();
         let mut bytes = 0;
         let names: BTreeSet<&String> = report.files.iter().collect();
-        for (node, reader) in names.into_iter().filter_map(|name| open(dir, name)) {
-            for (number, line) in (0..).zip(lines(node, reader)) {
+        for (node, reader) in names.into_iter().filter_map(|name| open_node_log(dir, name)) {
+            for (number, line) in (0..).zip(read_log_lines(node, reader)) {
                 logs.total += 1;
                 // Only findings need kinds, and they take most of the time here.
-                let kind = (!report.findings.is_empty()).then(|| logs.count(&mut kinds, &line));
+                let kind = (!report.findings.is_empty()).then(|| logs.count_line(&mut kinds, &line));
                 let is_new = kind.flatten().is_some_and(|(_, is_new)| is_new);
-                let to_finding = findings_ns.distance(line.time_ns);
+                let to_finding = findings_ns.distance_to_nearest(line.time_ns);
                 let distance = match is_new && to_finding <= NEAR_NS {
                     true => 0,
-                    false => (to_finding / 4).min(faults_ns.distance(line.time_ns)),
+                    false => (to_finding / 4).min(faults_ns.distance_to_nearest(line.time_ns)),
                 };
                 bytes += line.text.len() + LINE_OVERHEAD_BYTES;
-                let line = Line {
+                let line = ShownLogLine {
                     time_ns: line.time_ns,
                     node,
                     number,
@@ -125,7 +125,7 @@ impl Logs {
     }
 
     /// Counts a line. Returns the index of its kind, and whether the line may turn out to be notable.
-    fn count(&mut self, kinds: &mut BTreeMap<String, usize>, line: &LogLine) -> Option<(usize, bool)> {
+    fn count_line(&mut self, kinds: &mut BTreeMap<String, usize>, line: &LogLine) -> Option<(usize, bool)> {
         let kind = log::kind(&line.text);
         if kinds.len() == KINDS_MAX && !kinds.contains_key(&kind) {
             return None;
@@ -146,11 +146,11 @@ impl Logs {
 
     /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
     /// notable first.
-    pub fn notable(&self, moments_ns: &[u64], period_ns: &RangeInclusive<u64>) -> Vec<usize> {
+    pub fn notable_line_indexes(&self, moments_ns: &[u64], period_ns: &RangeInclusive<u64>) -> Vec<usize> {
         let moments = SortedTimes::new(moments_ns.iter().copied());
         let mut best: BTreeMap<usize, (f64, usize)> = BTreeMap::new();
         for (index, line) in self.lines.iter().enumerate() {
-            let (Some(kind), distance) = (line.kind, moments.distance(line.time_ns)) else {
+            let (Some(kind), distance) = (line.kind, moments.distance_to_nearest(line.time_ns)) else {
                 continue;
             };
             let seconds = self.seconds[kind].len();
@@ -158,7 +158,7 @@ impl Logs {
             if is_common || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
                 continue;
             }
-            let interest = weight(&line.text) / (seconds as f64).sqrt();
+            let interest = line_importance(&line.text) / (seconds as f64).sqrt();
             if interest < INTEREST_MIN {
                 continue;
             }
@@ -175,8 +175,8 @@ impl Logs {
 }
 
 /// Returns how much a line counts, whatever its rarity: errors and changes of leader count more.
-fn weight(line: &str) -> f64 {
-    let readable = ShortLine::of(line);
+fn line_importance(line: &str) -> f64 {
+    let readable = ShortLine::parse(line);
     let message = readable.message().to_lowercase();
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     match readable.level {
@@ -191,18 +191,18 @@ fn weight(line: &str) -> f64 {
 
 /// Returns the lines of a node's log in a run directory, or none if it cannot be read.
 pub fn node_log(dir: &Path, node: NodeId) -> impl Iterator<Item = LogLine> + use<> {
-    let log = open(dir, &format!("nodes/{node}/log{STAMPED_SUFFIX}"));
-    log.into_iter().flat_map(|(node, reader)| lines(node, reader))
+    let log = open_node_log(dir, &format!("nodes/{node}/log{STAMPED_SUFFIX}"));
+    log.into_iter().flat_map(|(node, reader)| read_log_lines(node, reader))
 }
 
 /// Opens the file `name` if it is the stamped log of a node.
-fn open(dir: &Path, name: &str) -> Option<(NodeId, BufReader<File>)> {
+fn open_node_log(dir: &Path, name: &str) -> Option<(NodeId, BufReader<File>)> {
     let node = log::node_of(name.strip_suffix(STAMPED_SUFFIX)?)?;
     let path = file::within(dir, name).ok()??;
     Some((node, BufReader::new(File::open(path).ok()?)))
 }
 
-fn lines(node: NodeId, mut reader: BufReader<File>) -> impl Iterator<Item = LogLine> {
+fn read_log_lines(node: NodeId, mut reader: BufReader<File>) -> impl Iterator<Item = LogLine> {
     let next = move || {
         let mut bytes = Vec::new();
         let mut line = (&mut reader).take(LINE_BYTES_MAX as u64);
@@ -226,7 +226,7 @@ impl SortedTimes {
     }
 
     /// Returns the distance to the nearest one.
-    fn distance(&self, time_ns: u64) -> u64 {
+    fn distance_to_nearest(&self, time_ns: u64) -> u64 {
         let next = self.0.partition_point(|moment| *moment < time_ns);
         let around = self.0.iter().skip(next.saturating_sub(1)).take(2);
         around.map(|moment| moment.abs_diff(time_ns)).min().unwrap_or(u64::MAX)

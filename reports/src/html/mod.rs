@@ -1,6 +1,6 @@
 //! The page of a run (`report.html`): a single file without external resources.
 //!
-//! [`context`] places the findings in the run, [`view`] prepares the texts, and the template inserts and escapes them.
+//! [`context`] places the findings in the run, [`page_view`] prepares the texts, and the template inserts and escapes them.
 //! All of that is readable without scripts. The timeline is drawn by the modules in `script/`, from the data of
 //! [`timeline`]. A content security policy forbids all requests and all scripts but the page's own, so that even a hole
 //! in the escaping would do no harm.
@@ -24,7 +24,7 @@ mod view;
 
 pub use operations::{Annotation, brief};
 pub use timeline::Annotate;
-pub(crate) use view::{fault_kinds, tone};
+pub(crate) use view::{describe_fault_kinds, outcome_css_class};
 
 /// The file in a run directory with the wall-clock time at which the run's clock started, in RFC 3339 format.
 pub const ORIGIN_FILE: &str = "started.txt";
@@ -58,11 +58,11 @@ pub fn html(report: &Report, events: &[Event]) -> String {
 
 /// Returns the page of a run with the traces that led to its findings, as far as there are any.
 pub fn html_with(report: &Report, events: &[Event], traces: &[Option<Sequence>]) -> String {
-    page(report, events, traces, None, NO_ANNOTATIONS)
+    render_run_page(report, events, traces, None, NO_ANNOTATIONS)
 }
 
 /// Returns the page of a run, with the logs in the run directory `dir`.
-pub(crate) fn page(
+pub(crate) fn render_run_page(
     report: &Report,
     events: &[Event],
     traces: &[Option<Sequence>],
@@ -76,18 +76,18 @@ pub(crate) fn page(
         crate::svg::STYLE,
         crate::findings::STYLE,
     ];
-    let script = script();
+    let script = bundle_javascript();
     let data = context! {
         style => TemplateValue::from_safe_string(styles.concat()),
         script_sha256 => script_hash(&script),
         script => TemplateValue::from_safe_string(script),
-        page => view::view(&run, timeline::encode(&run, annotate)),
+        page => view::page_view(&run, timeline::encode(&run, annotate)),
     };
     render(PAGE, data)
 }
 
 /// Joins the modules into one, without their imports. Each import must be one line, and all top-level names must differ.
-fn script() -> String {
+fn bundle_javascript() -> String {
     let lines = MODULES.iter().flat_map(|module| module.split_inclusive('\n'));
     lines
         .filter(|line| !line.starts_with("import ") && !line.starts_with("/** @import "))

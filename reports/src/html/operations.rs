@@ -28,18 +28,18 @@ pub struct Annotation {
 /// Returns the request and the response in one line, for an operation that no model describes.
 pub fn label(one: &Operation) -> String {
     let succeeded = one.ending == Ending::Ok;
-    if let Some(steps) = steps(&one.output).or_else(|| steps(&one.input)) {
+    if let Some(steps) = transaction_steps(&one.output).or_else(|| transaction_steps(&one.input)) {
         let steps = steps
             .into_iter()
             .map(|[function, key, value]| match function.as_name() {
-                Some("r" | "read") if succeeded => format!("r {} → {}", text(key), brief(value)),
-                Some("r" | "read") => format!("r {}", text(key)),
-                name => format!("{} {} {}", name.unwrap_or_default(), text(key), brief(value)),
+                Some("r" | "read") if succeeded => format!("r {} → {}", key_to_string(key), brief(value)),
+                Some("r" | "read") => format!("r {}", key_to_string(key)),
+                name => format!("{} {} {}", name.unwrap_or_default(), key_to_string(key), brief(value)),
             });
         return steps.collect::<Vec<_>>().join(", ");
     }
     if let Some(watches) = one.input.get("watches").and_then(Value::as_elements) {
-        let watches: Vec<String> = watches.iter().map(watch).collect();
+        let watches: Vec<String> = watches.iter().map(format_watch_request).collect();
         let responses = one
             .output
             .get("responses")
@@ -57,23 +57,25 @@ pub fn label(one: &Operation) -> String {
         return format!("watch {}{received}", watches.join("; "));
     }
     let mut label = one.function.clone();
-    match &with_lease_ids(&one.input) {
+    match &format_lease_ids(&one.input) {
         Value::Null => {}
-        input @ Value::Map(_) => label.extend(fields(input).into_iter().map(|(name, value)| match name {
-            "key" => format!(" {}", text(value)),
-            "value" => format!(" {}", brief(value)),
-            _ => format!(" {name} {}", brief(value)),
-        })),
+        input @ Value::Map(_) => label.extend(fields_in_reading_order(input).into_iter().map(
+            |(name, value)| match name {
+                "key" => format!(" {}", key_to_string(value)),
+                "value" => format!(" {}", brief(value)),
+                _ => format!(" {name} {}", brief(value)),
+            },
+        )),
         input => label.extend([" ", &brief(input)]),
     }
     match &one.output {
         Value::Null => label,
-        output => format!("{label} → {}", brief(&with_lease_ids(output))),
+        output => format!("{label} → {}", brief(&format_lease_ids(output))),
     }
 }
 
-fn watch(request: &Value) -> String {
-    let key = request.get("key").map(text).unwrap_or_default();
+fn format_watch_request(request: &Value) -> String {
+    let key = request.get("key").map(key_to_string).unwrap_or_default();
     let keys = match request.get("end").and_then(Value::as_text) {
         None => key,
         Some("\0") => format!("{key} and above"),
@@ -99,18 +101,18 @@ pub fn brief(value: &Value) -> String {
 }
 
 /// Returns all of a value, with a line for each field and for each item of a list of maps or lists.
-pub fn complete(value: &Value) -> String {
+pub fn format_in_full(value: &Value) -> String {
     if !matches!(value, Value::Map(_)) && !is_nested(value) {
         return words::visible(&value.to_string());
     }
     let mut text = String::new();
-    write_lines(&with_lease_ids(value), 0, &mut text);
+    write_lines(&format_lease_ids(value), 0, &mut text);
     text.trim_start_matches('\n').to_owned()
 }
 
 fn write_lines(value: &Value, depth: usize, text: &mut String) {
     let items = value.as_elements().unwrap_or_default().iter().map(|item| (None, item));
-    for (name, value) in fields(value)
+    for (name, value) in fields_in_reading_order(value)
         .into_iter()
         .map(|(name, value)| (Some(name), value))
         .chain(items)
@@ -118,7 +120,7 @@ fn write_lines(value: &Value, depth: usize, text: &mut String) {
         let head = name.map_or_else(|| "-".to_owned(), |name| words::visible(name) + ":");
         let _ = write!(text, "\n{:indent$}{head}", "", indent = 2 * depth);
         // Items of lists stay on one line each, unless they are long.
-        let line = in_one_line(value);
+        let line = format_on_one_line(value);
         if depth < 6 && is_nested(value) && (name.is_some() || line.len() > 72) {
             write_lines(value, depth + 1, text);
         } else {
@@ -128,15 +130,18 @@ fn write_lines(value: &Value, depth: usize, text: &mut String) {
 }
 
 /// Like `Display`, with fields in reading order.
-fn in_one_line(value: &Value) -> String {
+fn format_on_one_line(value: &Value) -> String {
     match value {
         Value::Map(_) => {
-            let fields = fields(value)
+            let fields = fields_in_reading_order(value)
                 .into_iter()
-                .map(|(name, value)| format!("{name}: {}", in_one_line(value)));
+                .map(|(name, value)| format!("{name}: {}", format_on_one_line(value)));
             format!("{{{}}}", fields.collect::<Vec<_>>().join(", "))
         }
-        Value::List(items) => format!("[{}]", items.iter().map(in_one_line).collect::<Vec<_>>().join(" ")),
+        Value::List(items) => format!(
+            "[{}]",
+            items.iter().map(format_on_one_line).collect::<Vec<_>>().join(" ")
+        ),
         _ => value.to_string(),
     }
 }
@@ -152,7 +157,7 @@ fn is_nested(value: &Value) -> bool {
 }
 
 /// Returns the fields of a map in the order in which people read them.
-fn fields(value: &Value) -> Vec<(&str, &Value)> {
+fn fields_in_reading_order(value: &Value) -> Vec<(&str, &Value)> {
     let Value::Map(fields) = value else { return Vec::new() };
     let mut fields: Vec<(&str, &Value)> = fields.iter().collect();
     fields.sort_by_key(|(name, _)| {
@@ -165,45 +170,45 @@ fn fields(value: &Value) -> Vec<(&str, &Value)> {
 }
 
 /// Converts lease ids to the format of etcdctl, which findings use as well.
-fn with_lease_ids(value: &Value) -> Value {
+fn format_lease_ids(value: &Value) -> Value {
     match value {
         Value::Map(fields) => {
             let fields = fields.iter().map(|(name, value)| match value {
                 Value::Int(id) if name == "lease" => (name, Value::Literal(format!("{id:x}"))),
-                value => (name, with_lease_ids(value)),
+                value => (name, format_lease_ids(value)),
             });
             Value::Map(fields.collect())
         }
-        Value::List(values) => Value::List(values.iter().map(with_lease_ids).collect()),
+        Value::List(values) => Value::List(values.iter().map(format_lease_ids).collect()),
         value => value.clone(),
     }
 }
 
 /// Returns the steps of a transaction in Elle's format: function, key, value.
-fn steps(value: &Value) -> Option<Vec<&[Value; 3]>> {
+fn transaction_steps(value: &Value) -> Option<Vec<&[Value; 3]>> {
     let Value::List(steps) = value.get("txn").or_else(|| value.get("value")).unwrap_or(value) else {
         return None;
     };
-    let steps: Option<Vec<_>> = steps.iter().map(step).collect();
+    let steps: Option<Vec<_>> = steps.iter().map(parse_transaction_step).collect();
     steps.filter(|steps| !steps.is_empty())
 }
 
-fn step(value: &Value) -> Option<&[Value; 3]> {
+fn parse_transaction_step(value: &Value) -> Option<&[Value; 3]> {
     let step: &[Value; 3] = value.as_elements()?.try_into().ok()?;
     let is_key = matches!(step[1], Value::Text(_) | Value::Int(_) | Value::Literal(_));
     (is_key && matches!(step[0].as_name(), Some("r" | "w" | "read" | "write" | "append"))).then_some(step)
 }
 
 /// A key that an operation accesses, and the end of the range that it starts, if it does.
-pub type Access = (String, Option<String>);
+pub type KeyAccess = (String, Option<String>);
 
 /// Returns the keys in a request, at any depth.
-pub fn accesses(input: &Value) -> Vec<Access> {
-    let access = |request: &Value| match step(request) {
-        Some([_, key, _]) => Some((text(key), None)),
+pub fn accessed_keys(input: &Value) -> Vec<KeyAccess> {
+    let access = |request: &Value| match parse_transaction_step(request) {
+        Some([_, key, _]) => Some((key_to_string(key), None)),
         None => Some((
-            text(request.get("key")?),
-            request.get("end").map(text).filter(|end| !end.is_empty()),
+            key_to_string(request.get("key")?),
+            request.get("end").map(key_to_string).filter(|end| !end.is_empty()),
         )),
     };
     keyed_requests(input).into_iter().filter_map(access).collect()
@@ -215,7 +220,7 @@ pub fn keyed_requests(input: &Value) -> Vec<&Value> {
     let mut pending = vec![input];
     while let Some(value) = pending.pop() {
         match value {
-            _ if step(value).is_some() => found.push(value),
+            _ if parse_transaction_step(value).is_some() => found.push(value),
             Value::List(items) => pending.extend(items),
             Value::Map(fields) => {
                 found.extend(value.get("key").map(|_| value));
@@ -227,7 +232,7 @@ pub fn keyed_requests(input: &Value) -> Vec<&Value> {
     found
 }
 
-fn text(key: &Value) -> String {
+fn key_to_string(key: &Value) -> String {
     key.as_text().map_or_else(|| key.to_string(), str::to_owned)
 }
 
@@ -240,12 +245,12 @@ mod tests {
     }
 
     #[test]
-    fn nested_requests_have_keys_and_are_shown_in_reading_order() {
+    fn nested_txn_lists_keys_and_formats_as_if_then_else() {
         let txn = value(
             r#"{"else":[{"range":{"key":"k0","end":"k6"}}],"if":[{"key":"k5","lease":7587883}],
                 "then":[{"txn":{"then":[{"put":{"key":"k9"}}]}}]}"#,
         );
-        let mut keys = accesses(&txn);
+        let mut keys = accessed_keys(&txn);
         keys.sort();
         let plain = |key: &str| (key.to_owned(), None);
         assert_eq!(
@@ -253,7 +258,7 @@ mod tests {
             [("k0".to_owned(), Some("k6".to_owned())), plain("k5"), plain("k9")]
         );
         assert_eq!(
-            complete(&txn),
+            format_in_full(&txn),
             "if:\n  - {key: k5, lease: 73c82b}\nthen:\n  - {txn: {then: [{put: {key: k9}}]}}\n\
              else:\n  - {range: {key: k0, end: k6}}"
         );

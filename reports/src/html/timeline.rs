@@ -49,7 +49,7 @@ pub struct EncodedTimeline {
 }
 
 #[derive(Serialize)]
-struct Data {
+struct TimelineData {
     #[serde(flatten)]
     lanes: Json,
     keys: Vec<String>,
@@ -75,10 +75,10 @@ type OperationRow = (
 type LineRow = (i64, u16, u8, String, u64);
 
 #[derive(Serialize)]
-struct Details {
+struct TimelineDetails {
     /// The names and values of each operation's properties.
     operations: Vec<Vec<(&'static str, String)>>,
-    /// Each log line as it was written, unless that is its text in [`Data`].
+    /// Each log line as it was written, unless that is its text in [`TimelineData`].
     lines: Vec<Option<String>>,
 }
 
@@ -88,12 +88,12 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
     if run.events.is_empty() && report.faults.is_empty() && run.logs.lines.is_empty() {
         return None;
     }
-    let clock = Clock::of(run);
+    let clock = PageClock::from_run(run);
     let shown = visible_operations(run);
     let annotations = annotations(run, annotate);
     let accesses: Vec<_> = shown
         .iter()
-        .map(|index| operations::accesses(&run.operations[*index].input))
+        .map(|index| operations::accessed_keys(&run.operations[*index].input))
         .collect();
     // The start of a range need not be a key.
     let keys = accesses
@@ -109,7 +109,7 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
     let rows = shown.iter().zip(&accesses).map(|(index, accesses)| {
         let one = &run.operations[*index];
         let seq = one.invoked.0;
-        let start = clock.micros(one.invoked_ns);
+        let start = clock.micros_since_start(one.invoked_ns);
         let (seq_before, start_before) = std::mem::replace(&mut previous, (seq, start));
         let label = annotations[*index]
             .label
@@ -119,7 +119,7 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
         (
             seq - seq_before,
             start - start_before,
-            one.completed_ns.map(|ns| (clock.micros(ns) - start).max(0)),
+            one.completed_ns.map(|ns| (clock.micros_since_start(ns) - start).max(0)),
             run.lanes[*index],
             one.process.0,
             one.node.0,
@@ -136,21 +136,21 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
         )
     });
     let rows = rows.collect();
-    let (lines, raw_lines) = lines(run, &clock);
+    let (lines, raw_lines) = log_line_rows(run, &clock);
     let findings = run
         .findings
         .iter()
-        .map(|context| finding(context, &shown, &keys, &clock));
-    let mut lanes = lanes(run, &clock);
+        .map(|context| finding_to_json(context, &shown, &keys, &clock));
+    let mut lanes = lanes_to_json(run, &clock);
     lanes["findings"] = findings.collect();
-    let data = Data {
+    let data = TimelineData {
         lanes,
         keys: keys.iter().map(|key| sanitize(key, LABEL_CHARS_MAX)).collect(),
         operations: rows,
         lines,
     };
-    let details = Details {
-        operations: details(run, &shown, &annotations),
+    let details = TimelineDetails {
+        operations: operation_details(run, &shown, &annotations),
         lines: raw_lines,
     };
     Some(EncodedTimeline {
@@ -161,13 +161,13 @@ pub fn encode(run: &RunData<'_>, annotate: Annotate) -> Option<EncodedTimeline> 
 }
 
 /// Converts the times of a history to those of the page.
-struct Clock {
+struct PageClock {
     origin_ns: u64,
     end_ns: u64,
 }
 
-impl Clock {
-    fn of(run: &RunData<'_>) -> Self {
+impl PageClock {
+    fn from_run(run: &RunData<'_>) -> Self {
         let is_timed = run.events.first().is_none_or(|event| is_time(event.time_ns()));
         let report = run.report;
         let events = run.events.iter().map(Event::time_ns);
@@ -184,7 +184,7 @@ impl Clock {
         Self { origin_ns, end_ns }
     }
 
-    fn micros(&self, ns: u64) -> i64 {
+    fn micros_since_start(&self, ns: u64) -> i64 {
         ((ns.clamp(self.origin_ns, self.end_ns) - self.origin_ns) / 1_000) as i64
     }
 }
@@ -221,13 +221,21 @@ fn annotations(run: &RunData<'_>, annotate: Annotate) -> Vec<Annotation> {
         let mut state = brief_state(&finding.state_before);
         for step in &finding.longest_legal {
             let after = brief_state(&step.state);
-            if let Some(index) = finding.operations.get(step.operation).and_then(|one| run.find(one)) {
+            if let Some(index) = finding
+                .operations
+                .get(step.operation)
+                .and_then(|one| run.operation_index(one))
+            {
                 annotations[index].states = Some([state + scope, after.clone()]);
             }
             state = after;
         }
         for blocked in finding.blocked.iter().filter(|_| has_states(finding)) {
-            if let Some(index) = finding.operations.get(blocked.operation).and_then(|one| run.find(one)) {
+            if let Some(index) = finding
+                .operations
+                .get(blocked.operation)
+                .and_then(|one| run.operation_index(one))
+            {
                 annotations[index].states = Some([state.clone() + scope, format!("not possible: {}", blocked.why)]);
             }
         }
@@ -244,7 +252,7 @@ fn has_states(finding: &Finding) -> bool {
 }
 
 /// Returns the indexes of the first key of an access and of the key after its last one.
-fn key_range(keys: &[&str], (first, end): &operations::Access) -> [usize; 2] {
+fn key_range(keys: &[&str], (first, end): &operations::KeyAccess) -> [usize; 2] {
     let index = |key: &str| keys.partition_point(|other| *other < key);
     match end.as_deref() {
         None => [index(first), index(first) + 1],
@@ -253,7 +261,7 @@ fn key_range(keys: &[&str], (first, end): &operations::Access) -> [usize; 2] {
     }
 }
 
-fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clock) -> Json {
+fn finding_to_json(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &PageClock) -> Json {
     let on_page = |indexes: &[usize]| -> Vec<usize> {
         let found = indexes.iter().filter_map(|index| shown.binary_search(index).ok());
         found.collect()
@@ -264,9 +272,9 @@ fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clo
     let own_keys = context.rendered.keys.iter();
     json!({
         "summary": sanitize(&context.rendered.title, LABEL_CHARS_MAX),
-        "at": clock.micros(context.time_ns),
-        "from": clock.micros(context.range_ns.0),
-        "to": clock.micros(context.range_ns.1),
+        "at": clock.micros_since_start(context.time_ns),
+        "from": clock.micros_since_start(context.range_ns.0),
+        "to": clock.micros_since_start(context.range_ns.1),
         "keys": own_keys.filter_map(|key| keys.binary_search(&key.as_str()).ok()).collect::<Vec<_>>(),
         "operations": on_page(&context.operations),
         "guilty": on_page(&context.guilty),
@@ -276,12 +284,12 @@ fn finding(context: &FindingContext, shown: &[usize], keys: &[&str], clock: &Clo
 }
 
 /// Returns everything but operations, log lines and findings.
-fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
+fn lanes_to_json(run: &RunData<'_>, clock: &PageClock) -> Json {
     let report = run.report;
     let faults = report.faults.iter().take(SPANS_MAX).map(|fault| {
         json!({
-            "from": clock.micros(fault.start_ns),
-            "to": clock.micros(fault.stop_ns.unwrap_or(u64::MAX).max(fault.start_ns)),
+            "from": clock.micros_since_start(fault.start_ns),
+            "to": clock.micros_since_start(fault.stop_ns.unwrap_or(u64::MAX).max(fault.start_ns)),
             "name": words::fault(fault),
             "group": fault.kind.group(),
             "nodes": fault.nodes.iter().map(|node| node.0).collect::<Vec<_>>(),
@@ -293,8 +301,8 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
     let has_terms = run.operations.iter().any(|one| one.term.is_some());
     let leaders = report.leaders.iter().take(SPANS_MAX).map(|span| {
         json!({
-            "from": clock.micros(span.start_ns),
-            "to": clock.micros(span.end_ns),
+            "from": clock.micros_since_start(span.start_ns),
+            "to": clock.micros_since_start(span.end_ns),
             "node": span.node.0,
             "term": has_terms.then_some(span.term),
         })
@@ -313,7 +321,8 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
                     NodeState::Exited => "exited",
                 };
                 let detail = sanitize(&change.detail, DETAIL_CHARS_MAX);
-                let state = json!({ "from": clock.micros(change.time_ns), "state": state, "detail": detail });
+                let state =
+                    json!({ "from": clock.micros_since_start(change.time_ns), "state": state, "detail": detail });
                 states.extend((states.len() < SPANS_MAX).then_some(state));
             }
             Event::Phase(phase) if phases.len() < SPANS_MAX => {
@@ -323,7 +332,7 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
                     Phase::Liveness => "liveness",
                     Phase::FinalReads => "final reads",
                 };
-                phases.push(json!({ "at": clock.micros(phase.time_ns), "name": name }));
+                phases.push(json!({ "at": clock.micros_since_start(phase.time_ns), "name": name }));
             }
             _ => {}
         }
@@ -332,7 +341,7 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
         .into_iter()
         .map(|(node, states)| json!({ "id": node.0, "states": states }));
     json!({
-        "end": clock.micros(u64::MAX),
+        "end": clock.micros_since_start(u64::MAX),
         "timed": clock.origin_ns == 0,
         "nouns": Label::nouns(run.events.first().map_or(0, Event::time_ns)),
         "faults": faults.collect::<Json>(),
@@ -342,10 +351,10 @@ fn lanes(run: &RunData<'_>, clock: &Clock) -> Json {
     })
 }
 
-fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>) {
+fn log_line_rows(run: &RunData<'_>, clock: &PageClock) -> (Vec<LineRow>, Vec<Option<String>>) {
     let mut expected: BTreeMap<NodeId, u64> = BTreeMap::new();
     let lines = run.logs.lines.iter().map(|line| {
-        let readable = ShortLine::of(&line.text);
+        let readable = ShortLine::parse(&line.text);
         let omitted = line
             .number
             .saturating_sub(expected.insert(line.node, line.number + 1).unwrap_or(0));
@@ -354,7 +363,7 @@ fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>
         let raw = (raw != text).then_some(raw);
         (
             (
-                clock.micros(line.time_ns),
+                clock.micros_since_start(line.time_ns),
                 line.node.0,
                 readable.level as u8,
                 text,
@@ -366,7 +375,11 @@ fn lines(run: &RunData<'_>, clock: &Clock) -> (Vec<LineRow>, Vec<Option<String>>
     lines.unzip()
 }
 
-fn details(run: &RunData<'_>, shown: &[usize], annotations: &[Annotation]) -> Vec<Vec<(&'static str, String)>> {
+fn operation_details(
+    run: &RunData<'_>,
+    shown: &[usize],
+    annotations: &[Annotation],
+) -> Vec<Vec<(&'static str, String)>> {
     let [shortest, longest] = VALUE_BYTES;
     let of_findings: BTreeSet<&usize> = run.findings.iter().flat_map(|finding| &finding.operations).collect();
     // Each value may use a few times the average of what is left, since most values are short.
@@ -378,7 +391,7 @@ fn details(run: &RunData<'_>, shown: &[usize], annotations: &[Annotation]) -> Ve
             false => (8 * bytes_left / (shown.len() - done)).clamp(shortest, longest),
         };
         let mut value = |value| {
-            let mut text = operations::complete(value);
+            let mut text = operations::format_in_full(value);
             if text.len() > bytes_max {
                 text.truncate(text.floor_char_boundary(bytes_max));
                 text += &format!("…\n(truncated; see seq {} in the history)", one.invoked);

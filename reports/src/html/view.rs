@@ -31,57 +31,57 @@ const TEXT_CHARS_MAX: usize = 4_000;
 const MEASUREMENTS: [&str; 3] = ["sensitivity", "network", "longest-outage"];
 
 /// Returns the data of the template.
-pub fn view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {
+pub fn page_view(run: &RunData<'_>, timeline: Option<EncodedTimeline>) -> TemplateValue {
     let report = run.report;
     let outcome = words::verdict(report);
     let findings = run.findings.iter().enumerate();
     let is_doubtful = |property: &&Property| !matches!(property.verdict, Outcome::Pass | Outcome::Vacuous);
     let doubts = report.properties.iter().filter(is_doubtful).take(ROWS_MAX);
     context! {
-        title => format!("{outcome} · {} · {}", clean(&report.run.name), clean(&report.run.system)),
+        title => format!("{outcome} · {} · {}", sanitize_text(&report.run.name), sanitize_text(&report.run.system)),
         tone => match report.verdict.outcome {
             RunOutcome::Pass if report.run.defect.is_some() => "doubt",
-            outcome => tone(outcome),
+            outcome => outcome_css_class(outcome),
         },
         outcome,
         // The headline of a pass ends with what was not tested, which must stay visible.
         headline => words::clip(
-            &clean(&report.verdict.headline),
+            &sanitize_text(&report.verdict.headline),
             if report.verdict.outcome == RunOutcome::Pass { 600 } else { 160 },
         ),
         facts => banner_facts(run),
-        sensitivity => sensitivity(report),
+        sensitivity => sensitivity_summary(report),
         is_in_campaign => run.is_in_campaign,
         doubts_heading => match report.verdict.outcome {
             RunOutcome::Pass => "Warnings",
             RunOutcome::Violation => "What went wrong",
             _ => "Why this run did not pass",
         },
-        doubts => TemplateValue::from_iter(doubts.map(property)),
-        findings => TemplateValue::from_iter(findings.map(|(index, one)| finding(run, index + 1, one))),
+        doubts => TemplateValue::from_iter(doubts.map(property_view)),
+        findings => TemplateValue::from_iter(findings.map(|(index, one)| finding_view(run, index + 1, one))),
         findings_more => omitted_note(report.findings.len(), run.findings.len(), "finding"),
         timeline => timeline.map(|encoded| context! {
-            notes => notes(run, encoded.operations),
+            notes => timeline_omission_notes(run, encoded.operations),
             has_logs => !run.logs.lines.is_empty(),
             data => TemplateValue::from_safe_string(encoded.data),
             details => TemplateValue::from_safe_string(encoded.details),
         }),
-        checks => checks(report),
+        checks => property_group_views(report),
         // The timeline of a crash test that found nothing is only that of one short recording.
         opens_on_checks => report.findings.is_empty() && report.properties.iter().any(|one| one.id == "crash-recovery"),
-        operations => TemplateValue::from_iter(report.operations.iter().take(ROWS_MAX).map(function)),
-        faults => TemplateValue::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault(one, report))),
+        operations => TemplateValue::from_iter(report.operations.iter().take(ROWS_MAX).map(function_counts_view)),
+        faults => TemplateValue::from_iter(report.faults.iter().take(ROWS_MAX).map(|one| fault_view(one, report))),
         faults_more => omitted_note(report.faults.len(), ROWS_MAX, "fault"),
         not_tried => TemplateValue::from_iter(report.not_tried.iter().map(|kind| kind.name())),
-        commands => super::commands::groups(report),
-        files => files(report),
-        started => run.origin.as_deref().or(report.run.started.as_deref()).map(clean),
-        name => clean(&report.run.name),
+        commands => super::commands::commands_by_directory(report),
+        files => files_by_directory(report),
+        started => run.origin.as_deref().or(report.run.started.as_deref()).map(sanitize_text),
+        name => sanitize_text(&report.run.name),
     }
 }
 
 /// Returns the CSS class of a verdict.
-pub fn tone(outcome: RunOutcome) -> &'static str {
+pub fn outcome_css_class(outcome: RunOutcome) -> &'static str {
     match outcome {
         RunOutcome::Pass => "pass",
         RunOutcome::Violation => "violation",
@@ -90,9 +90,9 @@ pub fn tone(outcome: RunOutcome) -> &'static str {
 }
 
 /// Returns how many injected errors the checker detected. A pass means little without that, so it is in the banner.
-fn sensitivity(report: &Report) -> Option<String> {
+fn sensitivity_summary(report: &Report) -> Option<String> {
     let property = report.properties.iter().find(|property| property.id == "sensitivity")?;
-    (report.verdict.outcome == RunOutcome::Pass).then(|| clean(&property.detail))
+    (report.verdict.outcome == RunOutcome::Pass).then(|| sanitize_text(&property.detail))
 }
 
 /// Returns a sentence about the items that are not on the page, if there are any.
@@ -139,19 +139,19 @@ fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     ];
     let facts = [
         ("System", joined(&system)),
-        ("Nodes", crate::node_names(report).map(str::to_owned)),
+        ("Nodes", crate::node_name_legend(report).map(str::to_owned)),
         (defect, summary.defect.clone()),
         ("Workload", joined(&workload)),
         ("Seed", summary.seed.map(|seed| seed.to_string())),
         ("Operations", joined(&outcomes)),
         (
             "Faults",
-            (operations > 0 || !report.faults.is_empty()).then(|| faults(report)),
+            (operations > 0 || !report.faults.is_empty()).then(|| describe_faults(report)),
         ),
     ];
     let fact = |(name, text): (&str, Option<String>)| {
         let text = text.filter(|text| !text.is_empty())?;
-        Some(context! { name, text => words::clip(&clean(&text), 140) })
+        Some(context! { name, text => words::clip(&sanitize_text(&text), 140) })
     };
     facts.into_iter().filter_map(fact).collect()
 }
@@ -161,14 +161,14 @@ fn operation_count(report: &Report) -> u64 {
 }
 
 /// Describes the faults at the top of the page: after a violation, the last ones before the first finding.
-fn faults(report: &Report) -> String {
+fn describe_faults(report: &Report) -> String {
     let all = words::plural(report.faults.len() as u64, "fault");
     let Some(finding) = report
         .findings
         .first()
         .filter(|_| report.faults.len() > FAULTS_NAMED_MAX)
     else {
-        return fault_kinds(report);
+        return describe_fault_kinds(report);
     };
     let seen_ns = finding.time_ns;
     let before = report
@@ -186,7 +186,7 @@ fn faults(report: &Report) -> String {
 }
 
 /// Describes all faults of a run by their number and their kinds.
-pub fn fault_kinds(report: &Report) -> String {
+pub fn describe_fault_kinds(report: &Report) -> String {
     let mut all = words::plural(report.faults.len() as u64, "fault");
     // The headline counts only the faults that took effect.
     let effective = report.faults.iter().filter(|fault| fault.effective).count();
@@ -204,7 +204,7 @@ pub fn fault_kinds(report: &Report) -> String {
     }
 }
 
-fn finding(run: &RunData<'_>, number: usize, finding: &FindingContext) -> TemplateValue {
+fn finding_view(run: &RunData<'_>, number: usize, finding: &FindingContext) -> TemplateValue {
     let mut listed: Vec<usize> = finding.lines.iter().copied().take(LINES_LISTED_MAX).collect();
     listed.sort_unstable();
     let lines = listed.into_iter().map(|index| {
@@ -213,7 +213,7 @@ fn finding(run: &RunData<'_>, number: usize, finding: &FindingContext) -> Templa
             index,
             time => words::moment(line.time_ns),
             node => line.node.to_string(),
-            text => clean(&words::clip(&ShortLine::of(&line.text).text, 300)),
+            text => sanitize_text(&words::clip(&ShortLine::parse(&line.text).text, 300)),
         }
     });
     let has_operations = !run.report.findings[number - 1].operations.is_empty();
@@ -232,15 +232,15 @@ fn finding(run: &RunData<'_>, number: usize, finding: &FindingContext) -> Templa
     let links = links.filter(|(file, _)| run.report.files.contains(file));
     context! {
         number,
-        summary => clean(&finding.rendered.summary),
+        summary => sanitize_text(&finding.rendered.summary),
         body => TemplateValue::from_safe_string(finding.rendered.body.clone()),
         lines => TemplateValue::from_iter(lines),
-        links => TemplateValue::from_iter(links.map(|(file, text)| context! { text, address => address(&file) })),
+        links => TemplateValue::from_iter(links.map(|(file, text)| context! { text, address => relative_file_url(&file) })),
     }
 }
 
 /// Returns sentences about what the timeline lacks.
-fn notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
+fn timeline_omission_notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
     let report = run.report;
     let logs = &run.logs;
     let all = operation_count(report);
@@ -276,49 +276,57 @@ fn notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
             )
         }),
     };
-    operations.into_iter().chain(lines).map(|note| clean(&note)).collect()
+    operations
+        .into_iter()
+        .chain(lines)
+        .map(|note| sanitize_text(&note))
+        .collect()
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Group {
+enum PropertyGroup {
     Correctness,
     Coverage,
     Notes,
 }
 
-fn group(property: &Property) -> Group {
+fn property_group(property: &Property) -> PropertyGroup {
     match property.class {
-        _ if MEASUREMENTS.contains(&property.id.as_str()) => Group::Notes,
-        PropertyClass::Safety | PropertyClass::Liveness => Group::Correctness,
-        PropertyClass::Coverage => Group::Coverage,
-        PropertyClass::Harness => Group::Notes,
+        _ if MEASUREMENTS.contains(&property.id.as_str()) => PropertyGroup::Notes,
+        PropertyClass::Safety | PropertyClass::Liveness => PropertyGroup::Correctness,
+        PropertyClass::Coverage => PropertyGroup::Coverage,
+        PropertyClass::Harness => PropertyGroup::Notes,
     }
 }
 
 /// Returns the properties in groups, without empty ones.
-fn checks(report: &Report) -> Vec<TemplateValue> {
+fn property_group_views(report: &Report) -> Vec<TemplateValue> {
     let groups = [
-        (Group::Correctness, "Correctness", "Did the system keep its guarantees?"),
-        (Group::Coverage, "Coverage", "Did the run test enough?"),
-        (Group::Notes, "Notes", "Measurements of the test itself"),
+        (
+            PropertyGroup::Correctness,
+            "Correctness",
+            "Did the system keep its guarantees?",
+        ),
+        (PropertyGroup::Coverage, "Coverage", "Did the run test enough?"),
+        (PropertyGroup::Notes, "Notes", "Measurements of the test itself"),
     ];
     let groups = groups.into_iter().filter_map(|(wanted, name, about)| {
-        let properties = report.properties.iter().filter(|one| group(one) == wanted);
-        let rows: Vec<TemplateValue> = properties.take(ROWS_MAX).map(property).collect();
+        let properties = report.properties.iter().filter(|one| property_group(one) == wanted);
+        let rows: Vec<TemplateValue> = properties.take(ROWS_MAX).map(property_view).collect();
         (!rows.is_empty()).then(|| context! { name, about, rows })
     });
     groups.collect()
 }
 
-fn property(property: &Property) -> TemplateValue {
+fn property_view(property: &Property) -> TemplateValue {
     // Further lines quote a log.
-    let mut lines = property.detail.lines().map(clean);
+    let mut lines = property.detail.lines().map(sanitize_text);
     context! {
-        title => clean(&property.title),
-        verdict => match (group(property), property.verdict) {
-            (Group::Notes, Outcome::Pass | Outcome::Vacuous) => "",
-            (Group::Coverage, Outcome::Pass) => "met",
-            (Group::Coverage, Outcome::Fail) => "not met",
+        title => sanitize_text(&property.title),
+        verdict => match (property_group(property), property.verdict) {
+            (PropertyGroup::Notes, Outcome::Pass | Outcome::Vacuous) => "",
+            (PropertyGroup::Coverage, Outcome::Pass) => "met",
+            (PropertyGroup::Coverage, Outcome::Fail) => "not met",
             (_, verdict) => words::outcome(verdict),
         },
         tone => match property.verdict {
@@ -332,12 +340,12 @@ fn property(property: &Property) -> TemplateValue {
     }
 }
 
-fn function(counts: &FunctionCounts) -> TemplateValue {
+fn function_counts_view(counts: &FunctionCounts) -> TemplateValue {
     let latency = counts
         .latency_us
         .map(|all| all.map(|us| words::duration(us.saturating_mul(1_000))));
     context! {
-        function => clean(&counts.function),
+        function => sanitize_text(&counts.function),
         cells => [
             [counts.ok, counts.fail, counts.info].map(words::grouped),
             latency.unwrap_or_else(|| ["–"; 3].map(str::to_owned)),
@@ -345,7 +353,7 @@ fn function(counts: &FunctionCounts) -> TemplateValue {
     }
 }
 
-fn fault(fault: &FaultSummary, report: &Report) -> TemplateValue {
+fn fault_view(fault: &FaultSummary, report: &Report) -> TemplateValue {
     let [from, to] = [fault.start_ns, fault.stop_ns.unwrap_or(report.run.duration_ns)].map(|ns| ns as f64 / 1e9);
     context! {
         name => words::fault(fault),
@@ -353,13 +361,13 @@ fn fault(fault: &FaultSummary, report: &Report) -> TemplateValue {
         from => words::moment(fault.start_ns),
         to => fault.stop_ns.map_or("end of run".to_owned(), words::moment),
         effective => fault.effective,
-        detail => clean(&fault.detail),
+        detail => sanitize_text(&fault.detail),
         succeeded => words::grouped(fault.ok_meanwhile),
     }
 }
 
 /// Returns the files by directory.
-fn files(report: &Report) -> Vec<TemplateValue> {
+fn files_by_directory(report: &Report) -> Vec<TemplateValue> {
     let mut directories: BTreeMap<(bool, usize, &str), BTreeMap<&str, &str>> = BTreeMap::new();
     for file in report.files.iter().filter(|file| *file != "report.html").take(ROWS_MAX) {
         let (directory, name) = file.split_at(file.trim_end_matches('/').rfind('/').map_or(0, |slash| slash + 1));
@@ -370,14 +378,14 @@ fn files(report: &Report) -> Vec<TemplateValue> {
     let directories = directories.into_iter().map(|((.., directory), files)| {
         let files = files
             .into_iter()
-            .map(|(name, file)| context! { text => clean(name), address => address(file) });
-        context! { directory => clean(directory), files => TemplateValue::from_iter(files) }
+            .map(|(name, file)| context! { text => sanitize_text(name), address => relative_file_url(file) });
+        context! { directory => sanitize_text(directory), files => TemplateValue::from_iter(files) }
     });
     directories.collect()
 }
 
 /// Returns the relative address of a file in the run directory; `None` if the name leads out of it.
-fn address(file: &str) -> Option<TemplateValue> {
+fn relative_file_url(file: &str) -> Option<TemplateValue> {
     let mut address = "./".to_owned();
     for byte in file.bytes() {
         let _ = match byte {
@@ -391,6 +399,6 @@ fn address(file: &str) -> Option<TemplateValue> {
 }
 
 /// Limits the length of a text from outside, and makes hidden characters visible. The template escapes it.
-pub fn clean(text: &str) -> String {
+pub fn sanitize_text(text: &str) -> String {
     words::visible(&words::clip(text, TEXT_CHARS_MAX))
 }

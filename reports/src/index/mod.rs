@@ -67,11 +67,13 @@ impl Entry {
 
     /// Returns the start time in UTC, such as `2026-11-22 06:20:01`. It is empty if the directory was renamed.
     pub fn started(&self) -> String {
-        let time = self.stamp().and_then(|stamp| stamp.strip_suffix('Z')?.split_once('T'));
+        let time = self
+            .directory_timestamp()
+            .and_then(|stamp| stamp.strip_suffix('Z')?.split_once('T'));
         time.map_or_else(String::new, |(day, time)| format!("{day} {}", time.replace('-', ":")))
     }
 
-    fn stamp(&self) -> Option<&str> {
+    fn directory_timestamp(&self) -> Option<&str> {
         let stamp = self.path.rsplit('/').next()?.get(..STAMP_LENGTH)?;
         let is_stamp = stamp.chars().all(|c| c.is_ascii_digit() || "-TZ".contains(c));
         is_stamp.then_some(stamp)
@@ -113,7 +115,7 @@ impl Entry {
             is_campaign,
             finished,
             seed: report.run.seed,
-            faults: html::fault_kinds(&report),
+            faults: html::describe_fault_kinds(&report),
         })
     }
 }
@@ -146,7 +148,9 @@ pub fn list(runs_dir: &Path) -> Vec<Entry> {
             entries.extend(known.or_else(|| Entry::load(&dir, path, is_campaign, finished)));
         }
     }
-    entries.sort_by(|a, b| (b.stamp(), b.finished, &b.path).cmp(&(a.stamp(), a.finished, &a.path)));
+    entries.sort_by(|a, b| {
+        (b.directory_timestamp(), b.finished, &b.path).cmp(&(a.directory_timestamp(), a.finished, &a.path))
+    });
     entries
 }
 
@@ -171,13 +175,13 @@ pub fn update(runs_dir: &Path) -> io::Result<PathBuf> {
     }
     let entries = list(runs_dir);
     replace(&runs_dir.join(CACHE_FILE), &serde_json::to_vec(&entries)?)?;
-    replace(&path, page(&entries).as_bytes())?;
+    replace(&path, render_index_page(&entries).as_bytes())?;
     Ok(path)
 }
 
 /// Returns true if `dir` has a list of runs.
 pub fn exists(dir: &Path) -> bool {
-    read(dir, PAGE_FILE, 1_000).is_some_and(|head| head.contains(MARKER))
+    read_file_prefix(dir, PAGE_FILE, 1_000).is_some_and(|head| head.contains(MARKER))
 }
 
 /// Returns the names and paths of the directories in `dir`, without links such as `latest`.
@@ -189,18 +193,18 @@ fn subdirectories(dir: &Path) -> impl Iterator<Item = (String, PathBuf)> + use<>
 }
 
 fn read_cache(runs_dir: &Path) -> Option<Vec<Entry>> {
-    serde_json::from_str(&read(runs_dir, CACHE_FILE, CACHE_BYTES_MAX)?).ok()
+    serde_json::from_str(&read_file_prefix(runs_dir, CACHE_FILE, CACHE_BYTES_MAX)?).ok()
 }
 
 /// Reads the beginning of a regular file in `dir`.
-fn read(dir: &Path, name: &str, bytes_max: u64) -> Option<String> {
+fn read_file_prefix(dir: &Path, name: &str, bytes_max: u64) -> Option<String> {
     let mut bytes = Vec::new();
     let file = File::open(within(dir, name).ok()??).ok()?;
     file.take(bytes_max).read_to_end(&mut bytes).ok()?;
     Some(String::from_utf8_lossy(&bytes).into_owned())
 }
 
-fn page(entries: &[Entry]) -> String {
+fn render_index_page(entries: &[Entry]) -> String {
     let tone = |entry: &Entry| match entry.verdict.as_str() {
         verdict if verdict == words::run_outcome(RunOutcome::Pass) => "pass",
         verdict if verdict == words::run_outcome(RunOutcome::Violation) => "violation",

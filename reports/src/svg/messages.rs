@@ -119,8 +119,8 @@ pub(crate) fn load(dir: &Path) -> Option<Vec<SentMessage>> {
 }
 
 /// Returns the drawing for a page; the name must be unique on it. It is wider than `width` if there are many nodes.
-pub(crate) fn inline(name: &str, messages: &[SentMessage], width: f64) -> String {
-    let lane = ((width - LEFT) / (names(messages).len() as f64 - 0.5).max(1.0)).clamp(LANE_MIN, LANE);
+pub(crate) fn inline_svg(name: &str, messages: &[SentMessage], width: f64) -> String {
+    let lane = ((width - LEFT) / (participant_names(messages).len() as f64 - 0.5).max(1.0)).clamp(LANE_MIN, LANE);
     let (canvas, [width, height]) = draw(name, messages, lane, 0.0);
     let sized = format!("<svg width=\"{}\" ", number(width));
     canvas.inline(height, LABEL).replacen("<svg ", &sized, 1)
@@ -131,7 +131,7 @@ const LABEL: &str = "Messages between the nodes";
 /// Returns the drawing with its width and height.
 fn draw(name: &str, messages: &[SentMessage], apart: f64, width_min: f64) -> (Canvas, [f64; 2]) {
     let shown = &messages[messages.len().saturating_sub(MESSAGES_MAX)..];
-    let names = names(shown);
+    let names = participant_names(shown);
     let width = (LEFT + apart * (names.len() as f64 - 0.5)).max(width_min);
     let mut canvas = Canvas::new(name, width);
     let lane = |name: &str| names.iter().position(|known| *known == name).unwrap_or_default();
@@ -168,7 +168,7 @@ fn draw(name: &str, messages: &[SentMessage], apart: f64, width_min: f64) -> (Ca
         let tone = if message.is_marked { " wrong" } else { "" };
         canvas.titled(&message.text, |canvas| {
             match received {
-                Some(_) => arrow(canvas, tone, from, to),
+                Some(_) => draw_arrow(canvas, tone, from, to),
                 None => draw_lost_message(canvas, tone, from, to),
             }
             let goes_left = to[0] < from[0];
@@ -181,7 +181,7 @@ fn draw(name: &str, messages: &[SentMessage], apart: f64, width_min: f64) -> (Ca
 }
 
 /// Returns the names of clients, nodes and services, in this order, each by number.
-fn names(messages: &[SentMessage]) -> Vec<&str> {
+fn participant_names(messages: &[SentMessage]) -> Vec<&str> {
     let mut names: Vec<&str> = messages
         .iter()
         .flat_map(|message| [message.from.as_str(), message.to.as_str()])
@@ -195,7 +195,7 @@ fn names(messages: &[SentMessage]) -> Vec<&str> {
     names
 }
 
-fn arrow(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
+fn draw_arrow(canvas: &mut Canvas, tone: &str, from: [f64; 2], to: [f64; 2]) {
     let [dx, dy] = [to[0] - from[0], to[1] - from[1]];
     let length = dx.hypot(dy).max(1.0);
     let [dx, dy] = [dx / length, dy / length];
@@ -244,11 +244,11 @@ mod tests {
             message("n2", "c11", 2, Some(3)),
             message("c2", "n2", 4, Some(5)),
         ];
-        assert_eq!(names(&messages), ["c2", "c11", "n2", "n10", "lin-kv"]);
+        assert_eq!(participant_names(&messages), ["c2", "c11", "n2", "n10", "lin-kv"]);
     }
 
     #[test]
-    fn a_response_leaves_after_its_request_has_arrived() {
+    fn response_is_drawn_below_request_arrival() {
         let drawn = messages_svg(
             "",
             &[message("n1", "seq-kv", 5, Some(5)), message("seq-kv", "n1", 5, Some(5))],
@@ -262,13 +262,13 @@ mod tests {
     }
 
     #[test]
-    fn the_page_shows_the_messages_of_the_finding_and_of_the_nodes() {
+    fn diagram_shows_finding_messages_and_inter_node_messages() {
         let dir = tempfile::tempdir().unwrap();
         assert_eq!(load(dir.path()), None);
         let mut messages = [("c1", "n1"), ("n1", "n2"), ("c2", "n2")].map(|(from, to)| message(from, to, 1, Some(2)));
         messages[0].is_marked = true;
         std::fs::write(dir.path().join(MESSAGES_FILE), messages_json(&messages)).unwrap();
-        let drawn = inline("messages", &load(dir.path()).unwrap(), 400.0);
+        let drawn = inline_svg("messages", &load(dir.path()).unwrap(), 400.0);
         let has = |text| drawn.contains(text);
         assert!(
             has("message wrong") && has(">n2<") && !has(">c2<") && !has("<script"),

@@ -30,13 +30,13 @@ const NODES_MAX: usize = 9;
 const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns the drawing as a separate file.
-pub fn standalone(sequence: &Sequence) -> String {
+pub fn standalone_svg(sequence: &Sequence) -> String {
     let (canvas, height) = draw("sequence", sequence, WIDE);
     canvas.standalone(height, LABEL)
 }
 
 /// Returns the drawing for a page; the name must be unique on it.
-pub fn inline(name: &str, sequence: &Sequence, width: f64) -> String {
+pub fn inline_svg(name: &str, sequence: &Sequence, width: f64) -> String {
     let (canvas, height) = draw(name, sequence, width);
     canvas.inline(height, LABEL)
 }
@@ -83,7 +83,7 @@ fn draw(name: &str, sequence: &Sequence, width: f64) -> (Canvas, f64) {
         led.clone_from(&step.leaders);
         let tone = if is_last { " wrong" } else { "" };
         match (lane(step.from), step.to.and_then(lane)) {
-            (Some(from), Some(to)) => arrow(&mut canvas, tone, [from, to], y),
+            (Some(from), Some(to)) => draw_arrow(&mut canvas, tone, [from, to], y),
             (Some(x), None) if step.is_crash => {
                 let cross = format!("M{0} {2}L{1} {3}M{0} {3}L{1} {2}", x - 6.0, x + 6.0, y - 6.0, y + 6.0);
                 canvas.path("lost", &cross);
@@ -106,7 +106,7 @@ fn draw(name: &str, sequence: &Sequence, width: f64) -> (Canvas, f64) {
 }
 
 /// Draws a message between two nodes.
-fn arrow(canvas: &mut Canvas, tone: &str, [from, to]: [f64; 2], y: f64) {
+fn draw_arrow(canvas: &mut Canvas, tone: &str, [from, to]: [f64; 2], y: f64) {
     let back = if to > from { -7.0 } else { 7.0 };
     canvas.line(&format!("message{tone}"), [from, y], [to + back, y]);
     let head = format!("M{to} {y}L{0} {1}V{2}Z", to + back, y - 4.0, y + 4.0);

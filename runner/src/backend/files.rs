@@ -14,7 +14,7 @@ use tribunal_world_process::cluster::stack_trace;
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::Test;
-use crate::checks::activity::Activity;
+use crate::checks::activity::ClientActivity;
 use crate::checks::observations::Observations;
 use crate::checks::run::{CheckedHistory, FinishedRun};
 use crate::checks::streamed;
@@ -54,7 +54,7 @@ pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDi
     };
     let path = dir.path().join("run.json");
     manifest.save(&path).map_err(RunError::write(&path))?;
-    let digests = PendingDigests::begin(manifest, spec.system.program.as_deref(), path);
+    let digests = PendingDigests::spawn(manifest, spec.system.program.as_deref(), path);
 
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
@@ -64,7 +64,7 @@ pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDi
 }
 
 /// Records the wall-clock time at which the run's clock started, for lining the run up with logs from elsewhere.
-pub(crate) fn write_origin(dir: &RunDir, elapsed: Duration) -> Result<(), RunError> {
+pub(crate) fn write_start_timestamp(dir: &RunDir, elapsed: Duration) -> Result<(), RunError> {
     let origin = format!("{:.6}\n", jiff::Timestamp::now() - elapsed);
     let path = dir.path().join(tribunal_reports::ORIGIN_FILE);
     replace(&path, origin.as_bytes()).map_err(RunError::write(path))
@@ -78,7 +78,7 @@ impl PendingDigests {
         clippy::disallowed_methods,
         reason = "the run may have no runtime, and nothing in it depends on this"
     )]
-    fn begin(mut manifest: Manifest, system: Option<&Path>, path: PathBuf) -> Self {
+    fn spawn(mut manifest: Manifest, system: Option<&Path>, path: PathBuf) -> Self {
         let system = system.map(Path::to_owned);
         let file = path.clone();
         let compute = move || {
@@ -95,7 +95,7 @@ impl PendingDigests {
     }
 
     /// Waits until the manifest is written.
-    pub fn end(self) -> Result<(), RunError> {
+    pub fn wait_for_manifest(self) -> Result<(), RunError> {
         let Self(thread, path) = self;
         let result = thread.join();
         result
@@ -124,7 +124,7 @@ pub(crate) fn check_and_report(
     // A long history takes seconds to compress and to read.
     let (read, compressed) = std::thread::scope(|scope| {
         let compressing = scope.spawn(|| jsonl::compress(&history));
-        (read(&spec.checks, closed), compressing.join())
+        (load_or_stream_history(&spec.checks, closed), compressing.join())
     });
     let (events, streamed) = read.map_err(unreadable)?;
 
@@ -135,7 +135,7 @@ pub(crate) fn check_and_report(
             counts,
             results: vec![judgement.into()],
         },
-        None => CheckedHistory::of(spec, &events),
+        None => CheckedHistory::check_in_memory(spec, &events),
     };
     checked.results.extend(spec.checks.extensions.inspect_nodes(dir.path()));
     let of_triggers = triggers::record::properties(dir.path());
@@ -146,9 +146,9 @@ pub(crate) fn check_and_report(
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    let mut report = test.report(dir.path(), finished, checked, policy);
+    let mut report = test.build_report(dir.path(), finished, checked, policy);
     if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
-        remove_data(dir);
+        remove_node_data(dir);
     }
     write_panics(dir, seen)?;
     test.backend.driver().attach(spec, dir.path(), &report, seen)?;
@@ -160,11 +160,14 @@ pub(crate) fn check_and_report(
 }
 
 /// The counts of operations, the verdict and the activity for a history that was checked while it was read.
-type StreamedCheck = (Vec<FunctionCounts>, Judgement, Activity);
+type StreamedCheck = (Vec<FunctionCounts>, Judgement, ClientActivity);
 
 /// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
 /// returned, with the counts and the verdict of the operations.
-fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
+fn load_or_stream_history(
+    checks: &CheckSpec,
+    closed: ClosedRecording,
+) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
     let (path, count) = match closed {
         ClosedRecording::Memory(events) => return Ok((events, None)),
         ClosedRecording::File { path, count } => (path, count),
@@ -174,7 +177,7 @@ fn read(checks: &CheckSpec, closed: ClosedRecording) -> Result<(Vec<Event>, Opti
         && count > EVENTS_HELD_MAX
     {
         let mut reader = Reader::open(&path)?;
-        let mut activity = Activity::default();
+        let mut activity = ClientActivity::default();
         let events = std::iter::from_fn(|| reader.next_event().transpose());
         let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
         let followed = streamed::check(specification, checks.options.consistency, events)?;
@@ -203,7 +206,7 @@ fn write_panics(dir: &RunDir, seen: &Observations) -> Result<(), RunError> {
 }
 
 /// Removes the data of the nodes after a pass. Data that cannot be removed stays, and the report lists it.
-fn remove_data(dir: &RunDir) {
+fn remove_node_data(dir: &RunDir) {
     for name in dir.files() {
         if name.ends_with("/data/") {
             let _ = std::fs::remove_dir_all(dir.path().join(name));

@@ -34,7 +34,7 @@ pub(crate) fn fingerprint<'a>(backends: impl IntoIterator<Item = &'a Backend>) -
             Backend::Process(system @ System::File(file)) => {
                 if described.insert(&file.path) {
                     files.insert(system.program().to_owned());
-                    files.extend(named_files(file));
+                    files.extend(referenced_files(file));
                     files.extend(source_files(&file.folder));
                 }
             }
@@ -50,7 +50,7 @@ pub(crate) fn fingerprint<'a>(backends: impl IntoIterator<Item = &'a Backend>) -
 }
 
 /// Returns the part of a fingerprint that is also the same on machines that have built or installed their own programs.
-pub(crate) fn of_sources(fingerprint: &str) -> &str {
+pub(crate) fn source_fingerprint(fingerprint: &str) -> &str {
     fingerprint.split_once('-').map_or(fingerprint, |(sources, _)| sources)
 }
 
@@ -68,7 +68,7 @@ fn has_extension(path: &Path, list: &str) -> bool {
 }
 
 /// Returns the scripts, configuration files and programs whose paths appear in a system file.
-fn named_files(file: &SystemFile) -> Vec<PathBuf> {
+fn referenced_files(file: &SystemFile) -> Vec<PathBuf> {
     // If the file has become unreadable, its own digest shows that.
     let text = SystemFile::text(&file.path).unwrap_or_default();
     let words = text.split(|c: char| !c.is_alphanumeric() && !"/._-+".contains(c));

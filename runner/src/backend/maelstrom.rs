@@ -17,22 +17,22 @@ use tribunal_workload::definition::Protocol;
 use tribunal_workload::maelstrom::MaelstromWorkload;
 use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, journal, schedule};
 
-use super::{Driver, command_on, directory_name};
+use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::backend::run::unless_stopped;
 use crate::backend::{Backend, Test};
 use crate::checks::observations::{Measurements, Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::settings::draw_seed;
 use crate::config::settings::maelstrom::MaelstromSettings;
 use crate::config::spec::{RunRecord, RunSpec};
 use crate::config::{Check, CheckResult, History, Registry, RunConfig};
-use crate::execution::phases::Phases;
+use crate::execution::phases::PhaseRunner;
 use crate::execution::{ActiveRun, Stage};
 use crate::output::RunError;
 use crate::support::grouped;
 use crate::support::program::program;
-use crate::verdict::{Assessment, BuiltIn, harness_status, measurement};
+use crate::verdict::{Assessment, BuiltInProperty, harness_status, measurement_property};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
 const CONVERGENCE_WITHIN: Duration = Duration::from_secs(30);
@@ -47,7 +47,7 @@ impl MaelstromSettings {
     /// Returns an error if the program does not exist, or if a setting is invalid.
     pub fn test(&self, print: Printer) -> anyhow::Result<Test> {
         let kind = self.workload;
-        let cluster = self.cluster(print)?;
+        let cluster = self.cluster_config(print)?;
         ensure!(cluster.nodes.iter().all_unique(), "--nodes names a node twice");
         let nodes = u16::try_from(cluster.nodes.len()).context("--nodes names too many nodes")?;
         let mut models = self.consistency_models.iter().copied().unique().collect_vec();
@@ -95,13 +95,13 @@ impl MaelstromSettings {
         ]);
         flags.extend((!models.is_empty()).then(|| ("consistency".to_owned(), models.iter().join(","))));
 
-        let mut selection = Selection::default();
+        let mut selection = CallerOptions::default();
         for model in models.iter().skip(1) {
-            select(ModelCheck(specification, *model), &mut registry, &mut selection);
+            register_and_select_check(ModelCheck(specification, *model), &mut registry, &mut selection);
         }
-        select(FunctionsSucceed, &mut registry, &mut selection);
+        register_and_select_check(FunctionSuccessCheck, &mut registry, &mut selection);
         if let Some(wanted) = self.availability {
-            select(Availability(wanted), &mut registry, &mut selection);
+            register_and_select_check(AvailabilityCheck(wanted), &mut registry, &mut selection);
         }
 
         // Such a run is repeated with Maelstrom's flags, not with those of `tribunal run`.
@@ -111,7 +111,7 @@ impl MaelstromSettings {
             program(),
             argv.iter().map(|word| shell_word(word)).join(" ")
         ));
-        let test = Test::on(
+        let test = Test::resolve_on_backend(
             Backend::Maelstrom(Box::new(cluster)),
             &config,
             seed,
@@ -123,17 +123,17 @@ impl MaelstromSettings {
             flags,
             ..test.spec.record.clone()
         };
-        let spec = test.spec.with_kinds(kinds).with_schedule(faults, self.time_limit);
-        Ok(test.variant(spec.recorded_as(record)))
+        let spec = test.spec.with_fault_kinds(kinds).with_schedule(faults, self.time_limit);
+        Ok(test.with_spec(spec.with_record(record)))
     }
 }
 
-fn select(check: impl Check, registry: &mut Registry, selection: &mut Selection) {
+fn register_and_select_check(check: impl Check, registry: &mut Registry, selection: &mut CallerOptions) {
     selection.checks.push(check.name().to_owned());
     registry.add_check(check);
 }
 
-impl Driver for Config {
+impl BackendDriver for Config {
     fn traits(&self) -> SystemTraits {
         SystemTraits {
             program: Some(self.program.clone()),
@@ -156,7 +156,7 @@ impl Driver for Config {
     }
 
     fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
-        let commands = vec![spec.record.command(), command_on("check", dir)];
+        let commands = vec![spec.record.command(), command_for_run_dir("check", dir)];
         (directory_name(dir), commands)
     }
 
@@ -176,7 +176,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
     run.progress.stage(Stage::Start);
     let world = match Cluster::start(
         config,
-        (run.env.clone(), recorder.origin()),
+        (run.env.clone(), recorder.start_time()),
         run.dir.path(),
         run.spec.total_clients(),
         Arc::new(recorder.clone()),
@@ -190,7 +190,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
     match unless_stopped(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
-            let phases = Phases::of(run, &world);
+            let phases = PhaseRunner::new(run, &world);
             // As in Maelstrom, a node that exits ends the test.
             let supervised = async {
                 world.supervise().await;
@@ -235,14 +235,15 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
         errors => troubles(&errors),
     };
     let mut properties = vec![
-        measurement("network", "Messages", traffic),
+        measurement_property("network", "Messages", traffic),
         harness_status("left-out", "Node output that was not a valid message", Ok(ignored)),
     ];
     if statistics.partitions > 0 {
         let partitions = plural(statistics.partitions, "partition");
         let dropped = plural(statistics.dropped, "message");
         let detail = format!("{partitions} dropped {dropped}");
-        properties.push(BuiltIn::Partitions.property(Assessment::counted(statistics.dropped, detail)));
+        properties
+            .push(BuiltInProperty::Partitions.property(Assessment::from_observation_count(statistics.dropped, detail)));
     }
     properties
 }
@@ -260,14 +261,14 @@ impl Check for ModelCheck {
             consistency: Some(self.1),
             ..history.options().clone()
         };
-        CheckResult::of_checker(self.1, tribunal_checker::judge(self.0, history.events(), &options))
+        CheckResult::from_checker_result(self.1, tribunal_checker::judge(self.0, history.events(), &options))
     }
 }
 
 /// The check that each function succeeded at least once. It also reports latencies.
-struct FunctionsSucceed;
+struct FunctionSuccessCheck;
 
-impl Check for FunctionsSucceed {
+impl Check for FunctionSuccessCheck {
     fn name(&self) -> &str {
         "operations"
     }
@@ -309,16 +310,16 @@ impl Check for FunctionsSucceed {
         let detail = functions.chain(silent.sorted()).join("; ");
         let assessment = match counts.iter().map(|count| count.ok).min() {
             None => Assessment::untested("no operation was sent"),
-            Some(fewest) => Assessment::counted(fewest, detail).required(),
+            Some(fewest) => Assessment::from_observation_count(fewest, detail).fail_if_untested(),
         };
-        BuiltIn::EveryFunction.property(assessment).into()
+        BuiltInProperty::EveryFunction.property(assessment).into()
     }
 }
 
 /// The check that at least this fraction of operations succeeded.
-struct Availability(f64);
+struct AvailabilityCheck(f64);
 
-impl Check for Availability {
+impl Check for AvailabilityCheck {
     fn name(&self) -> &str {
         "availability"
     }
@@ -336,9 +337,9 @@ impl Check for Availability {
         let assessment = if total > 0 && (ok as f64 / total as f64) < self.0 {
             Assessment::violated(detail)
         } else {
-            Assessment::counted(total, detail)
+            Assessment::from_observation_count(total, detail)
         };
-        BuiltIn::SuccessRate.property(assessment).into()
+        BuiltInProperty::SuccessRate.property(assessment).into()
     }
 }
 
@@ -348,17 +349,19 @@ mod tests {
     use crate::checks::tests::history;
 
     #[test]
-    fn properties_of_maelstrom_need_witnesses() {
+    fn maelstrom_properties_pass_only_if_exercised() {
         let checked = |check: &dyn Check, steps| {
             check
                 .check(&History::new(&history(steps), &Options::default()))
                 .property
         };
-        BuiltIn::SuccessRate
-            .assert_both_sides(["write 1", "timeout 1", ""].map(|steps| checked(&Availability(0.5), steps)));
-        BuiltIn::EveryFunction
-            .assert_both_sides(["write 1, read 1", "timeout 1, read 1"].map(|steps| checked(&FunctionsSucceed, steps)));
-        BuiltIn::Partitions.assert_both_sides([3, 0].map(|dropped| {
+        BuiltInProperty::SuccessRate.assert_expected_outcomes(
+            ["write 1", "timeout 1", ""].map(|steps| checked(&AvailabilityCheck(0.5), steps)),
+        );
+        BuiltInProperty::EveryFunction.assert_expected_outcomes(
+            ["write 1, read 1", "timeout 1, read 1"].map(|steps| checked(&FunctionSuccessCheck, steps)),
+        );
+        BuiltInProperty::Partitions.assert_expected_outcomes([3, 0].map(|dropped| {
             let mut statistics = Statistics::default();
             statistics.partitions = 1;
             statistics.dropped = dropped;

@@ -1,6 +1,6 @@
 //! The places where a cluster can run. Only this module knows which one a test has.
 //!
-//! Each backend describes itself with [`Capabilities`], and implements [`Driver`] for the steps of a run that differ.
+//! Each backend describes itself with [`Capabilities`], and implements [`BackendDriver`] for the steps of a run that differ.
 
 pub(crate) mod files;
 pub(crate) mod fingerprint;
@@ -58,7 +58,7 @@ impl Backend {
         not(feature = "bundled"),
         expect(unused_variables, reason = "only a simulation needs the seed")
     )]
-    pub(crate) fn select(config: &RunConfig, seed: u64) -> anyhow::Result<Self> {
+    pub(crate) fn from_config(config: &RunConfig, seed: u64) -> anyhow::Result<Self> {
         if !config.url.is_empty() {
             return Ok(Self::Servers(servers::Servers::new(config)?));
         }
@@ -66,13 +66,15 @@ impl Backend {
         match config.world {
             WorldName::Process => Ok(Self::Process(system)),
             #[cfg(feature = "bundled")]
-            WorldName::Simulation => Ok(Self::Simulation(Box::new(simulation::select(&system, config, seed)?))),
+            WorldName::Simulation => Ok(Self::Simulation(Box::new(simulation::resolve_simulation_settings(
+                &system, config, seed,
+            )?))),
             #[cfg(not(feature = "bundled"))]
             WorldName::Simulation => anyhow::bail!("simulation needs the feature `bundled` of tribunal-runner"),
         }
     }
 
-    pub(crate) fn driver(&self) -> &dyn Driver {
+    pub(crate) fn driver(&self) -> &dyn BackendDriver {
         match self {
             Self::Process(system) => system,
             #[cfg(feature = "bundled")]
@@ -84,7 +86,7 @@ impl Backend {
 }
 
 /// The steps of a run that depend on its backend, in the order in which they happen.
-pub(crate) trait Driver {
+pub(crate) trait BackendDriver {
     /// Returns the facts about the system that do not depend on the machine.
     fn traits(&self) -> SystemTraits;
 
@@ -147,7 +149,7 @@ fn directory_name(dir: &Path) -> String {
 }
 
 /// Returns a command such as `tribunal check DIR`.
-fn command_on(subcommand: &str, dir: &Path) -> String {
+fn command_for_run_dir(subcommand: &str, dir: &Path) -> String {
     format!("{} {subcommand} {}", program(), shell_word(&dir.display().to_string()))
 }
 

@@ -6,7 +6,7 @@ use crate::backend::Test;
 use crate::config::RunConfig;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::support::counted;
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 impl RunConfig {
     /// Returns warnings about `test`, which was made from these settings.
@@ -24,11 +24,11 @@ impl RunConfig {
             ));
         }
         let requests = &spec.requested.faults;
-        let applicable = crate::config::nemesis::schedule::plan(spec).applicable();
+        let applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
         let unfit = requests.iter();
         let unfit = unfit.filter(|request| !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable));
         let unfit: Vec<&str> = unfit.map(|request| request.name.as_str()).collect();
-        if !unfit.is_empty() && !self.allow_untested.contains(&Gap::Faults) {
+        if !unfit.is_empty() && !self.allow_untested.contains(&CoverageGap::Faults) {
             let names = listed(&unfit);
             let nodes = counted(total.into(), "node");
             let problem = format!("{names} cannot be injected into a cluster of {nodes}; raise --nodes");
@@ -44,6 +44,6 @@ impl RunConfig {
     /// Returns those of these settings, and of the keys of the system file, that have no effect on `test`.
     #[doc(hidden)]
     pub fn ignored_by(&self, test: &Test) -> Vec<IgnoredSetting> {
-        SettingUsage::of(self, &test.spec).ignored()
+        SettingUsage::from_run(self, &test.spec).ignored_settings()
     }
 }

@@ -36,7 +36,7 @@ use crate::checks::run::FinishedRun;
 #[cfg(feature = "bundled")]
 #[doc(hidden)]
 pub use crate::compat::run;
-use crate::config::spec::{OptionalRequest, RunSpec};
+use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::execution::built_in_client::ActiveClient;
 use crate::execution::fail_fast::PeriodicCheck;
 use crate::execution::recorder::Recorder;
@@ -60,7 +60,7 @@ pub(crate) async fn run_test(
     let env = ToolEnv::new(spec.seed);
     let recorder = Recorder::create(dir.path(), Box::new(*env.clock()), spec.total_clients())
         .map_err(RunError::write(dir.path().join("history.jsonl")))?;
-    files::write_origin(&dir, recorder.elapsed())?;
+    files::write_start_timestamp(&dir, recorder.elapsed())?;
     let harness = Harness::logging_to(dir.path()).map_err(RunError::write(dir.path().join(LOG_FILE)))?;
     announce_unavailable(spec, &harness, progress);
 
@@ -85,7 +85,7 @@ pub(crate) async fn run_test(
     });
 
     let load = MachineLoad::default();
-    let built_in = ActiveClient::of(spec, dir.path(), &recorder);
+    let built_in = ActiveClient::for_run(spec, dir.path(), &recorder);
     let run = ActiveRun {
         spec,
         env: &env,
@@ -121,7 +121,7 @@ pub(crate) async fn run_test(
         seen.narrowed = unless_stopped(&interrupted, driver.narrow(run, &seen)).await.flatten();
     }
 
-    digests.end()?;
+    digests.wait_for_manifest()?;
     let finished = FinishedRun {
         spec: &run.refined_spec(),
         schedule: &schedule,
@@ -140,7 +140,7 @@ pub(crate) async fn run_test(
 fn announce_unavailable(spec: &RunSpec, harness: &Harness, progress: &dyn Progress) {
     for unavailable in &spec.unavailable {
         harness.log(|| tracing::warn!("{unavailable}"));
-        if !matches!(unavailable.request, OptionalRequest::Fault(_)) {
+        if !matches!(unavailable.request, OptionalFeature::Fault(_)) {
             progress.notice(&unavailable.to_string());
         }
     }
@@ -177,7 +177,7 @@ pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Out
     let mut future = std::pin::pin!(future);
 
     loop {
-        if let Some(output) = within(TICK, future.as_mut()).await {
+        if let Some(output) = with_timeout(TICK, future.as_mut()).await {
             return Some(output);
         }
         if stop.load(Ordering::SeqCst) {
@@ -187,7 +187,7 @@ pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Out
 }
 
 /// Polls `future` for at most `time`. Unlike the runtime's timeout, it takes a future that is not `Send`.
-pub(crate) async fn within<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
+pub(crate) async fn with_timeout<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
     tokio::select! {
         biased;
         output = future => Some(output),
@@ -211,7 +211,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
         // Any time beyond one tick is a stall of Tribunal itself. The checks use it to avoid blaming the system under
         // test for an overloaded machine.
         let before = clock.monotonic();
-        let done = within(TICK, running.as_mut()).await;
+        let done = with_timeout(TICK, running.as_mut()).await;
         let stall = clock.monotonic().saturating_sub(before).saturating_sub(TICK);
         stall_max = stall_max.max(stall);
         run.load.add_stall(crate::support::nanos(recorder.elapsed()), stall);

@@ -16,17 +16,17 @@ use tribunal_workload::FaultyClient;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Harness, MessageClient, ToolEnv};
 
-use super::{Driver, command_on, directory_name};
+use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::checks::observations::{Measurements, Observations};
-use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, SystemTraits};
+use crate::config::capabilities::{BackendFeature, Capabilities, DiskModel, Leadership, SystemTraits};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::WorldName;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig};
-use crate::execution::phases::Phases;
+use crate::execution::phases::PhaseRunner;
 use crate::execution::{ActiveRun, Stage};
-use crate::support::threads::{block_on, on_own_thread};
+use crate::support::threads::{block_on, run_on_new_thread};
 
 const NO_FAULTS: &str = "Tribunal cannot inject faults into a server that --url names; describe it in a system file";
 
@@ -95,7 +95,7 @@ impl Servers {
                     client,
                 };
                 seen.started = true;
-                Phases::of(ActiveRun { spec: &spec, ..run }, &world)
+                PhaseRunner::new(ActiveRun { spec: &spec, ..run }, &world)
                     .run(run.schedule, &mut seen)
                     .await;
             }
@@ -105,7 +105,7 @@ impl Servers {
     }
 }
 
-impl Driver for Servers {
+impl BackendDriver for Servers {
     fn traits(&self) -> SystemTraits {
         let mut traits = SystemTraits::new(self.urls.iter().join(", "));
         traits.leadership = Leadership::Ignored;
@@ -134,7 +134,7 @@ impl Driver for Servers {
         let client = BuiltInClient::new(self.api, options, None);
         client.open(self.endpoints())?;
         let mut capabilities = Capabilities::new(self.traits(), BTreeSet::new());
-        capabilities.system.title = on_own_thread(|| block_on(client.check()))??;
+        capabilities.system.title = run_on_new_thread(|| block_on(client.check()))??;
 
         let round_trips = client
             .round_trip()
@@ -144,17 +144,20 @@ impl Driver for Servers {
         let defaults = &mut capabilities.defaults;
         defaults.time_limit *= capabilities.system.slowdown;
         defaults.op_timeout *= capabilities.system.slowdown;
-        defaults.use_load_of(self.api);
+        defaults.set_load_for_api(self.api);
         defaults.nodes = u16::try_from(self.urls.len()).context("there are too many URLs")?;
         defaults.nemesis = "none";
         defaults.workload_chooses_faults = false;
         let missing = &mut capabilities.missing_features;
-        missing.insert(Feature::Triggers, NO_FAULTS.to_owned());
+        missing.insert(BackendFeature::Triggers, NO_FAULTS.to_owned());
         missing.insert(
-            Feature::SnapshotSettings,
+            BackendFeature::SnapshotSettings,
             "--url does not take snapshot settings".to_owned(),
         );
-        missing.insert(Feature::CustomParts, "needs a system file instead of --url".to_owned());
+        missing.insert(
+            BackendFeature::CustomParts,
+            "needs a system file instead of --url".to_owned(),
+        );
         Ok(capabilities)
     }
 
@@ -167,10 +170,14 @@ impl Driver for Servers {
             .urls
             .iter()
             .map(|url| format!(" --url {}", shell_word(&url.to_string())));
-        let again = format!("{}{} --repeat 10", command_on("run --from", dir), urls.format(""));
+        let again = format!(
+            "{}{} --repeat 10",
+            command_for_run_dir("run --from", dir),
+            urls.format("")
+        );
         (
             directory_name(dir),
-            vec![again, command_on("check", dir), spec.record.command()],
+            vec![again, command_for_run_dir("check", dir), spec.record.command()],
         )
     }
 }
@@ -184,7 +191,7 @@ struct ServerWorld<'a> {
 impl World for ServerWorld<'_> {
     type Env = ToolEnv;
     type Client = FaultyClient<MessageClient>;
-    type Target = NoFaults;
+    type Target = NoFaultsTarget;
 
     fn nodes(&self) -> Vec<NodeId> {
         (1..=self.spec.cluster.nodes).map(NodeId).collect()
@@ -194,8 +201,8 @@ impl World for ServerWorld<'_> {
         &self.env
     }
 
-    fn target(&self) -> NoFaults {
-        NoFaults(self.nodes())
+    fn target(&self) -> NoFaultsTarget {
+        NoFaultsTarget(self.nodes())
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
@@ -214,9 +221,9 @@ impl World for ServerWorld<'_> {
 }
 
 /// Nodes that support no fault.
-struct NoFaults(Vec<NodeId>);
+struct NoFaultsTarget(Vec<NodeId>);
 
-impl Target for NoFaults {
+impl Target for NoFaultsTarget {
     fn nodes(&self) -> Vec<NodeId> {
         self.0.clone()
     }

@@ -11,11 +11,11 @@ use tribunal_world_process::NetworkMode;
 use crate::backend::Backend;
 use crate::checks::run::{CheckedHistory, FinishedRun};
 use crate::config::nemesis::tables::SequenceFile;
-use crate::config::resolve::{Request, Selection, crash_test, resolve};
+use crate::config::resolve::{CallerOptions, RunRequest, crash_test, resolve};
 use crate::config::settings::draw_seed;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig};
-use crate::execution::triggers::PointHistory;
+use crate::execution::triggers::CrashPointHistory;
 use crate::output::report;
 use crate::support::STAMP;
 use crate::verdict::outcome::ExitPolicy;
@@ -26,7 +26,7 @@ pub struct Test {
     pub(crate) backend: Backend,
     pub(crate) spec: Arc<RunSpec>,
     /// The crash points that related tests have tried; `None` for a test that stands alone.
-    pub(crate) crash_points: Option<PointHistory>,
+    pub(crate) crash_points: Option<CrashPointHistory>,
 }
 
 impl RunConfig {
@@ -35,24 +35,24 @@ impl RunConfig {
     /// # Errors
     /// Returns an error if a name is unknown, or if the settings do not fit together.
     pub fn test(&self, registry: &Registry) -> anyhow::Result<Test> {
-        Test::new(self, registry, &Selection::default())
+        Test::new(self, registry, &CallerOptions::default())
     }
 }
 
 impl Test {
     /// Creates the test that `config` describes.
-    pub(crate) fn new(config: &RunConfig, registry: &Registry, selection: &Selection) -> anyhow::Result<Self> {
+    pub(crate) fn new(config: &RunConfig, registry: &Registry, selection: &CallerOptions) -> anyhow::Result<Self> {
         let seed = config.seed.map_or_else(draw_seed, Ok)?;
-        Self::on(Backend::select(config, seed)?, config, seed, registry, selection)
+        Self::resolve_on_backend(Backend::from_config(config, seed)?, config, seed, registry, selection)
     }
 
     /// Gathers everything that depends on files, the machine or the time, so that [`resolve`] itself can be pure.
-    pub(crate) fn on(
+    pub(crate) fn resolve_on_backend(
         backend: Backend,
         config: &RunConfig,
         seed: u64,
         registry: &Registry,
-        selection: &Selection,
+        selection: &CallerOptions,
     ) -> anyhow::Result<Self> {
         let mut config = config.clone();
         let mut registry = registry.clone();
@@ -63,7 +63,7 @@ impl Test {
             backend.driver().require_crash_test(config.nodes)?;
             selection
                 .command
-                .get_or_insert_with(|| crash_test::command(&config.with_seed(seed)));
+                .get_or_insert_with(|| crash_test::repeat_command(&config.with_seed(seed)));
             crash_test::restrict_settings(&mut config, &backend.driver().traits())?;
         }
 
@@ -76,7 +76,7 @@ impl Test {
         // `--nemesis` is either a list of faults or the path of one sequence file.
         let is_sequence_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
         let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_sequence_file);
-        let request = Request {
+        let request = RunRequest {
             sequence_file: sequence_file
                 .map(|path| SequenceFile::load(path.as_ref()))
                 .transpose()?,
@@ -89,7 +89,7 @@ impl Test {
                 .collect(),
             started: jiff::Timestamp::now().strftime(STAMP).to_string(),
         };
-        let test = Self::of(backend, resolve(request, capabilities, &registry)?);
+        let test = Self::from_spec(backend, resolve(request, capabilities, &registry)?);
 
         // A simulation runs from its own record, so that a later replay matches it exactly.
         #[cfg(feature = "bundled")]
@@ -97,7 +97,7 @@ impl Test {
         Ok(test)
     }
 
-    pub(crate) fn of(backend: Backend, spec: RunSpec) -> Self {
+    pub(crate) fn from_spec(backend: Backend, spec: RunSpec) -> Self {
         Self {
             backend,
             spec: Arc::new(spec),
@@ -106,12 +106,12 @@ impl Test {
     }
 
     /// Returns another test on the same backend.
-    pub(crate) fn variant(&self, spec: RunSpec) -> Self {
-        Self::of(self.backend.clone(), spec)
+    pub(crate) fn with_spec(&self, spec: RunSpec) -> Self {
+        Self::from_spec(self.backend.clone(), spec)
     }
 
     /// Creates the report of the run in `dir`.
-    pub(crate) fn report(
+    pub(crate) fn build_report(
         &self,
         dir: &Path,
         finished: FinishedRun<'_>,
@@ -119,7 +119,7 @@ impl Test {
         policy: &ExitPolicy,
     ) -> Report {
         let (name, commands) = self.backend.driver().name_and_commands(finished.spec, dir);
-        report::of_run(finished, checked, name, commands, policy)
+        report::build_run_report(finished, checked, name, commands, policy)
     }
 
     /// Returns the seed, from which all faults and requests derive.

@@ -159,14 +159,14 @@ impl Batch<'_> {
         self.interrupted.load(Ordering::SeqCst)
             || totals.count(RunOutcome::Interrupted) > 0
             || self.stop == StopRule::AbortAtViolation && totals.count(RunOutcome::Violation) > 0
-            || broken == totals.tests() && self.broken_starts_max.is_some_and(|limit| broken >= limit)
+            || broken == totals.test_count() && self.broken_starts_max.is_some_and(|limit| broken >= limit)
     }
 
     fn is_stop_rule_met(&self, totals: &Totals) -> bool {
         match self.stop {
             StopRule::Never | StopRule::AbortAtViolation => false,
             StopRule::AfterViolations(limit) => totals.count(RunOutcome::Violation) >= limit,
-            StopRule::UnlessPassed => totals.tests() > 0 && totals.outcome() != RunOutcome::Pass,
+            StopRule::UnlessPassed => totals.test_count() > 0 && totals.outcome() != RunOutcome::Pass,
         }
     }
 }
@@ -189,7 +189,7 @@ pub fn in_turn<T, E>(
         interrupted: &unset,
     };
     let (results, ended) = mpsc::channel();
-    let mut list = List(tests.into_iter().map(Ok));
+    let mut list = IndependentTests(tests.into_iter().map(Ok));
     batch.dispatch(&mut list, &ended, &AtomicBool::new(false), |test, _, totals| {
         let began = Instant::now();
         let output = run(&test, totals);
@@ -203,9 +203,9 @@ pub fn in_turn<T, E>(
 }
 
 /// Tests that do not depend on each other's results.
-struct List<I>(I);
+struct IndependentTests<I>(I);
 
-impl<T, E, I: Iterator<Item = Result<T, E>>> TestSource for List<I> {
+impl<T, E, I: Iterator<Item = Result<T, E>>> TestSource for IndependentTests<I> {
     type Test = T;
     type Output = Result<RunOutcome, E>;
     type Error = E;

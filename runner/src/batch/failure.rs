@@ -60,7 +60,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
             .find(|property| property.id == finding.property);
         let class = class.map_or(PropertyClass::Safety, |property| property.class);
         add(
-            &[&symptom(&finding.property, finding), &faults],
+            &[&symptom_id(&finding.property, finding), &faults],
             &finding.property,
             class,
             &finding.sentence,
@@ -78,7 +78,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         let sentence = tribunal_reports::failure(property);
         // Lost writes show in findings too, but a node that crashes is a failure of its own.
         let is_symptom = property.id == ACKNOWLEDGED;
-        let file = source_file(&property.detail).unwrap_or_default();
+        let file = panic_source_file(&property.detail).unwrap_or_default();
         add(
             &[&property.id, &file, &faults],
             &property.id,
@@ -91,14 +91,14 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
 }
 
 /// Returns the ID of a finding's failure without its last part.
-pub(crate) fn symptom(property: &str, finding: &Finding) -> String {
+pub(crate) fn symptom_id(property: &str, finding: &Finding) -> String {
     let parts = [property, finding.class.name(), revealing_operation(finding)];
     parts.iter().filter(|part| !part.is_empty()).join("/")
 }
 
 /// Returns true if a failure is named by an invariant of the protocol.
 /// Two such failures are two defects, even if clients see the same.
-pub(super) fn names_invariant(id: &str) -> bool {
+pub(super) fn is_invariant_failure(id: &str) -> bool {
     id.split('/').nth(1) == Some(AnomalyClass::BrokenPromise.name())
 }
 
@@ -129,7 +129,7 @@ fn revealing_operation(finding: &Finding) -> &'static str {
 }
 
 /// Returns the source file of a panic that a text mentions, without the line, which moves with every change.
-fn source_file(text: &str) -> Option<String> {
+fn panic_source_file(text: &str) -> Option<String> {
     let end = text.find(".rs:")?;
     let begin = text[..end]
         .rfind(|c: char| c.is_whitespace() || "'\"(".contains(c))

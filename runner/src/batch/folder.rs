@@ -109,8 +109,8 @@ impl Folder {
         let name = path.join(PLAN_FILE);
         if name.exists() {
             let existing = load_plan(path)?;
-            if let Some(what) =
-                difference(&existing, plan).or_else(|| (existing.shard != plan.shard).then(|| shard(&existing)))
+            if let Some(what) = difference(&existing, plan)
+                .or_else(|| (existing.shard != plan.shard).then(|| describe_shard(&existing)))
             {
                 return Err(FolderError::Other {
                     path: path.to_owned(),
@@ -192,7 +192,7 @@ pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
         path: path.to_owned(),
         source,
     })?;
-    match invalid_value(&plan) {
+    match describe_invalid_value(&plan) {
         None => Ok(plan),
         Some(what) => Err(FolderError::Damaged {
             path: path.to_owned(),
@@ -202,7 +202,7 @@ pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
 }
 
 /// Describes values that no campaign of ours has: names that are not those of directories, and numbers beyond the limits.
-fn invalid_value(plan: &CampaignPlan) -> Option<String> {
+fn describe_invalid_value(plan: &CampaignPlan) -> Option<String> {
     let Shard { number, of } = plan.shard;
     let runs = plan
         .cases
@@ -239,13 +239,13 @@ pub fn difference(one: &CampaignPlan, other: &CampaignPlan) -> Option<String> {
     } else if one.cases != other.cases {
         Some("its file listed different runs".to_owned())
     } else if one.shard.of != other.shard.of {
-        Some(shard(one))
+        Some(describe_shard(one))
     } else {
         None
     }
 }
 
-fn shard(plan: &CampaignPlan) -> String {
+fn describe_shard(plan: &CampaignPlan) -> String {
     format!("it is shard {}/{}", plan.shard.number, plan.shard.of)
 }
 
@@ -311,14 +311,14 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun>
     if run.ok.max(run.took_ms) > COUNT_MAX {
         return Err(InvalidRun::TooLarge);
     }
-    if !run.dir.iter().all(|dir| stays_inside(dir)) {
+    if !run.dir.iter().all(|dir| stays_inside_directory(dir)) {
         return Err(InvalidRun::OutsideDirectory);
     }
     Ok(run)
 }
 
 /// Returns true if a relative path does not lead out of its directory.
-pub(crate) fn stays_inside(dir: &str) -> bool {
+pub(crate) fn stays_inside_directory(dir: &str) -> bool {
     Path::new(dir)
         .components()
         .all(|part| matches!(part, Component::Normal(_)))
@@ -338,7 +338,7 @@ pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
     let to = to.join(dir);
     let above = to.parent().unwrap_or(&to);
     fs::create_dir_all(above).map_err(io_error(above))?;
-    copy(&from.join(dir), &to)
+    copy_dir_recursively(&from.join(dir), &to)
 }
 
 /// Copies the run directory `from` to `to`, and follows links in the paths of both.
@@ -348,10 +348,10 @@ pub fn copy_run(from: &Path, to: &Path, dir: &str) -> Result<(), FolderError> {
 #[deprecated(note = "use `copy_run`, which stays inside of the campaigns' folders")]
 pub fn bring(from: &Path, to: &Path) -> Result<(), FolderError> {
     fs::create_dir_all(to).map_err(io_error(to))?;
-    copy(from, &fs::canonicalize(to).map_err(io_error(to))?)
+    copy_dir_recursively(from, &fs::canonicalize(to).map_err(io_error(to))?)
 }
 
-fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
+fn copy_dir_recursively(from: &Path, to: &Path) -> Result<(), FolderError> {
     match file::create_dir(to) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(io_error(to)(error)),
         Err(_) if to.is_symlink() => return Err(symlink_error(to)),
@@ -363,7 +363,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), FolderError> {
         let target = to.join(entry.file_name());
         let kind = entry.file_type().map_err(io_error(&source))?;
         if kind.is_dir() {
-            copy(&source, &target)?;
+            copy_dir_recursively(&source, &target)?;
         } else if kind.is_file() && fs::hard_link(&source, &target).is_err() {
             let copied = File::open(&source).and_then(|mut from| io::copy(&mut from, &mut file::create(&target)?));
             copied.map_err(io_error(&target))?;

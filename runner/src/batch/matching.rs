@@ -9,10 +9,10 @@ use tribunal_history::campaign::{Accepted, CampaignPlan, CampaignSummary, CaseSu
 use tribunal_history::{AnomalyClass, FaultKind};
 
 use super::summary::system_of;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// Returns the ID of a failure without its last part, the requested faults.
-fn without_faults(id: &str) -> &str {
+fn strip_fault_suffix(id: &str) -> &str {
     id.rsplit_once('/').map_or(id, |(rest, _)| rest)
 }
 
@@ -22,31 +22,31 @@ pub(crate) fn is_lost_write(id: &str) -> bool {
 
 /// Returns true if `id` is a lost write that only the final reads have shown, and `known` is a lost write too. Which
 /// check sees a loss first is a matter of chance.
-fn is_known_loss(known: &str, id: &str) -> bool {
-    is_lost_write(known) && is_lost_write(id) && id.split('/').next() == Some(BuiltIn::Durability.id())
+fn is_known_lost_write(known: &str, id: &str) -> bool {
+    is_lost_write(known) && is_lost_write(id) && id.split('/').next() == Some(BuiltInProperty::Durability.id())
 }
 
 /// Returns true if `id` is a recurrence of the failure `known` of a baseline.
 pub(super) fn is_same_failure(known: &str, id: &str) -> bool {
-    without_faults(known) == without_faults(id) || is_known_loss(known, id)
+    strip_fault_suffix(known) == strip_fault_suffix(id) || is_known_lost_write(known, id)
 }
 
 /// Returns true if an `[[accepted]]` entry matches a failure of a campaign with these cases.
-pub(super) fn accepts(accepted: &Accepted, failure: &SeenFailure, cases: &[CaseSummary]) -> bool {
+pub(super) fn matches_accepted_entry(accepted: &Accepted, failure: &SeenFailure, cases: &[CaseSummary]) -> bool {
     let rest = failure.id.strip_prefix(accepted.failure.as_str());
     let is_prefix = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
     // The entry may be a prefix, whose last part is not a list of faults and must not be ignored.
     let has_other_faults = accepted
         .failure
         .rsplit_once('/')
-        .is_some_and(|(rest, last)| is_fault_list(last) && rest == without_faults(&failure.id));
+        .is_some_and(|(rest, last)| is_fault_list(last) && rest == strip_fault_suffix(&failure.id));
     let is_its_system = |wanted: &String| {
         is_same_path(wanted, &failure.system)
             || system_name(&failure.system, cases)
                 .and_then(|name| name.strip_prefix(wanted.as_str()))
                 .is_some_and(|version| version.is_empty() || version.starts_with([' ', ',']))
     };
-    (is_prefix || has_other_faults || is_known_loss(&accepted.failure, &failure.id))
+    (is_prefix || has_other_faults || is_known_lost_write(&accepted.failure, &failure.id))
         && accepted.system.as_ref().is_none_or(is_its_system)
 }
 
@@ -70,7 +70,7 @@ pub(super) fn unused_acceptances(plan: &CampaignPlan, summary: &CampaignSummary)
     }
     let is_unused = |accepted: &&Accepted| {
         let mut seen = summary.failures.iter().filter(|failure| failure.runs > 0);
-        !seen.any(|failure| accepts(accepted, failure, &summary.cases))
+        !seen.any(|failure| matches_accepted_entry(accepted, failure, &summary.cases))
     };
     let warning = |accepted: &Accepted| {
         let system = accepted.system.as_ref().map(|system| format!(" on system {system:?}"));

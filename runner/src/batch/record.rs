@@ -26,7 +26,7 @@ pub(crate) fn run_record(test: &Test, report: Report, dir: Option<String>) -> Ca
 }
 
 /// Creates the record of a run without a report.
-pub(crate) fn harness_error(why: &str) -> CampaignRun {
+pub(crate) fn harness_error_record(why: &str) -> CampaignRun {
     CampaignRun {
         case: 0,
         seed: 0,

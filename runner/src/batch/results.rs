@@ -16,7 +16,7 @@ use super::summary::{Comparison, Tally, today};
 use crate::config::RunConfig;
 use crate::config::settings::CoverageFlags;
 use crate::verdict::outcome::ExitPolicy;
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 /// The directory with the results of a campaign. No other process can write to it while this exists.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub struct Results {
     pub(crate) warnings: Vec<String>,
     /// The earlier batch whose failures do not count.
     baseline: Option<CampaignSummary>,
-    allowed: Vec<Gap>,
+    allowed: Vec<CoverageGap>,
 }
 
 impl Results {
@@ -91,7 +91,7 @@ impl Results {
     }
 
     /// Makes a test write into this directory, and keeps a known failure from hiding others in it.
-    pub(crate) fn prepare(&self, config: &mut RunConfig) {
+    pub(crate) fn configure_run(&self, config: &mut RunConfig) {
         config.runs_dir = self.path().join(folder::RUNS_DIR);
 
         let has_baseline = self
@@ -131,7 +131,7 @@ impl Results {
         &self,
         comparison: &Comparison<'_>,
         interrupted: bool,
-        mut own: Option<&mut dyn OwnCoverage>,
+        mut own: Option<&mut dyn BatchCoverage>,
     ) -> anyhow::Result<(CampaignSummary, Notes)> {
         let path = self.path();
         let mut tally = Tally::new(&self.plan);
@@ -164,7 +164,7 @@ impl Results {
 }
 
 /// The part of the summary of a batch whose tests are drawn, and so have no coverage to meet one by one.
-pub(crate) trait OwnCoverage {
+pub(crate) trait BatchCoverage {
     /// Takes over the coverage properties of a run.
     fn count(&mut self, run: &mut CampaignRun);
 

@@ -108,7 +108,7 @@ pub(crate) fn has_finished(dir: &Path) -> Result<bool, FolderError> {
 }
 
 /// Returns the fingerprint of the systems that the batch in `dir` has tested, if it is known.
-pub(crate) fn tested_system(dir: &Path) -> Option<String> {
+pub(crate) fn tested_system_fingerprint(dir: &Path) -> Option<String> {
     BatchState::read(dir, 0).ok()?.system
 }
 
@@ -146,7 +146,7 @@ impl Results {
 
             if is_outdated {
                 earlier = Earlier::SetAside {
-                    path: old.set_aside(&old_state, &plan)?,
+                    path: old.archive_results(&old_state, &plan)?,
                     has_system_changed,
                 };
             } else if is_finished && reuse == Reuse::SameSystem {
@@ -174,7 +174,7 @@ impl Results {
 
     /// Moves the results into a directory of their own, and leaves only the `next` plan. If this is cut short, the
     /// old state is still in place, so the next start moves the rest.
-    fn set_aside(self, state: &BatchState, next: &CampaignPlan) -> Result<PathBuf, FolderError> {
+    fn archive_results(self, state: &BatchState, next: &CampaignPlan) -> Result<PathBuf, FolderError> {
         let dir = self.path();
         let previous = dir.join(PREVIOUS_DIR);
         if file::is_linked(dir, Path::new(PREVIOUS_DIR)) {
@@ -218,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn old_results_count_only_if_they_may_be_reused() {
+    fn resume_keeps_results_according_to_reuse_policy() {
         for (is_finished, system, reuse, kept) in [
             (false, "old", Reuse::Unfinished, 1),
             (false, "new", Reuse::Unfinished, 0),
@@ -246,7 +246,7 @@ mod tests {
     }
 
     #[test]
-    fn summary_tells_whether_an_earlier_release_has_finished() {
+    fn campaign_from_older_release_resumes_only_if_interrupted() {
         for (outcome, kept) in [(RunOutcome::Pass, 0), (RunOutcome::Interrupted, 1)] {
             let dir = tempfile::tempdir().expect("a directory");
             drop(with_one_result(dir.path()));
@@ -261,7 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn results_in_use_are_not_moved() {
+    fn rejects_results_directory_in_use() {
         let dir = tempfile::tempdir().expect("a directory");
         let _running = with_one_result(dir.path());
         let second = Results::start(dir.path(), plan(&[]), None, Reuse::Nothing);

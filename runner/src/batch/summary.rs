@@ -18,12 +18,12 @@ use tribunal_history::text::listed;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::{failure, plural};
 
-use super::failure::{is_failure, names_invariant};
-use super::matching::{accepts, current_system, is_lost_write, is_same_failure};
+use super::failure::{is_failure, is_invariant_failure};
+use super::matching::{current_system, is_lost_write, is_same_failure, matches_accepted_entry};
 use crate::support::{counted, grouped};
-use crate::verdict::outcome::{ExitPolicy, add_up, outcome};
-use crate::verdict::untested::{Gap, allow, describe_untested};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::outcome::{ExitPolicy, merge_repeated_properties, outcome};
+use crate::verdict::untested::{CoverageGap, allow_coverage_gaps, describe_untested};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Largest number of runs that are named for each failure and case.
 const EXAMPLES_MAX: usize = 3;
@@ -34,7 +34,7 @@ pub struct Tally<'p> {
     plan: &'p CampaignPlan,
     cases: Vec<CaseSummary>,
     failures: BTreeMap<FailureKey, TrackedFailure>,
-    pub(super) allowed: Vec<Gap>,
+    pub(super) allowed: Vec<CoverageGap>,
     /// For a search: the coverage of all tests together, and the words for its untested faults.
     search: Option<(Vec<Property>, String)>,
 }
@@ -61,9 +61,9 @@ impl TrackedFailure {
     fn as_property(&self) -> Option<Property> {
         let assessment = match self.failure.counts {
             true => Assessment::violated(""),
-            false => Assessment::counted(self.failure.runs, String::new()),
+            false => Assessment::from_observation_count(self.failure.runs, String::new()),
         };
-        (self.failure.runs > 0).then(|| assessment.into_row("", "", self.class))
+        (self.failure.runs > 0).then(|| assessment.into_property("", "", self.class))
     }
 
     fn new(class: PropertyClass, failure: SeenFailure) -> Self {
@@ -142,7 +142,7 @@ impl<'p> Tally<'p> {
             }
             case.system.push_str(&run.system);
         }
-        add_up(&mut case.properties, &run.properties);
+        merge_repeated_properties(&mut case.properties, &run.properties);
         let system = system_of(&case.flags).to_owned();
         for failure in &run.failures {
             self.add_failure(&system, failure, run);
@@ -189,18 +189,18 @@ impl<'p> Tally<'p> {
     pub fn finish(mut self, comparison: &Comparison<'_>, problems: Vec<String>, interrupted: bool) -> CampaignSummary {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
-        let failures = self.compare(comparison, runs < planned);
+        let failures = self.compare_with_baseline(comparison, runs < planned);
         for case in &mut self.cases {
-            allow(&self.allowed, &mut case.properties);
+            allow_coverage_gaps(&self.allowed, &mut case.properties);
             case.properties.sort_by(|one, other| one.id.cmp(&other.id));
         }
 
-        let coverage = self.coverage(runs, planned);
+        let coverage = self.coverage_properties(runs, planned);
         let mut verdicts: Vec<Property> = failures.iter().filter_map(TrackedFailure::as_property).collect();
         verdicts.extend(
             problems
                 .iter()
-                .map(|problem| Assessment::error(problem).into_row("", "", PropertyClass::Harness)),
+                .map(|problem| Assessment::error(problem).into_property("", "", PropertyClass::Harness)),
         );
         verdicts.extend_from_slice(&coverage);
         let outcome = outcome(&verdicts, interrupted);
@@ -234,27 +234,29 @@ impl<'p> Tally<'p> {
     }
 
     /// Returns the properties that decide the outcome beside the failures.
-    fn coverage(&self, runs: u64, planned: u64) -> Vec<Property> {
+    fn coverage_properties(&self, runs: u64, planned: u64) -> Vec<Property> {
         let mut properties = match &self.search {
             Some((properties, _)) => properties.clone(),
             None => {
                 let of_cases = self.cases.iter().flat_map(|case| &case.properties);
-                of_cases.cloned().chain([self.every_case_ran()]).collect()
+                of_cases.cloned().chain([self.every_case_ran_property()]).collect()
             }
         };
         properties.retain(|property| !is_failure(property));
-        allow(&self.allowed, &mut properties);
+        allow_coverage_gaps(&self.allowed, &mut properties);
 
         // A shard only has to do its part, which may be empty.
         if self.plan.shard.of > 1 && (runs > 0 || planned == 0) {
-            properties.retain(|property| property.verdict != Outcome::Fail || BuiltIn::EnoughTests.is(property));
             properties
-                .extend((planned == 0).then(|| BuiltIn::Exercised.property(Assessment::untested("it has no runs"))));
+                .retain(|property| property.verdict != Outcome::Fail || BuiltInProperty::EnoughTests.matches(property));
+            properties.extend(
+                (planned == 0).then(|| BuiltInProperty::Exercised.property(Assessment::untested("it has no runs"))),
+            );
         }
         properties
     }
 
-    fn every_case_ran(&self) -> Property {
+    fn every_case_ran_property(&self) -> Property {
         let planned = self.cases.iter().filter(|case| case.planned > 0);
         let skipped: Vec<_> = planned
             .clone()
@@ -262,14 +264,18 @@ impl<'p> Tally<'p> {
             .map(|case| &case.name)
             .collect();
         let assessment = match &skipped[..] {
-            [] => Assessment::unrefuted(planned.count(), |cases| cases.of("case"), "there are no cases"),
+            [] => Assessment::pass_if_observed(
+                planned.count(),
+                |cases| cases.format_with_noun("case"),
+                "there are no cases",
+            ),
             [first, rest @ ..] if rest.len() >= EXAMPLES_MAX => Assessment::untested(format!(
                 "{first} and {} more cases had no run; raise the budget",
                 rest.len()
             )),
             names => Assessment::untested(format!("{} had no run; raise the budget", listed(names))),
         };
-        BuiltIn::Cases.property(assessment.required())
+        BuiltInProperty::Cases.property(assessment.fail_if_untested())
     }
 
     fn describe_runs(&self, runs: u64, planned: u64) -> String {
@@ -328,22 +334,22 @@ impl<'p> Tally<'p> {
         // One case may test what another case of the same system leaves out.
         let mut by_system: BTreeMap<&str, Vec<Property>> = BTreeMap::new();
         for case in &self.cases {
-            add_up(by_system.entry(system_of(&case.flags)).or_default(), &case.properties);
+            merge_repeated_properties(by_system.entry(system_of(&case.flags)).or_default(), &case.properties);
         }
         let of_cases = coverage
             .iter()
-            .filter(|one| BuiltIn::Cases.is(one) || BuiltIn::Faults.is(one));
+            .filter(|one| BuiltInProperty::Cases.matches(one) || BuiltInProperty::Faults.matches(one));
         describe_untested(by_system.values().flatten().chain(of_cases), "")
     }
 
     /// Returns the failures of this campaign and of the baseline: new, known, accepted, and gone ones, in this order.
     /// No failure is gone while runs are missing.
-    fn compare(&mut self, comparison: &Comparison<'_>, is_unfinished: bool) -> Vec<TrackedFailure> {
+    fn compare_with_baseline(&mut self, comparison: &Comparison<'_>, is_unfinished: bool) -> Vec<TrackedFailure> {
         let mut failures = std::mem::take(&mut self.failures);
         if let Some(baseline) = comparison.baseline {
             for before in &baseline.failures {
                 let system = current_system(&before.system, &baseline.cases, &self.cases);
-                carry_over(&mut failures, before, system, is_unfinished);
+                carry_over_baseline_failure(&mut failures, before, system, is_unfinished);
             }
         }
         for TrackedFailure { failure, .. } in failures.values_mut().filter(|seen| seen.failure.runs > 0) {
@@ -351,7 +357,7 @@ impl<'p> Tally<'p> {
                 .plan
                 .accepted
                 .iter()
-                .filter(|accepted| accepts(accepted, failure, &self.cases));
+                .filter(|accepted| matches_accepted_entry(accepted, failure, &self.cases));
             // If several match, the one that lasts longest; days in ISO 8601 sort as text.
             let accepted = matching.max_by(|one, other| one.until.cmp(&other.until)).cloned();
             if accepted
@@ -369,14 +375,17 @@ impl<'p> Tally<'p> {
             .filter(is_accepted)
             .map(|(key, _)| key.clone())
             .collect();
-        let symptoms = symptoms(&failures);
+        let symptoms = secondary_failures(&failures);
         for (key, seen) in failures.iter_mut().filter(|(_, seen)| seen.failure.runs > 0) {
             let mut clearer = seen.clearer.iter().map(|id| (key.0.clone(), id.clone()));
             let only_follows = !seen.is_clearest && clearer.all(|clearer| !accepted.contains(&clearer));
             // A baseline that has only stale reads, for example, does not explain a loss of data.
             let is_new_loss = comparison.only_new
                 && is_lost_write(&key.1)
-                && !seen.clearer.iter().any(|id| is_lost_write(id) || names_invariant(id));
+                && !seen
+                    .clearer
+                    .iter()
+                    .any(|id| is_lost_write(id) || is_invariant_failure(id));
 
             // A failure that was listed on its own before stays so, whatever it occurs with.
             let may_follow = match seen.failure.status {
@@ -401,7 +410,7 @@ impl<'p> Tally<'p> {
 
 /// Marks the recurrences of a baseline's failure on `system` as known. If there are none, the failure is added without
 /// runs, so that it is not new when it returns.
-fn carry_over(
+fn carry_over_baseline_failure(
     failures: &mut BTreeMap<FailureKey, TrackedFailure>,
     before: &SeenFailure,
     system: &str,
@@ -446,7 +455,7 @@ fn carry_over(
 
 /// Returns the failures that are symptoms of a clearer one although they occurred alone in some run: failures linked by
 /// runs with several of them are taken for one failure. A new failure is never taken for a symptom of a known one.
-fn symptoms(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<FailureKey> {
+fn secondary_failures(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<FailureKey> {
     let mut symptoms = BTreeSet::new();
     for status in [FailureStatus::New, FailureStatus::Known] {
         let is_open = |key: &FailureKey| {
@@ -468,7 +477,7 @@ fn symptoms(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeSet<Failure
                 let seen = &failures[*key];
                 (!seen.is_clearest, !seen.clearer.is_empty(), Reverse(seen.failure.runs))
             });
-            let is_own = |key: &FailureKey| names_invariant(&key.1) && failures[key].is_clearest;
+            let is_own = |key: &FailureKey| is_invariant_failure(&key.1) && failures[key].is_clearest;
             let others = group.iter().filter(|key| Some(*key) != clearest && !is_own(key));
             symptoms.extend(others.cloned());
         }

@@ -26,7 +26,7 @@ impl Totals {
         }
     }
 
-    pub(crate) fn tests(&self) -> u64 {
+    pub(crate) fn test_count(&self) -> u64 {
         self.tests
     }
 
@@ -92,7 +92,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_repetitions_make_up_for_missing_coverage() {
+    fn pass_outweighs_insufficient_coverage_only_among_repetitions() {
         let mut totals = Totals::default();
         for (added, expected) in [
             (InsufficientCoverage, [InsufficientCoverage; 2]),

@@ -11,7 +11,7 @@ const MARGIN_NS: u64 = 250_000_000;
 
 /// What the clients of a run have achieved.
 #[derive(Debug, Default)]
-pub(crate) struct Activity {
+pub(crate) struct ClientActivity {
     pub outages: WriteTimeline,
     /// Acknowledged writes that were followed by a kill, and then by a successful read.
     pub writes_read_after_kill: u64,
@@ -42,8 +42,8 @@ struct OpenOperation {
     writes_before_kill: u64,
 }
 
-impl Activity {
-    pub fn of(events: &[Event]) -> Self {
+impl ClientActivity {
+    pub fn from_events(events: &[Event]) -> Self {
         let mut activity = Self::default();
         events.iter().for_each(|event| activity.add(event));
         activity

@@ -21,7 +21,7 @@ use tribunal_proto::mvccpb::KeyValue;
 use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 
 use crate::support::nanos;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
 /// or down, and is left out.
@@ -114,7 +114,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Sends the same request to each member, and returns the responses of those that could be reached.
-    async fn serve(&mut self, service: &Service) -> BTreeMap<NodeId, Result<ServiceResponse, Failure>> {
+    async fn request_from_all(&mut self, service: &Service) -> BTreeMap<NodeId, Result<ServiceResponse, Failure>> {
         let within = self.within;
         let answers = self.clients.iter_mut().map(|(node, client)| async move {
             connect(client, *node, within).await?;
@@ -124,8 +124,8 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the newest revision and the last applied index of each member.
-    async fn statuses(&mut self) -> BTreeMap<NodeId, (i64, u64)> {
-        let answers = self.serve(&Service::Status(pb::StatusRequest {})).await;
+    async fn fetch_statuses(&mut self) -> BTreeMap<NodeId, (i64, u64)> {
+        let answers = self.request_from_all(&Service::Status(pb::StatusRequest {})).await;
         let read = |(node, answer)| match answer {
             Ok(ServiceResponse::Status(status)) => {
                 let revision = status.header.map_or(0, |header| header.revision);
@@ -137,8 +137,10 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the compacted revision of each member, and its hash of the keys from there up to `revision`.
-    async fn hashes(&mut self, revision: i64) -> BTreeMap<NodeId, (i64, u32)> {
-        let answers = self.serve(&Service::HashKv(pb::HashKvRequest { revision })).await;
+    async fn fetch_hashes(&mut self, revision: i64) -> BTreeMap<NodeId, (i64, u32)> {
+        let answers = self
+            .request_from_all(&Service::HashKv(pb::HashKvRequest { revision }))
+            .await;
         let mut hashes = BTreeMap::new();
         for (node, answer) in answers {
             match answer {
@@ -154,7 +156,7 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the contents of each member at a revision; 0 for the newest.
-    async fn contents(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
+    async fn fetch_contents(&mut self, revision: i64) -> BTreeMap<NodeId, MemberContents> {
         let everything = pb::RangeRequest {
             key: Bytes::from_static(b"\0"),
             range_end: Bytes::from_static(b"\0"),
@@ -183,7 +185,7 @@ impl<C: Client> Members<C> {
     async fn compare(&mut self, revision: i64) -> Option<ComparisonResult> {
         let mut hashes = BTreeMap::new();
         if self.has_hashes {
-            hashes = self.hashes(revision).await;
+            hashes = self.fetch_hashes(revision).await;
             if self.has_hashes && hashes.len() < 2 {
                 return None;
             }
@@ -191,7 +193,7 @@ impl<C: Client> Members<C> {
                 return Some(ComparisonResult::Same);
             }
         }
-        let mut held = self.contents(revision).await;
+        let mut held = self.fetch_contents(revision).await;
         for (node, held) in &mut held {
             held.compacted = hashes.get(node).map_or(0, |(compacted, _)| *compacted);
         }
@@ -207,7 +209,7 @@ impl<C: Client> Members<C> {
     /// Compares the members once, while clients work.
     async fn compare_once(&mut self, now: impl Fn() -> Duration, agreement: &mut Agreement) {
         let began = now();
-        let statuses = self.statuses().await;
+        let statuses = self.fetch_statuses().await;
         let Some(revision) = statuses
             .values()
             .map(|(revision, _)| *revision)
@@ -241,14 +243,14 @@ impl<C: Client> Members<C> {
         let is_over = || env.clock().monotonic().saturating_sub(began) > bound;
         let mut before = BTreeMap::new();
         loop {
-            let statuses = self.statuses().await;
+            let statuses = self.fetch_statuses().await;
             let is_one = statuses.values().map(|(_, applied)| applied).all_equal_value().is_ok();
             if is_one && statuses.len() == self.clients.len() && statuses == before {
                 let revisions = statuses.values().map(|(revision, _)| *revision);
                 let newest = revisions.clone().max().unwrap_or(0);
                 let is_one = revisions.clone().all(|revision| revision == newest);
                 let held = match is_one {
-                    false => Some(self.contents(0).await),
+                    false => Some(self.fetch_contents(0).await),
                     true => match self.compare(newest).await {
                         Some(ComparisonResult::CompactedDifferently(_)) | None if !is_over() => {
                             E::Runtime::sleep(LOOK).await;
@@ -325,14 +327,20 @@ impl Agreement {
             (true, 1) => " after all writes had stopped",
             (true, _) => ", the last after all writes had stopped",
         };
-        BuiltIn::MembersAgree.property(match (&self.difference, &self.trouble) {
+        BuiltInProperty::MembersAgree.property(match (&self.difference, &self.trouble) {
             (Some(difference), _) => Assessment::violated(difference.sentence()),
             (None, _) if nodes < 2 => Assessment::untested("there is only one member"),
             (None, Some(trouble)) => Assessment::undecided(trouble),
             (None, None) if self.compared > 0 && self.revision <= 1 => Assessment::untested("the members have no data"),
-            (None, None) => Assessment::unrefuted(
+            (None, None) => Assessment::pass_if_observed(
                 self.compared,
-                |times| format!("{}{when} (revision {})", times.of("comparison"), self.revision),
+                |times| {
+                    format!(
+                        "{}{when} (revision {})",
+                        times.format_with_noun("comparison"),
+                        self.revision
+                    )
+                },
                 "no two members could be compared",
             ),
         })

@@ -18,7 +18,7 @@ use crate::checks::coverage::fault_name;
 use crate::checks::liveness::{describe_stall, make_inconclusive};
 use crate::checks::load::MachineLoad;
 use crate::support::nanos;
-use crate::verdict::{Assessment, BuiltIn, measurement};
+use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
 
 /// Shortest outage that is recorded. It limits their number to ten a second.
 const OUTAGE_MIN: Duration = Duration::from_millis(100);
@@ -70,7 +70,7 @@ impl WriteTimeline {
         match event {
             Event::Phase(event) => {
                 self.end_outage();
-                self.current = (event.phase == Phase::Safety).then(|| Outage::at(now));
+                self.current = (event.phase == Phase::Safety).then(|| Outage::starting_at(now));
             }
             Event::Invoke(invocation) => {
                 if !BLOCKING_READS.contains(&invocation.function.as_str()) {
@@ -101,7 +101,7 @@ impl WriteTimeline {
                     outage.is_noticed |=
                         has_waited(outage.span_ns.start) && self.open.values().any(|(ns, _)| has_waited(*ns));
                     self.end_outage();
-                    self.current = Some(Outage::at(now));
+                    self.current = Some(Outage::starting_at(now));
                 }
             }
             Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
@@ -117,23 +117,23 @@ impl WriteTimeline {
     }
 
     fn end_outage(&mut self) {
-        let is_recorded = |outage: &Outage| outage.is_noticed && length(&outage.span_ns) >= OUTAGE_MIN;
+        let is_recorded = |outage: &Outage| outage.is_noticed && span_duration(&outage.span_ns) >= OUTAGE_MIN;
         self.outages.extend(self.current.take().filter(is_recorded));
     }
 
     /// Returns the measurement of the longest outage, unless no write was ever acknowledged.
     pub fn longest_outage(&self, faults: &[FaultSummary]) -> Option<Property> {
         self.first_write_ns?;
-        let detail = match self.outages.iter().max_by_key(|outage| length(&outage.span_ns)) {
-            Some(outage) => describe(&outage.span_ns, faults),
+        let detail = match self.outages.iter().max_by_key(|outage| span_duration(&outage.span_ns)) {
+            Some(outage) => describe_outage(&outage.span_ns, faults),
             None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
         };
-        Some(measurement("longest-outage", "Longest outage", detail))
+        Some(measurement_property("longest-outage", "Longest outage", detail))
     }
 }
 
 impl Outage {
-    fn at(time_ns: u64) -> Self {
+    fn starting_at(time_ns: u64) -> Self {
         Self {
             span_ns: time_ns..time_ns,
             is_noticed: false,
@@ -156,7 +156,7 @@ pub(crate) fn is_write(function: &str, input: &Value) -> bool {
     }
 }
 
-fn length(span_ns: &Range<u64>) -> Duration {
+fn span_duration(span_ns: &Range<u64>) -> Duration {
     Duration::from_nanos(span_ns.end.saturating_sub(span_ns.start))
 }
 
@@ -164,16 +164,16 @@ fn overlap(one: &Range<u64>, other: &Range<u64>) -> Range<u64> {
     one.start.max(other.start)..one.end.min(other.end)
 }
 
-fn span_of(fault: &FaultSummary) -> Range<u64> {
+fn fault_span_ns(fault: &FaultSummary) -> Range<u64> {
     fault.start_ns..fault.stop_ns.unwrap_or(u64::MAX)
 }
 
 /// Describes an outage, with the fault under which it began, or else the last one before it. Later faults only hit a
 /// cluster that was already down.
-fn describe(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
+fn describe_outage(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
     let onset_ns = span_ns.start..span_ns.end.min(span_ns.start.saturating_add(nanos(ONSET) + 1));
-    let is_active = |fault: &FaultSummary| !overlap(&onset_ns, &span_of(fault)).is_empty();
-    let was_injected = |fault: &FaultSummary| fault.effective || length(&span_of(fault)) >= OUTAGE_MIN;
+    let is_active = |fault: &FaultSummary| !overlap(&onset_ns, &fault_span_ns(fault)).is_empty();
+    let was_injected = |fault: &FaultSummary| fault.effective || span_duration(&fault_span_ns(fault)) >= OUTAGE_MIN;
     let earlier = faults
         .iter()
         .filter(|fault| fault.start_ns < onset_ns.end && was_injected(fault));
@@ -185,7 +185,7 @@ fn describe(span_ns: &Range<u64>, faults: &[FaultSummary]) -> String {
             format!("{when} {} {}", fault_name(fault), fault.nodes.iter().join(" "))
         }
     };
-    let seconds = length(span_ns).as_secs_f64();
+    let seconds = span_duration(span_ns).as_secs_f64();
     let from = moment(span_ns.start);
     format!("no write was acknowledged for {seconds:.1} s, beginning at {from} {cause}")
 }
@@ -204,17 +204,17 @@ impl AvailabilityCheck<'_> {
     /// Returns the property itself, and the one that says whether a fault was long enough to test it.
     pub fn properties(&self, writes: &WriteTimeline) -> [Property; 2] {
         let limit = humantime::format_duration(self.limit);
-        let periods = self.periods();
+        let periods = self.minority_fault_periods();
         let outages = writes.outages.iter().cartesian_product(&periods);
         let outages = outages.map(|(outage, period)| overlap(&outage.span_ns, period));
-        let too_long = outages.filter(|span_ns| length(span_ns) > self.limit);
+        let too_long = outages.filter(|span_ns| span_duration(span_ns) > self.limit);
         // An outage that the machine cannot explain decides, however short it is.
-        let explained = too_long.map(|span_ns| (self.explanation(&span_ns), span_ns));
-        let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), length(span_ns)));
+        let explained = too_long.map(|span_ns| (self.overload_explanation(&span_ns), span_ns));
+        let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), span_duration(span_ns)));
 
         // A store that recovers only when the fault ends would pass any shorter fault.
         let is_test = |fault: &&FaultSummary| {
-            let lasts = |period| length(&overlap(&span_of(fault), period)) > self.limit;
+            let lasts = |period| span_duration(&overlap(&fault_span_ns(fault), period)) > self.limit;
             fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
         };
         let tests = self.faults.iter().filter(is_test).count();
@@ -223,44 +223,58 @@ impl AvailabilityCheck<'_> {
             _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
         };
 
-        let mut available = BuiltIn::MaxOutage.property(match &worst {
-            None => Assessment::unrefuted(
+        let mut available = BuiltInProperty::MaxOutage.property(match &worst {
+            None => Assessment::pass_if_observed(
                 tests,
-                |faults| format!("no outage under {} lasted longer than {limit}", faults.of("such fault")),
+                |faults| {
+                    format!(
+                        "no outage under {} lasted longer than {limit}",
+                        faults.format_with_noun("such fault")
+                    )
+                },
                 &reason,
             ),
-            Some((_, span_ns)) => {
-                Assessment::violated(format!("{} (the limit is {limit})", describe(span_ns, self.faults)))
-            }
+            Some((_, span_ns)) => Assessment::violated(format!(
+                "{} (the limit is {limit})",
+                describe_outage(span_ns, self.faults)
+            )),
         });
         if let Some((Some(explanation), _)) = worst {
             make_inconclusive(&mut available, &explanation, "--max-outage");
         }
 
-        let exercised = Assessment::unrefuted(
+        let exercised = Assessment::pass_if_observed(
             tests,
-            |faults| format!("{} on a minority lasted longer than {limit}", faults.of("fault")),
+            |faults| {
+                format!(
+                    "{} on a minority lasted longer than {limit}",
+                    faults.format_with_noun("fault")
+                )
+            },
             reason,
         );
-        [available, BuiltIn::MinorityFault.property(exercised.required())]
+        [
+            available,
+            BuiltInProperty::MinorityFault.property(exercised.fail_if_untested()),
+        ]
     }
 
     /// Returns the property that writes succeed within the limit although every link is slow.
-    pub fn on_slow_links(&self, writes: &WriteTimeline) -> Property {
+    pub fn slow_links_property(&self, writes: &WriteTimeline) -> Property {
         let limit = humantime::format_duration(self.limit);
         let longest = writes
             .outages
             .iter()
             .map(|outage| &outage.span_ns)
-            .max_by_key(|span_ns| length(span_ns));
-        let Some(span_ns) = longest.filter(|span_ns| length(span_ns) > self.limit) else {
-            let is_test = |fault: &&FaultSummary| fault.effective && length(&span_of(fault)) > self.limit;
-            return BuiltIn::SlowLinks.property(Assessment::unrefuted(
+            .max_by_key(|span_ns| span_duration(span_ns));
+        let Some(span_ns) = longest.filter(|span_ns| span_duration(span_ns) > self.limit) else {
+            let is_test = |fault: &&FaultSummary| fault.effective && span_duration(&fault_span_ns(fault)) > self.limit;
+            return BuiltInProperty::SlowLinks.property(Assessment::pass_if_observed(
                 self.faults.iter().filter(is_test).count(),
                 |nodes| {
                     format!(
                         "no outage lasted longer than {limit} while {} had slow links",
-                        nodes.of("node")
+                        nodes.format_with_noun("node")
                     )
                 },
                 format!("no link was slow for longer than {limit}; raise --time-limit"),
@@ -269,24 +283,24 @@ impl AvailabilityCheck<'_> {
 
         let sentence = format!(
             "{} (the bandwidth explains up to {limit})",
-            describe(span_ns, self.faults)
+            describe_outage(span_ns, self.faults)
         );
-        let mut property = BuiltIn::SlowLinks.property(Assessment::violated(sentence));
-        if let Some(explanation) = self.explanation(span_ns) {
+        let mut property = BuiltInProperty::SlowLinks.property(Assessment::violated(sentence));
+        if let Some(explanation) = self.overload_explanation(span_ns) {
             make_inconclusive(&mut property, &explanation, "--bandwidth");
         }
         property
     }
 
-    fn explanation(&self, span_ns: &Range<u64>) -> Option<String> {
+    fn overload_explanation(&self, span_ns: &Range<u64>) -> Option<String> {
         let stall = self.load.longest_stall(span_ns).unwrap_or_default();
-        let stall = (length(span_ns) <= self.limit + stall).then(|| describe_stall(stall));
-        stall.or_else(|| self.load.starvation(span_ns))
+        let stall = (span_duration(span_ns) <= self.limit + stall).then(|| describe_stall(stall));
+        stall.or_else(|| self.load.describe_cpu_starvation(span_ns))
     }
 
     /// Returns the periods in which only a minority is faulty. Each new fault begins a new period, because it may hit
     /// the leader that was just elected. A node that was killed is faulty until it is ready again.
-    fn periods(&self) -> Vec<Range<u64>> {
+    fn minority_fault_periods(&self) -> Vec<Range<u64>> {
         let mut active: BTreeMap<u32, (FaultKind, &[NodeId])> = BTreeMap::new();
         let mut down = BTreeSet::new();
         let mut periods = Vec::new();
@@ -338,7 +352,7 @@ mod tests {
     use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Select, Seq};
 
     use super::*;
-    use crate::checks::activity::Activity;
+    use crate::checks::activity::ClientActivity;
     use crate::checks::load::tests::{SECOND, busy_machine};
 
     /// Returns 20 seconds of a history. Each second has a read that succeeds, and a write that succeeds outside `outage`.
@@ -397,22 +411,24 @@ mod tests {
             faults: &tribunal_reports::fault_summaries(events, 30 * SECOND),
             load,
         };
-        check.properties(&Activity::of(events).outages)
+        check.properties(&ClientActivity::from_events(events).outages)
     }
 
     #[test]
-    fn slow_links_excuse_no_outage_beyond_the_bound() {
-        BuiltIn::SlowLinks.assert_both_sides([(3..6, 0..15), (3..9, 0..15), (3..6, 0..3)].map(|(outage, slow)| {
-            let events = history(outage, &[(slow, 3)]);
-            let check = AvailabilityCheck {
-                limit: Duration::from_secs(4),
-                members: 3,
-                events: &events,
-                faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
-                load: &MachineLoad::default(),
-            };
-            check.on_slow_links(&Activity::of(&events).outages)
-        }));
+    fn outage_beyond_limit_fails_even_on_slow_links() {
+        BuiltInProperty::SlowLinks.assert_expected_outcomes([(3..6, 0..15), (3..9, 0..15), (3..6, 0..3)].map(
+            |(outage, slow)| {
+                let events = history(outage, &[(slow, 3)]);
+                let check = AvailabilityCheck {
+                    limit: Duration::from_secs(4),
+                    members: 3,
+                    events: &events,
+                    faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
+                    load: &MachineLoad::default(),
+                };
+                check.slow_links_property(&ClientActivity::from_events(&events).outages)
+            },
+        ));
     }
 
     #[test]
@@ -446,7 +462,7 @@ mod tests {
         let longest = |outage| {
             let events = history(outage, &[(2..4, 2), (6..9, 1)]);
             let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
-            Activity::of(&events)
+            ClientActivity::from_events(&events)
                 .outages
                 .longest_outage(&faults)
                 .map(|property| property.detail)
@@ -472,7 +488,7 @@ mod tests {
     }
 
     #[test]
-    fn outage_counts_while_its_operations_are_still_waiting() {
+    fn outage_includes_time_with_pending_operations() {
         let idle = MachineLoad::default();
         let [served, exercised] = properties(&history(0..0, &[(2..10, 1)]), &idle);
         let [untested, too_short] = properties(&history(0..0, &[(2..3, 1)]), &idle);
@@ -488,7 +504,7 @@ mod tests {
         });
         let [hung, _] = properties(&events, &idle);
         assert!(hung.detail.contains("for 7.0 s"), "{hung:?}");
-        BuiltIn::MaxOutage.assert_both_sides([served, hung, untested]);
-        BuiltIn::MinorityFault.assert_both_sides([exercised, too_short]);
+        BuiltInProperty::MaxOutage.assert_expected_outcomes([served, hung, untested]);
+        BuiltInProperty::MinorityFault.assert_expected_outcomes([exercised, too_short]);
     }
 }

@@ -14,7 +14,7 @@ use tribunal_maelstrom::ErrorCode;
 
 use super::exercised::ATTEMPTS_MIN;
 use crate::config::{Check, CheckResult, History};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The check that each decided condition agrees with the key's value.
 pub(super) struct ConditionCheck;
@@ -31,7 +31,7 @@ struct PossibleValues<'a> {
 }
 
 impl<'a> PossibleValues<'a> {
-    fn begin(&mut self, operation: &'a Operation) {
+    fn record_invocation(&mut self, operation: &'a Operation) {
         if operation.ending != Ending::Fail {
             self.open.values_mut().for_each(|met| met.push(Some(operation)));
         }
@@ -48,7 +48,7 @@ impl<'a> PossibleValues<'a> {
     }
 
     /// Returns the writes that a conditional request may have met.
-    fn complete(&mut self, operation: &Operation) -> Option<Vec<Option<&'a Operation>>> {
+    fn record_completion(&mut self, operation: &Operation) -> Option<Vec<Option<&'a Operation>>> {
         if operation.ending == Ending::Ok {
             self.is_written = true;
             self.writes
@@ -58,7 +58,7 @@ impl<'a> PossibleValues<'a> {
     }
 }
 
-fn value_of(write: Option<&Operation>) -> &Value {
+fn written_value(write: Option<&Operation>) -> &Value {
     write.and_then(|write| write.input.get("value")).unwrap_or(&Value::Null)
 }
 
@@ -69,10 +69,10 @@ fn is_rejected_by_condition(operation: &Operation) -> bool {
 }
 
 /// Describes what is wrong with the result of a conditional request that met one of these writes.
-fn contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<String> {
+fn describe_contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<String> {
     let key = operation.input.get("key")?;
     let expected = operation.input.get("expect")?;
-    let mut values = met.iter().map(|write| value_of(*write));
+    let mut values = met.iter().map(|write| written_value(*write));
     let state = if expected.is_null() {
         "was absent".to_owned()
     } else {
@@ -97,11 +97,11 @@ fn contradiction(operation: &Operation, met: &[Option<&Operation>]) -> Option<St
 
 impl Check for ConditionCheck {
     fn name(&self) -> &str {
-        BuiltIn::Conditions.id()
+        BuiltInProperty::Conditions.id()
     }
 
     fn about(&self) -> &str {
-        BuiltIn::Conditions.title()
+        BuiltInProperty::Conditions.title()
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
@@ -121,35 +121,35 @@ impl Check for ConditionCheck {
         for (seq, operation) in BTreeMap::from_iter(moments) {
             let key = keys.entry(operation.input.get("key")).or_default();
             if seq == operation.invoked {
-                key.begin(operation);
-            } else if let Some(met) = key.complete(operation) {
+                key.record_invocation(operation);
+            } else if let Some(met) = key.record_completion(operation) {
                 checked += 1;
-                if let Some(sentence) = contradiction(operation, &met) {
+                if let Some(sentence) = describe_contradiction(operation, &met) {
                     return CheckResult::violation(sentence, met.into_iter().flatten().chain([operation]));
                 }
             }
         }
 
-        let assessment = Assessment::unrefuted(
+        let assessment = Assessment::pass_if_observed(
             checked,
             |count| {
                 format!(
                     "no rejection of a true condition in {}",
-                    count.of("conditional request")
+                    count.format_with_noun("conditional request")
                 )
             },
             "no conditional request was sent",
         );
-        BuiltIn::Conditions.property(assessment).into()
+        BuiltInProperty::Conditions.property(assessment).into()
     }
 }
 
 /// The witness that swaps and creates were tested. Both are recorded as `cas`, so its count says nothing about either.
-pub(super) struct SwapCheck;
+pub(super) struct CasCoverageCheck;
 
-impl Check for SwapCheck {
+impl Check for CasCoverageCheck {
     fn name(&self) -> &str {
-        BuiltIn::Swaps.id()
+        BuiltInProperty::Swaps.id()
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
@@ -158,15 +158,17 @@ impl Check for SwapCheck {
         let creates = history.operations().iter().filter(is_create).count();
         if creates as u64 >= ATTEMPTS_MIN && !history.successful("cas").any(|cas| is_create(&cas)) {
             let reason = "no write with If-None-Match succeeded, so creates were not tested";
-            return BuiltIn::Swaps.property(Assessment::untested(reason).required()).into();
+            return BuiltInProperty::Swaps
+                .property(Assessment::untested(reason).fail_if_untested())
+                .into();
         }
 
-        let assessment = Assessment::unrefuted(
+        let assessment = Assessment::pass_if_observed(
             history.successful("cas").filter(is_swap).count(),
-            |count| format!("{} succeeded", count.of("swap")),
+            |count| format!("{} succeeded", count.format_with_noun("swap")),
             "no write with If-Match succeeded, so swaps were not tested",
         );
-        BuiltIn::Swaps.property(assessment.required()).into()
+        BuiltInProperty::Swaps.property(assessment.fail_if_untested()).into()
     }
 }
 
@@ -221,17 +223,18 @@ mod tests {
     }
 
     #[test]
-    fn conditions_and_swaps_need_witnesses() {
+    fn condition_and_cas_checks_pass_only_if_exercised() {
         let swapped = [WRITE_1[0], WRITE_1[1], SWAP, r#"2 ok {"swapped":true}"#];
         let created = [CREATE, r#"2 ok {"swapped":true}"#];
         let cases = [&swapped[..], &[CREATE, "2 fail 22"], &WRITE_1];
-        BuiltIn::Conditions.assert_both_sides(cases.map(|lines| result_of(&ConditionCheck, lines).property));
+        BuiltInProperty::Conditions
+            .assert_expected_outcomes(cases.map(|lines| result_of(&ConditionCheck, lines).property));
 
-        let cases = [&swapped[..], &created].map(|lines| result_of(&SwapCheck, lines).property);
+        let cases = [&swapped[..], &created].map(|lines| result_of(&CasCoverageCheck, lines).property);
         assert_eq!(cases[1].verdict, Outcome::Fail);
-        BuiltIn::Swaps.assert_both_sides(cases);
+        BuiltInProperty::Swaps.assert_expected_outcomes(cases);
 
         let never_creates = [&swapped[..], &[CREATE, "2 fail 30"].repeat(ATTEMPTS_MIN as usize)].concat();
-        assert_eq!(result_of(&SwapCheck, &never_creates).outcome(), Outcome::Fail);
+        assert_eq!(result_of(&CasCoverageCheck, &never_creates).outcome(), Outcome::Fail);
     }
 }

@@ -12,13 +12,13 @@ use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, Property, Schedule, Select, Step};
 
-use super::activity::Activity;
+use super::activity::ClientActivity;
 use super::observations::Measurements;
 use crate::config::capabilities::{DiskModel, Leadership};
-use crate::config::spec::{FaultRequest, OptionalRequest, RunSpec};
+use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
 use crate::verdict::untested::describe_untested;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Largest number of untested faults that a headline names one by one. It covers the default faults.
 const NAMED_MAX: usize = 6;
@@ -28,7 +28,7 @@ const SILENCE_MIN: Duration = Duration::from_millis(100);
 
 /// The reason why a fault never took effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum FaultMiss {
+enum UntestedFaultReason {
     /// The cluster has too few nodes for it.
     NotApplicable,
     NoEffect,
@@ -46,25 +46,29 @@ pub(crate) fn fault_name(fault: &FaultSummary) -> &str {
 }
 
 /// A run's description, and the events of it that decide its coverage.
-pub(crate) struct CoverageAccount<'a> {
+pub(crate) struct RunCoverage<'a> {
     pub spec: &'a RunSpec,
     pub schedule: &'a Schedule,
     pub faults: &'a [FaultSummary],
     /// The kinds of the schedule that had no turn.
     pub not_tried: &'a [FaultKind],
     pub leaders: &'a [LeaderSpan],
-    pub activity: &'a Activity,
+    pub activity: &'a ClientActivity,
     pub measured: &'a Measurements,
 }
 
-impl CoverageAccount<'_> {
+impl RunCoverage<'_> {
     /// Returns the properties for the machine, the faults and the leader.
     pub fn properties(&self) -> Vec<Property> {
-        let mut properties = unavailable(self.spec);
+        let mut properties = unavailable_feature_properties(self.spec);
         properties.extend(
-            [self.requested_faults(), self.leader_change(), self.power_failure()]
-                .into_iter()
-                .flatten(),
+            [
+                self.requested_faults_property(),
+                self.leader_change_property(),
+                self.power_failure_property(),
+            ]
+            .into_iter()
+            .flatten(),
         );
         properties
     }
@@ -73,7 +77,7 @@ impl CoverageAccount<'_> {
     /// and everything that was not tested.
     pub fn summary(&self, properties: &[Property]) -> String {
         let effective = self.faults.iter().filter(|fault| fault.effective).count();
-        let changes = match self.leader_changes() {
+        let changes = match self.leader_change_count() {
             0 => String::new(),
             changes => format!(" and {}", counted(changes, "leader change")),
         };
@@ -108,88 +112,96 @@ impl CoverageAccount<'_> {
     }
 
     /// Returns the requests that never took effect.
-    fn missed_requests(&self) -> impl Iterator<Item = &FaultRequest> {
+    fn unmet_fault_requests(&self) -> impl Iterator<Item = &FaultRequest> {
         let requests = self.spec.requested.faults.iter();
         requests.filter(|request| !self.has_taken_effect(request))
     }
 
     /// Returns the names of all faults and requests that never took effect, each with the reason.
-    fn untested_faults(&self) -> BTreeMap<&str, FaultMiss> {
-        let applicable = crate::config::nemesis::schedule::plan(self.spec).applicable();
+    fn untested_faults(&self) -> BTreeMap<&str, UntestedFaultReason> {
+        let applicable = crate::config::nemesis::schedule::nemesis_plan(self.spec).applicable();
         let mut untested = BTreeMap::new();
         untested.extend(
             self.spec
                 .nemesis
                 .custom
                 .iter()
-                .map(|name| (name.as_str(), FaultMiss::NoTurn)),
+                .map(|name| (name.as_str(), UntestedFaultReason::NoTurn)),
         );
         for kind in self.not_tried {
             let miss = match applicable.contains(kind) {
-                true => FaultMiss::NoTurn,
-                false => FaultMiss::NotApplicable,
+                true => UntestedFaultReason::NoTurn,
+                false => UntestedFaultReason::NotApplicable,
             };
             untested.insert(kind.name(), miss);
         }
         for missing in &self.spec.unavailable {
-            if let OptionalRequest::Fault(kind) = missing.request {
-                untested.insert(kind.name(), FaultMiss::Unavailable);
+            if let OptionalFeature::Fault(kind) = missing.request {
+                untested.insert(kind.name(), UntestedFaultReason::Unavailable);
             }
         }
-        untested.extend(self.faults.iter().map(|fault| (fault_name(fault), FaultMiss::NoEffect)));
+        untested.extend(
+            self.faults
+                .iter()
+                .map(|fault| (fault_name(fault), UntestedFaultReason::NoEffect)),
+        );
         for fault in self.faults.iter().filter(|fault| fault.effective) {
             untested.remove(fault_name(fault));
         }
-        for request in self.missed_requests() {
+        for request in self.unmet_fault_requests() {
             let miss = if self.faults.iter().any(|fault| request.includes(&fault.fault)) {
-                FaultMiss::NoEffect
+                UntestedFaultReason::NoEffect
             } else if !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable) {
-                FaultMiss::NotApplicable
+                UntestedFaultReason::NotApplicable
             } else {
-                FaultMiss::NoTurn
+                UntestedFaultReason::NoTurn
             };
             untested.insert(&request.name, miss);
         }
         untested
     }
 
-    fn requested_faults(&self) -> Option<Property> {
+    fn requested_faults_property(&self) -> Option<Property> {
         let mut untested = self.untested_faults();
         if untested.is_empty() {
             let effective = self.faults.iter().filter(|fault| fault.effective).count();
-            let all = Assessment::counted(effective, "no fault was left out".to_owned());
-            return (effective > 0).then(|| BuiltIn::Faults.property(all));
+            let all = Assessment::from_observation_count(effective, "no fault was left out".to_owned());
+            return (effective > 0).then(|| BuiltInProperty::Faults.property(all));
         }
         // The defaults would hide what the user has to change.
         let requested = self
-            .missed_requests()
+            .unmet_fault_requests()
             .map(|request| request.name.as_str())
             .collect_vec();
         untested.retain(|name, _| requested.is_empty() || requested.contains(name));
         let by_reason = untested.iter().map(|(name, miss)| (*miss, name)).sorted().collect_vec();
         let mut reasons = by_reason.chunk_by(|one, other| one.0 == other.0).map(|group| {
             let names = listed(group.iter().map(|(_, name)| name));
-            format!("{names} {}", self.explain(group[0].0))
+            format!("{names} {}", self.explain_untested_fault(group[0].0))
         });
-        Some(BuiltIn::Faults.property(Assessment::untested(reasons.join("; ")).required_if(!requested.is_empty())))
+        Some(
+            BuiltInProperty::Faults.property(
+                Assessment::untested(reasons.join("; ")).fail_if_required_and_untested(!requested.is_empty()),
+            ),
+        )
     }
 
-    fn explain(&self, miss: FaultMiss) -> String {
+    fn explain_untested_fault(&self, miss: UntestedFaultReason) -> String {
         match miss {
-            FaultMiss::NotApplicable => "cannot be injected into this cluster; raise --nodes".to_owned(),
-            FaultMiss::NoEffect => {
+            UntestedFaultReason::NotApplicable => "cannot be injected into this cluster; raise --nodes".to_owned(),
+            UntestedFaultReason::NoEffect => {
                 "had no effect; raise --time-limit, or see the reason among the faults of the report".to_owned()
             }
-            FaultMiss::NoTurn => "had no turn; raise --time-limit".to_owned(),
-            FaultMiss::Unavailable => {
+            UntestedFaultReason::NoTurn => "had no turn; raise --time-limit".to_owned(),
+            UntestedFaultReason::Unavailable => {
                 let mut unavailable = self.spec.unavailable.iter();
-                let example = unavailable.find(|missing| matches!(missing.request, OptionalRequest::Fault(_)));
+                let example = unavailable.find(|missing| matches!(missing.request, OptionalFeature::Fault(_)));
                 format!("cannot be injected here ({})", example.into_iter().join(""))
             }
         }
     }
 
-    fn leader_changes(&self) -> usize {
+    fn leader_change_count(&self) -> usize {
         // Without terms, a primary that restarts is seen as a new leader, but nothing was elected.
         let has_terms = self.spec.system.leadership == Leadership::Elected;
         let pairs = self.leaders.windows(2);
@@ -198,7 +210,7 @@ impl CoverageAccount<'_> {
 
     /// A change is required if a fault was long enough to depose a leader. A leader that only receives nothing may go
     /// on leading, since its followers still receive its heartbeats.
-    fn leader_change(&self) -> Option<Property> {
+    fn leader_change_property(&self) -> Option<Property> {
         let cluster = &self.spec.cluster;
         let is_deposing = |step: &Step| {
             let is_aimed = !matches!(step.fault.select(), Select::Nodes { .. });
@@ -230,20 +242,20 @@ impl CoverageAccount<'_> {
             }
             Leadership::Elected => (false, "no fault affected the leader for long enough"),
         };
-        let changed = Assessment::unrefuted(
-            self.leader_changes(),
-            |changes| format!("{} observed", changes.of("change")),
+        let changed = Assessment::pass_if_observed(
+            self.leader_change_count(),
+            |changes| format!("{} observed", changes.format_with_noun("change")),
             reason,
         );
-        Some(BuiltIn::LeaderChange.property(changed.required_if(is_required)))
+        Some(BuiltInProperty::LeaderChange.property(changed.fail_if_required_and_untested(is_required)))
     }
 
     /// A kill tests durability only if it loses unsynced writes, and there was an acknowledged write to lose.
-    fn power_failure(&self) -> Option<Property> {
+    fn power_failure_property(&self) -> Option<Property> {
         let is_kill =
             |fault: &&FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
         let kills = self.faults.iter().filter(is_kill).collect_vec();
-        let disk = self.spec.disk();
+        let disk = self.spec.disk_model();
         let kinds = &self.spec.nemesis.kinds;
         let is_planned = !kills.is_empty() || kinds.contains(&FaultKind::Kill);
         let mut killed = kills.iter().flat_map(|kill| &kill.nodes);
@@ -259,7 +271,7 @@ impl CoverageAccount<'_> {
             // No flag or file can make Tribunal kill a server that it only knows by its URL.
             _ if !self.spec.config.url.is_empty() => return None,
             // That has a property of its own.
-            _ if self.spec.lacks(OptionalRequest::VolatileDisk) => return None,
+            _ if self.spec.is_unavailable(OptionalFeature::VolatileDisk) => return None,
             _ if !is_planned => "no node was killed",
             DiskModel::Unknown => "unless your kill command also drops unsynced writes",
             DiskModel::Real => "unsynced writes survive a kill in the page cache; use --disk volatile to lose them",
@@ -291,12 +303,20 @@ impl CoverageAccount<'_> {
 
         // A log of messages is harmless, but only the user can tell it from a log of writes.
         let is_only_doubted = writes > 0 && outside.is_some_and(|path| may_be_a_log(path));
-        let tested = Assessment::unrefuted(
+        let tested = Assessment::pass_if_observed(
             if outside.is_none() { writes } else { 0 },
-            |writes| format!("a kill and a read followed {}", writes.of("acknowledged write")),
+            |writes| {
+                format!(
+                    "a kill and a read followed {}",
+                    writes.format_with_noun("acknowledged write")
+                )
+            },
             format!("power failures were not tested: {why}"),
         );
-        Some(BuiltIn::PowerFailure.property(tested.required_if(is_requested && !is_only_doubted)))
+        Some(
+            BuiltInProperty::PowerFailure
+                .property(tested.fail_if_required_and_untested(is_requested && !is_only_doubted)),
+        )
     }
 }
 
@@ -308,24 +328,27 @@ pub(crate) fn may_be_a_log(path: &Path) -> bool {
 }
 
 /// Returns the properties for the disk and the network that a run does without. They are known before it starts.
-pub(crate) fn unavailable(spec: &RunSpec) -> Vec<Property> {
+pub(crate) fn unavailable_feature_properties(spec: &RunSpec) -> Vec<Property> {
     let nemesis = &spec.nemesis;
     // Without kills, the two disks behave alike.
     let may_kill =
         nemesis.kinds.contains(&FaultKind::Kill) || !nemesis.custom.is_empty() || !nemesis.triggers.is_empty();
     let properties = spec.unavailable.iter().filter_map(|missing| match missing.request {
-        OptionalRequest::PrivateNetwork => {
-            Some(BuiltIn::PrivateNetwork.property(Assessment::untested(&missing.reason)))
+        OptionalFeature::PrivateNetwork => {
+            Some(BuiltInProperty::PrivateNetwork.property(Assessment::untested(&missing.reason)))
         }
-        OptionalRequest::VolatileDisk => {
+        OptionalFeature::VolatileDisk => {
             let detail = format!(
                 "the system file asks for a volatile disk, which is unavailable: {}",
                 missing.reason
             );
-            Some(BuiltIn::VolatileDisk.property(Assessment::untested(detail).required_if(may_kill)))
+            Some(
+                BuiltInProperty::VolatileDisk
+                    .property(Assessment::untested(detail).fail_if_required_and_untested(may_kill)),
+            )
         }
         // These are part of the properties for crash points and faults.
-        OptionalRequest::FileEvents | OptionalRequest::Fault(_) => None,
+        OptionalFeature::FileEvents | OptionalFeature::Fault(_) => None,
     });
     properties.collect()
 }

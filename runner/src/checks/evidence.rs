@@ -11,21 +11,21 @@ use tribunal_history::text::plural;
 use tribunal_history::{Evidence, Incarnation, NodeId, Property};
 
 use crate::support::grouped;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Id of the property that acknowledged writes were durable on a majority.
-pub const ACKNOWLEDGED: &str = BuiltIn::QuorumDurability.id();
+pub const ACKNOWLEDGED: &str = BuiltInProperty::QuorumDurability.id();
 
 /// Checks that each acknowledged write was committed before the acknowledgement and durable on a majority, by the
 /// evidence of the nodes and by the disks that they left. `dir` is the run directory; its nodes have ended.
 pub fn acknowledged(dir: &Path) -> Property {
-    BuiltIn::QuorumDurability.property(match read_folder(&dir.join("evidence")) {
+    BuiltInProperty::QuorumDurability.property(match read_folder(&dir.join("evidence")) {
         Err(why) => Assessment::undecided(format!("not checked: {why}")),
-        Ok(RunEvidence { lives, .. }) => assess(&prove(&lives, &read_disk_logs(&dir.join("nodes")))),
+        Ok(RunEvidence { lives, .. }) => assess_durability_proof(&prove(&lives, &read_disk_logs(&dir.join("nodes")))),
     })
 }
 
-fn assess(proof: &Proof) -> Assessment {
+fn assess_durability_proof(proof: &Proof) -> Assessment {
     let Proof {
         acknowledged,
         proved,
@@ -52,7 +52,7 @@ fn assess(proof: &Proof) -> Assessment {
     let detail = parts.join("; ");
     let is_proved = against.is_empty() && proved == acknowledged && on_disks.is_none_or(|held| held == *acknowledged);
     if is_proved {
-        Assessment::counted(*proved, detail)
+        Assessment::from_observation_count(*proved, detail)
     } else {
         Assessment::violated(detail)
     }
@@ -179,7 +179,7 @@ impl Files for DataDirectory {
     }
 
     fn read_on(&self, path: &str, offset: u64) -> impl AsRef<[u8]> {
-        let bytes = read(&self.0.join(path), offset, u64::MAX);
+        let bytes = read_file_range(&self.0.join(path), offset, u64::MAX);
         if bytes.iter().all(|byte| *byte == 0) {
             Vec::new()
         } else {
@@ -188,12 +188,12 @@ impl Files for DataDirectory {
     }
 
     fn read_at(&self, path: &str, offset: u64, length: usize) -> impl AsRef<[u8]> {
-        read(&self.0.join(path), offset, length as u64)
+        read_file_range(&self.0.join(path), offset, length as u64)
     }
 }
 
 /// Reads a part of a file. Returns nothing if it cannot be read, which the caller takes for the end of the log.
-fn read(path: &Path, offset: u64, length: u64) -> Vec<u8> {
+fn read_file_range(path: &Path, offset: u64, length: u64) -> Vec<u8> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|mut file| {
         file.seek(SeekFrom::Start(offset))?;
@@ -247,7 +247,7 @@ impl Snapshots {
             grouped(made),
             plural(purges, "log purge")
         );
-        BuiltIn::Snapshots.property(Assessment::counted(received, detail))
+        BuiltInProperty::Snapshots.property(Assessment::from_observation_count(received, detail))
     }
 }
 
@@ -289,22 +289,25 @@ mod tests {
             on_disks: Some(on_disks),
             against: Vec::new(),
         };
-        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(633, 633)));
+        let Property { verdict, detail, .. } =
+            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(633, 633)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(
             detail.starts_with("1,223 of 1,856 logged requests could not be shown"),
             "{detail}"
         );
-        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_855)));
+        let Property { verdict, detail, .. } =
+            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(1_856, 1_855)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(detail.contains("; 1 no longer on a majority"), "{detail}");
-        let Property { verdict, detail, .. } = BuiltIn::QuorumDurability.property(assess(&proof(1_856, 1_856)));
+        let Property { verdict, detail, .. } =
+            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(1_856, 1_856)));
         assert_eq!(verdict, Outcome::Pass);
         assert!(detail.starts_with("1,856 logged requests, each durable"), "{detail}");
     }
 
     #[test]
-    fn evidence_with_a_gap_or_of_another_run_proves_nothing() {
+    fn incomplete_or_mismatched_evidence_is_inconclusive() {
         let detail = |files: &[(&str, u16, u64)]| {
             let property = acknowledged(run(files).path());
             assert_eq!(property.verdict, Outcome::Unknown, "{}", property.detail);
@@ -364,13 +367,15 @@ mod tests {
 
     #[test]
     fn quorum_durability_needs_an_acknowledged_write() {
-        BuiltIn::QuorumDurability.assert_both_sides([(2, 2), (2, 1), (0, 0)].map(|(acknowledged, proved)| {
-            BuiltIn::QuorumDurability.property(assess(&Proof {
-                acknowledged,
-                proved,
-                on_disks: None,
-                against: Vec::new(),
-            }))
-        }));
+        BuiltInProperty::QuorumDurability.assert_expected_outcomes([(2, 2), (2, 1), (0, 0)].map(
+            |(acknowledged, proved)| {
+                BuiltInProperty::QuorumDurability.property(assess_durability_proof(&Proof {
+                    acknowledged,
+                    proved,
+                    on_disks: None,
+                    against: Vec::new(),
+                }))
+            },
+        ));
     }
 }

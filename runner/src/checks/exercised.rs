@@ -8,14 +8,14 @@ use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, 
 
 use crate::config::spec::RunSpec;
 use crate::support::{counted, grouped};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
 pub(super) const ATTEMPTS_MIN: u64 = 20;
 
 /// Adds the check that acknowledged writes are present at the end, if it applies. A lost write becomes the first finding
 /// unless another check has already called it that.
-pub(crate) fn add_durability(
+pub(crate) fn add_durability_check(
     specification: &str,
     events: &[Event],
     properties: &mut Vec<Property>,
@@ -36,7 +36,7 @@ pub(crate) fn add_durability(
 
 /// Returns a failed coverage property if one of the `checked` properties had nothing to apply to, or if one of the
 /// `functions` that the client claims to support never succeeded.
-pub(crate) fn property(
+pub(crate) fn unexercised_property(
     checked: &[Property],
     counts: &[FunctionCounts],
     functions: Option<&BTreeSet<String>>,
@@ -57,27 +57,27 @@ pub(crate) fn property(
             vacuous.detail.clone()
         }
     };
-    Some(BuiltIn::Exercised.property(Assessment::untested(detail).required()))
+    Some(BuiltInProperty::Exercised.property(Assessment::untested(detail).fail_if_untested()))
 }
 
 /// Returns a failed coverage property if the system file has a check that no run can apply.
-pub(crate) fn unreachable_check(spec: &RunSpec) -> Option<Property> {
+pub(crate) fn unreachable_check_property(spec: &RunSpec) -> Option<Property> {
     let name = spec.checks.extensions.unreachable_check()?;
     let reason = format!("the check {name} never runs, because the client supports none of its `workloads`");
-    Some(BuiltIn::Exercised.property(Assessment::untested(reason).required()))
+    Some(BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested()))
 }
 
 /// Points out a client of registers without `cas`, the only function that tests atomicity. A run of the other functions
 /// is still linearizable, so the verdict would not show the difference.
-pub(crate) fn missing_cas(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
+pub(crate) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
     let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`, or declare `register.cas`";
     (workload == "register" && !functions?.contains("cas"))
-        .then(|| BuiltIn::CompareAndSet.property(Assessment::untested(reason)))
+        .then(|| BuiltInProperty::CompareAndSet.property(Assessment::untested(reason)))
 }
 
 /// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
 /// values, as long as indeterminate dequeues can have taken them.
-pub(crate) fn queue_losses(specification: &str, events: &[Event]) -> Option<Property> {
+pub(crate) fn hidden_queue_loss_property(specification: &str, events: &[Event]) -> Option<Property> {
     if !durability::is_part_of(specification) {
         return None;
     }
@@ -92,7 +92,7 @@ pub(crate) fn queue_losses(specification: &str, events: &[Event]) -> Option<Prop
         .collect();
     let values = enqueues.iter().filter_map(|enqueue| enqueue.input.get("value"));
     let assessment = match values.filter(|value| !returned.contains(value)).count() {
-        0 => Assessment::unrefuted(
+        0 => Assessment::pass_if_observed(
             enqueues.len(),
             |values| format!("every acknowledged value came out of the queue ({values})"),
             "no value was enqueued",
@@ -104,7 +104,7 @@ pub(crate) fn queue_losses(specification: &str, events: &[Event]) -> Option<Prop
         )),
     };
     // The other eventually consistent workloads have no queue.
-    (!enqueues.is_empty()).then(|| BuiltIn::LostWrites.property(assessment.required()))
+    (!enqueues.is_empty()).then(|| BuiltInProperty::LostWrites.property(assessment.fail_if_untested()))
 }
 
 #[cfg(test)]
@@ -130,21 +130,21 @@ mod tests {
     }
 
     #[test]
-    fn a_queue_whose_losses_can_hide_behind_timeouts_is_not_tested() {
+    fn lost_write_check_is_untested_if_dequeue_timeouts_hide_loss() {
         let cases = ["1", "null"].map(|output| {
             let lines = [
                 operation(0, "enqueue", r#"{"value":1}"#, "ok", "null"),
                 operation(1, "dequeue", "null", "info", "null"),
                 operation(0, "dequeue", "null", "ok", output),
             ];
-            queue_losses("total-queue", &events(&lines.concat())).expect("a queue")
+            hidden_queue_loss_property("total-queue", &events(&lines.concat())).expect("a queue")
         });
         assert_eq!(cases[1].verdict, Outcome::Fail);
-        BuiltIn::LostWrites.assert_both_sides(cases);
+        BuiltInProperty::LostWrites.assert_expected_outcomes(cases);
     }
 
     #[test]
-    fn a_lost_write_is_not_contradicted_by_the_final_reads() {
+    fn final_reads_add_no_durability_pass_after_lost_write() {
         let phase = |name: &str| vec![format!(r#""type":"phase","phase":"{name}""#)];
         let lines = [
             operation(0, "write", r#"{"key":"k","value":1}"#, "ok", "null"),
@@ -156,7 +156,7 @@ mod tests {
         let lost = Finding::new("linearizable", AnomalyClass::LostWrite, "2 was lost.");
         for (mut findings, count) in [(vec![], 1), (vec![lost], 0)] {
             let mut properties = Vec::new();
-            add_durability("register", &events(&lines.concat()), &mut properties, &mut findings);
+            add_durability_check("register", &events(&lines.concat()), &mut properties, &mut findings);
             assert_eq!(properties.len(), count, "{properties:?}");
         }
     }
@@ -179,15 +179,15 @@ mod tests {
                 info: 0,
                 latency_us: None,
             };
-            properties.extend(property(&properties, &[counts], Some(&functions)));
+            properties.extend(unexercised_property(&properties, &[counts], Some(&functions)));
             assert_eq!(exit_code(outcome(&properties, false)), expected, "{properties:?}");
         }
     }
 
     #[test]
     fn register_without_cas_is_named_as_untested() {
-        let listing = |function: &str| missing_cas("register", Some(&[function.to_owned()].into()));
+        let listing = |function: &str| missing_cas_property("register", Some(&[function.to_owned()].into()));
         assert_eq!(listing("cas"), None);
-        BuiltIn::CompareAndSet.assert_both_sides([listing("write").expect("a gap")]);
+        BuiltInProperty::CompareAndSet.assert_expected_outcomes([listing("write").expect("a gap")]);
     }
 }

@@ -7,16 +7,16 @@ use tribunal_history::text::listed;
 use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase, Property};
 use tribunal_workload::progress_property;
 
-use super::observations::FollowerProbe;
-use crate::checks::load::{MachineLoad, percent};
+use super::observations::FollowerProbeResult;
+use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::observations::Observations;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Longest stall of Tribunal after which a check of timing still proves something.
 pub(crate) const STALL_MAX: Duration = Duration::from_secs(2);
 
 /// Returns the property that the nodes serve again within `bound` after the faults. `served` are those that did.
-pub(crate) fn recovery(
+pub(crate) fn recovery_property(
     bound: Duration,
     seen: &Observations,
     served: &[NodeId],
@@ -24,7 +24,7 @@ pub(crate) fn recovery(
     load: &MachineLoad,
 ) -> Property {
     let Some(progress) = &seen.progress else {
-        return BuiltIn::Recovery.property(Assessment::untested("the run ended before its liveness phase"));
+        return BuiltInProperty::Recovery.property(Assessment::untested("the run ended before its liveness phase"));
     };
 
     let Property { verdict, detail, .. } = progress_property(progress, bound);
@@ -40,44 +40,54 @@ pub(crate) fn recovery(
             slowest.as_secs_f64()
         );
         let title = "The cluster serves after the faults end";
-        return BuiltIn::Recovery.named(BuiltIn::Recovery.id(), title, Assessment::counted(served.len(), detail));
+        return BuiltInProperty::Recovery.property_with_name(
+            BuiltInProperty::Recovery.id(),
+            title,
+            Assessment::from_observation_count(served.len(), detail),
+        );
     }
-    let property = BuiltIn::Recovery.property(Assessment::adopted(verdict, served.len(), detail));
-    excuse_slow_machine(property, bound, seen, events, load)
+    let property = BuiltInProperty::Recovery.property(Assessment::from_external_verdict(verdict, served.len(), detail));
+    inconclusive_if_machine_slow(property, bound, seen, events, load)
 }
 
 /// Returns the property that the nodes to which no client was routed still work.
-pub(crate) fn followers(
+pub(crate) fn follower_liveness_property(
     bound: Duration,
-    probe: &FollowerProbe,
+    probe: &FollowerProbeResult,
     seen: &Observations,
     events: &[Event],
     load: &MachineLoad,
 ) -> Property {
     let assessment = match probe {
-        FollowerProbe::Bypassed { nodes } => Assessment::untested(format!(
+        FollowerProbeResult::Bypassed { nodes } => Assessment::untested(format!(
             "the clients of {} were served while their node was down; connect them only to {{client}}",
             listed(nodes)
         )),
-        FollowerProbe::Skipped { followers, reason } => {
+        FollowerProbeResult::Skipped { followers, reason } => {
             Assessment::untested(format!("{} served no request; {reason}", listed(followers)))
         }
-        FollowerProbe::Failed { paused, running } => Assessment::violated(format!(
+        FollowerProbeResult::Failed { paused, running } => Assessment::violated(format!(
             "with {} paused, {} did not complete a write and a read within {:.0} s",
             listed(paused),
             listed(running),
             bound.as_secs_f64()
         )),
-        FollowerProbe::Passed { followers } => Assessment::counted(
+        FollowerProbeResult::Passed { followers } => Assessment::from_observation_count(
             followers.len(),
             format!("a write succeeded while a majority needed {}", listed(followers)),
         ),
     };
-    excuse_slow_machine(BuiltIn::Followers.property(assessment), bound, seen, events, load)
+    inconclusive_if_machine_slow(
+        BuiltInProperty::Followers.property(assessment),
+        bound,
+        seen,
+        events,
+        load,
+    )
 }
 
 /// Makes a missed bound in the liveness phase inconclusive if the machine can explain it.
-fn excuse_slow_machine(
+fn inconclusive_if_machine_slow(
     mut property: Property,
     bound: Duration,
     seen: &Observations,
@@ -98,11 +108,14 @@ fn excuse_slow_machine(
     // Clients notice only a lack of CPU time. The recorder also waits for the disk, as the nodes do.
     let stall = load.longest_stall(&span_ns).unwrap_or(seen.stall_max);
     let stall = (stall > STALL_MAX.max(bound / 4)).then(|| describe_stall(stall));
-    let explanation = stall.or_else(|| load.starvation(&span_ns));
-    if let Some(explanation) = explanation.or_else(|| slow_start(events, bound)) {
+    let explanation = stall.or_else(|| load.describe_cpu_starvation(&span_ns));
+    if let Some(explanation) = explanation.or_else(|| describe_slow_start(events, bound)) {
         make_inconclusive(&mut property, &explanation, "--liveness-bound");
-    } else if let Some((_, share)) = load.most_starved(&span_ns).filter(|_| load.overload().is_some()) {
-        let share = percent(share);
+    } else if let Some((_, share)) = load
+        .most_cpu_starved_node(&span_ns)
+        .filter(|_| load.describe_overload().is_some())
+    {
+        let share = format_percent(share);
         property.detail +=
             &format!("; the machine was busy, but no node waited for a CPU more than {share} of that time");
     }
@@ -125,7 +138,7 @@ pub(crate) fn make_inconclusive(property: &mut Property, explanation: &str, flag
 }
 
 /// Describes a node that was restarted, and whose first start had already taken longer than `bound`.
-fn slow_start(events: &[Event], bound: Duration) -> Option<String> {
+fn describe_slow_start(events: &[Event], bound: Duration) -> Option<String> {
     let mut started_ns = BTreeMap::new();
     let mut first_starts = BTreeMap::new();
     events.iter().find_map(|event| {
@@ -186,7 +199,7 @@ mod tests {
             let time_ns = second * SECOND;
             Event::Phase(PhaseEvent { seq, time_ns, phase })
         });
-        recovery(
+        recovery_property(
             Duration::from_secs(10),
             &seen,
             &[],

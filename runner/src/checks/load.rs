@@ -38,12 +38,12 @@ struct LoadRecord {
     samples: Vec<LoadSample>,
     /// The periods in which Tribunal itself could not run; `None` if they were not measured.
     stalls_ns: Option<Vec<Range<u64>>>,
-    last: Option<Counters>,
+    last: Option<CpuWaitCounters>,
 }
 
 /// The kernel's counters at one time.
 #[derive(Debug)]
-struct Counters {
+struct CpuWaitCounters {
     time_ns: u64,
     pressure: Option<Duration>,
     waits: CpuWaits,
@@ -61,10 +61,10 @@ struct LoadSample {
 impl MachineLoad {
     /// Reads the machine's CPU pressure, and adds a sample for the time since the last call.
     pub fn sample(&self, time_ns: u64, waits: CpuWaits) {
-        self.add(time_ns, total_pressure(), waits);
+        self.add_sample(time_ns, total_pressure(), waits);
     }
 
-    pub fn add(&self, time_ns: u64, pressure: Option<Duration>, waits: CpuWaits) {
+    pub fn add_sample(&self, time_ns: u64, pressure: Option<Duration>, waits: CpuWaits) {
         let record = &mut *lock(&self.0);
         if let Some(last) = record.last.take().filter(|last| last.time_ns < time_ns) {
             let length = Duration::from_nanos(time_ns - last.time_ns);
@@ -80,7 +80,7 @@ impl MachineLoad {
                 nodes,
             });
         }
-        record.last = Some(Counters {
+        record.last = Some(CpuWaitCounters {
             time_ns,
             pressure,
             waits,
@@ -122,17 +122,17 @@ impl MachineLoad {
     }
 
     /// Returns the share of the whole run in which some task waited for a CPU, if the kernel reports it.
-    pub fn pressure(&self) -> Option<f64> {
+    pub fn cpu_pressure(&self) -> Option<f64> {
         self.mean(&(0..u64::MAX), |sample| sample.pressure)
     }
 
     /// Describes the overload of the machine over the whole run, if it was overloaded.
-    pub fn overload(&self) -> Option<String> {
-        self.pressure().and_then(describe_pressure)
+    pub fn describe_overload(&self) -> Option<String> {
+        self.cpu_pressure().and_then(describe_pressure)
     }
 
     /// Returns the node that waited most for a CPU in a period, with its share of that time.
-    pub fn most_starved(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
+    pub fn most_cpu_starved_node(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
         let mut nodes: Vec<NodeId> = lock(&self.0)
             .samples
             .iter()
@@ -150,10 +150,10 @@ impl MachineLoad {
 
     /// Describes the overload that can explain why the cluster made no progress in a period, if there was any. Any
     /// starved node counts, because the others may depend on it.
-    pub fn starvation(&self, span_ns: &Range<u64>) -> Option<String> {
-        match self.most_starved(span_ns) {
+    pub fn describe_cpu_starvation(&self, span_ns: &Range<u64>) -> Option<String> {
+        match self.most_cpu_starved_node(span_ns) {
             Some((node, share)) => (share >= STARVED_SHARE).then(|| {
-                let share = percent(share);
+                let share = format_percent(share);
                 format!("the machine was overloaded ({node} waited for a CPU {share} of that time)")
             }),
             // The nodes cannot be observed, but they or their clients may run on this machine.
@@ -163,10 +163,10 @@ impl MachineLoad {
 }
 
 fn describe_pressure(share: f64) -> Option<String> {
-    (share >= OVERLOADED_SHARE).then(|| format!("the machine was overloaded (CPU pressure {})", percent(share)))
+    (share >= OVERLOADED_SHARE).then(|| format!("the machine was overloaded (CPU pressure {})", format_percent(share)))
 }
 
-pub(crate) fn percent(share: f64) -> String {
+pub(crate) fn format_percent(share: f64) -> String {
     format!("{:.0}%", share * 100.0)
 }
 
@@ -195,18 +195,21 @@ pub(crate) mod tests {
             let threads = node_share
                 .into_iter()
                 .flat_map(|share| [7, 8].map(|id| ((NodeId(2), id), time.mul_f64(share))));
-            load.add(second * SECOND, Some(time), threads.collect());
+            load.add_sample(second * SECOND, Some(time), threads.collect());
         }
         load
     }
 
     #[test]
-    fn pressure_explains_a_slow_cluster_only_if_a_node_was_starved_or_cannot_be_observed() {
-        let explanation = |share| busy_machine(share).starvation(&(5 * SECOND..15 * SECOND));
+    fn cpu_pressure_excuses_only_starved_or_unmonitored_nodes() {
+        let explanation = |share| busy_machine(share).describe_cpu_starvation(&(5 * SECOND..15 * SECOND));
         assert_eq!(explanation(Some(0.3)), None);
         assert!(explanation(Some(0.8)).is_some_and(|text| text.contains("n2 waited for a CPU 80%")));
         assert!(explanation(None).is_some_and(|text| text.contains("CPU pressure 100%")));
-        assert_eq!(busy_machine(Some(0.8)).starvation(&(30 * SECOND..40 * SECOND)), None);
-        assert_eq!(MachineLoad::default().overload(), None);
+        assert_eq!(
+            busy_machine(Some(0.8)).describe_cpu_starvation(&(30 * SECOND..40 * SECOND)),
+            None
+        );
+        assert_eq!(MachineLoad::default().describe_overload(), None);
     }
 }

@@ -20,11 +20,11 @@ use tribunal_world_simulation::Audited;
 
 use crate::checks::agreement::{Agreement, MinimalRepro};
 use crate::checks::evidence::Snapshots;
-use crate::checks::load::{MachineLoad, percent};
+use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::support::counted;
 use crate::verdict::headline::EXIT_SEPARATOR;
-use crate::verdict::{Assessment, BuiltIn, harness_status};
+use crate::verdict::{Assessment, BuiltInProperty, harness_status};
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -98,7 +98,7 @@ pub(crate) struct Measurements {
     /// The properties that a backend or a built-in client has decided itself.
     pub properties: Vec<Property>,
     /// Present if clients are routed to the leader, and some nodes served none of them after the heal.
-    pub followers: Option<FollowerProbe>,
+    pub followers: Option<FollowerProbeResult>,
     /// The nodes that have created no file in their data directories.
     pub nodes_without_files: Vec<NodeId>,
     /// The files that nodes had open for writing, and that no power failure affects.
@@ -109,7 +109,7 @@ pub(crate) struct Measurements {
 
 /// The result of making a majority depend on each follower.
 #[derive(Debug)]
-pub(crate) enum FollowerProbe {
+pub(crate) enum FollowerProbeResult {
     /// Their clients found another node by themselves.
     Bypassed {
         nodes: Vec<NodeId>,
@@ -138,7 +138,7 @@ pub struct FaultyCode {
 
 /// Returns the property for an invariant of the protocol.
 #[cfg(feature = "bundled")]
-pub(super) fn invariant(judged: &Judged) -> Property {
+pub(super) fn invariant_property(judged: &Judged) -> Property {
     let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
         Outcome::Vacuous => "no relevant event occurred".to_owned(),
@@ -146,10 +146,10 @@ pub(super) fn invariant(judged: &Judged) -> Property {
         _ => format!("no violation in {times}"),
     };
     let title = format!("Protocol: {}", judged.title);
-    BuiltIn::ProtocolInvariant.named(
+    BuiltInProperty::ProtocolInvariant.property_with_name(
         judged.id,
         &title,
-        Assessment::adopted(judged.outcome, judged.judged, detail),
+        Assessment::from_external_verdict(judged.outcome, judged.judged, detail),
     )
 }
 
@@ -157,7 +157,7 @@ pub(super) fn invariant(judged: &Judged) -> Property {
 pub const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
 
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
-pub(super) fn final_reads(seen: &Observations, served: &[NodeId], is_required: bool) -> Property {
+pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_required: bool) -> Property {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
     let read: usize = reads.iter().map(|node| node.read.len()).sum();
     let unread: Vec<String> = reads
@@ -168,23 +168,28 @@ pub(super) fn final_reads(seen: &Observations, served: &[NodeId], is_required: b
     let assessment = if reads.is_empty() {
         Assessment::untested(ENDED_BEFORE_FINAL_READS)
     } else if !unread.is_empty() {
-        Assessment::untested(format!("{} not read in time", unread.join(", "))).required_if(is_required)
+        Assessment::untested(format!("{} not read in time", unread.join(", ")))
+            .fail_if_required_and_untested(is_required)
     } else if (1..reads.len()).contains(&served.len()) {
         let detail = format!("{}, all served by {}", counted(read, "read"), listed(served));
         let title = "Every key was read at the end";
-        return BuiltIn::FinalReads.named(BuiltIn::FinalReads.id(), title, Assessment::counted(read, detail));
+        return BuiltInProperty::FinalReads.property_with_name(
+            BuiltInProperty::FinalReads.id(),
+            title,
+            Assessment::from_observation_count(read, detail),
+        );
     } else {
-        Assessment::unrefuted(
+        Assessment::pass_if_observed(
             served.len(),
-            |nodes| format!("{} on {}", counted(read, "read"), nodes.of("node")),
+            |nodes| format!("{} on {}", counted(read, "read"), nodes.format_with_noun("node")),
             "the workload made no final reads",
         )
     };
-    BuiltIn::FinalReads.property(assessment)
+    BuiltInProperty::FinalReads.property(assessment)
 }
 
 /// Describes how much of a set each node returned at the end, which shows replicas that differ after a failover.
-pub(super) fn set_sizes(events: &[Event]) -> Option<String> {
+pub(super) fn describe_final_set_sizes(events: &[Event]) -> Option<String> {
     let is_final = |event: &&Event| matches!(event, Event::Phase(phase) if phase.phase == Phase::FinalReads);
     let begins = events.iter().find(is_final)?.seq();
     let operations = tribunal_history::operation::pair(events).ok()?;
@@ -199,14 +204,19 @@ pub(super) fn set_sizes(events: &[Event]) -> Option<String> {
 }
 
 /// Returns the property that no node exited while the cluster handled this many requests.
-pub(super) fn no_crash(seen: &Observations, requests: u64) -> Property {
+pub(super) fn no_crash_property(seen: &Observations, requests: u64) -> Property {
     let exits = seen.unexpected_exits.iter().unique().join(EXIT_SEPARATOR);
-    BuiltIn::NoCrash.property(if !seen.started {
+    BuiltInProperty::NoCrash.property(if !seen.started {
         Assessment::untested("the cluster never started")
     } else if exits.is_empty() {
-        Assessment::unrefuted(
+        Assessment::pass_if_observed(
             requests,
-            |requests| format!("no unexpected crashes during {}", requests.of("operation")),
+            |requests| {
+                format!(
+                    "no unexpected crashes during {}",
+                    requests.format_with_noun("operation")
+                )
+            },
             "no operation was sent",
         )
     } else if !seen.harness_errors.is_empty() {
@@ -221,11 +231,11 @@ pub(super) fn no_crash(seen: &Observations, requests: u64) -> Property {
 
 /// Returns the property that no task panicked. A panic is a finding about the store, whatever became of its node; so is
 /// a task that outlives its node, which no real process has.
-pub(super) fn no_panic(found: &[FaultyCode], requests: u64) -> Property {
-    BuiltIn::NoPanic.property(match found {
-        [] => Assessment::unrefuted(
+pub(super) fn no_panic_property(found: &[FaultyCode], requests: u64) -> Property {
+    BuiltInProperty::NoPanic.property(match found {
+        [] => Assessment::pass_if_observed(
             requests,
-            |requests| format!("no panics during {}", requests.of("operation")),
+            |requests| format!("no panics during {}", requests.format_with_noun("operation")),
             "no operation was sent",
         ),
         [first, rest @ ..] => {
@@ -239,7 +249,7 @@ pub(super) fn no_panic(found: &[FaultyCode], requests: u64) -> Property {
 }
 
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
-pub(super) fn clients(seen: &Observations) -> Property {
+pub(super) fn client_protocol_property(seen: &Observations) -> Property {
     let status = match seen.troubles.is_empty() {
         true => Ok("every response was well formed".to_owned()),
         false => Err(Assessment::undecided(troubles(&seen.troubles))),
@@ -247,7 +257,7 @@ pub(super) fn clients(seen: &Observations) -> Property {
     harness_status("client", "Clients follow the protocol", status)
 }
 
-pub(super) fn harness(seen: &Observations, load: &MachineLoad) -> Property {
+pub(super) fn harness_property(seen: &Observations, load: &MachineLoad) -> Property {
     if !seen.harness_errors.is_empty() {
         let title = if seen.started {
             "Test machine"
@@ -262,8 +272,8 @@ pub(super) fn harness(seen: &Observations, load: &MachineLoad) -> Property {
         seen.stall_max.as_millis()
     );
     detail.extend(
-        load.pressure()
-            .map(|share| format!("; CPU pressure {}", percent(share))),
+        load.cpu_pressure()
+            .map(|share| format!("; CPU pressure {}", format_percent(share))),
     );
     harness_status("harness", "Test machine", Ok(detail))
 }
@@ -294,7 +304,7 @@ mod tests {
                 unread: keys(unread),
                 counts: Counts::default(),
             };
-            final_reads(
+            final_reads_property(
                 &Observations {
                     final_reads: Some(vec![reads]),
                     ..Observations::default()
@@ -320,9 +330,9 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
-        let said = set_sizes(&events);
+        let said = describe_final_set_sizes(&events);
         assert_eq!(said.as_deref(), Some("; elements: 2 on n1, 0 on n2"));
-        assert_eq!(set_sizes(&[]), None);
+        assert_eq!(describe_final_set_sizes(&[]), None);
     }
 
     #[test]

@@ -15,7 +15,7 @@ use tribunal_world_process::{Cluster, ToolRuntime};
 
 use crate::checks::agreement::grouped_by;
 use crate::support::{counted, grouped};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Interval between polls of replicas that are still catching up.
 const LOOK: Duration = Duration::from_millis(200);
@@ -47,7 +47,7 @@ impl NodeDumps {
             }
 
             // A replica that is still catching up has not diverged.
-            let disputed = found.disputed_items().len();
+            let disputed = found.differing_items().len();
             if found.trouble.is_none() && disputed < fewest {
                 fewest = disputed;
                 deadline = Instant::now() + bound;
@@ -60,15 +60,15 @@ impl NodeDumps {
     }
 
     /// Returns the lines that some nodes hold and others lack, in order.
-    fn disputed_items(&self) -> Vec<&String> {
+    fn differing_items(&self) -> Vec<&String> {
         let all: BTreeSet<&String> = self.held.values().flatten().collect();
         let is_disputed = |line: &&String| !self.held.values().all(|held| held.contains(*line));
         all.into_iter().filter(is_disputed).collect()
     }
 
     /// Describes how the nodes differ, in a sentence without a full stop; none if they hold the same.
-    fn difference(&self) -> Option<String> {
-        let disputed = self.disputed_items();
+    fn describe_divergence(&self) -> Option<String> {
+        let disputed = self.differing_items();
         let first = disputed.first()?;
         let of_first = self.held.iter().map(|(node, held)| {
             let what = if held.contains(*first) { "present" } else { "absent" };
@@ -92,13 +92,13 @@ impl NodeDumps {
 
     /// Returns the property that the nodes hold the same.
     pub fn property(&self) -> Property {
-        BuiltIn::MembersAgree.property(match (&self.trouble, self.difference()) {
+        BuiltInProperty::MembersAgree.property(match (&self.trouble, self.describe_divergence()) {
             (Some(trouble), _) => Assessment::undecided(trouble),
             (None, Some(difference)) => Assessment::violated(difference),
             (None, None) if self.held.len() < 2 => Assessment::untested("there is only one node"),
-            (None, None) => Assessment::unrefuted(
+            (None, None) => Assessment::pass_if_observed(
                 self.held.values().next().map_or(0, BTreeSet::len),
-                |lines| format!("{} on each node", lines.of("entry")),
+                |lines| format!("{} on each node", lines.format_with_noun("entry")),
                 "no node printed any data",
             ),
         })
@@ -106,7 +106,7 @@ impl NodeDumps {
 
     /// Returns the finding that the nodes differ at the end of the run.
     pub fn finding(&self, time_ns: u64) -> Option<Finding> {
-        let difference = self.difference().filter(|_| self.trouble.is_none())?;
+        let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
         let sentence = format!("The replicas diverged. At the end of the run, {difference}.");
         Some(Finding {
             time_ns,
@@ -190,12 +190,12 @@ mod tests {
     }
 
     #[test]
-    fn empty_replicas_are_no_witness() {
+    fn empty_replicas_do_not_count_as_agreement() {
         let cases = [
             node_dumps([&["1"]; 3]),
             node_dumps([&["1"], &[], &[]]),
             node_dumps([&[]; 3]),
         ];
-        BuiltIn::MembersAgree.assert_both_sides(cases.map(|dumps| dumps.property()));
+        BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.property()));
     }
 }

@@ -7,7 +7,7 @@ use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Property};
 use tribunal_reports::plural;
 
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// How a declared client begins the cause of such a read.
 const NO_RULE: &str = "no rule matches: ";
@@ -42,16 +42,16 @@ pub(super) fn property(events: &[Event], counts: &[FunctionCounts]) -> Option<Pr
     let reads = counts
         .iter()
         .filter(|counts| ["read", "list"].contains(&counts.function.as_str()));
-    Some(assess(
+    Some(assess_unmatched_responses(
         responses,
         reads.map(|counts| counts.ok).reduce(|sum, ok| sum + ok)?,
     ))
 }
 
-fn assess<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Property {
+fn assess_unmatched_responses<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Property {
     let mut suspicious = unmatched.filter(|response| !is_error(response));
     let Some(example) = suspicious.next() else {
-        return BuiltIn::ResponseRules.property(Assessment::counted(
+        return BuiltInProperty::ResponseRules.property(Assessment::from_observation_count(
             understood,
             format!("{} matched a rule", plural(understood, "read")),
         ));
@@ -63,7 +63,7 @@ fn assess<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Prop
         plural(count, "read")
     ));
     let are_many = count * DISREGARDED_ONE_IN >= count + understood;
-    BuiltIn::ResponseRules.property(if are_many { gap.required() } else { gap })
+    BuiltInProperty::ResponseRules.property(if are_many { gap.fail_if_untested() } else { gap })
 }
 
 fn is_error(response: &str) -> bool {
@@ -81,13 +81,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn unmatched_values_prevent_a_plain_pass() {
-        let errors = assess(["503", "ERR no quorum", "(error) LOADING"].into_iter(), 1);
-        let garbage = |understood| assess(["200 x7"].into_iter(), understood);
+    fn values_matching_no_response_rule_prevent_pass() {
+        let errors = assess_unmatched_responses(["503", "ERR no quorum", "(error) LOADING"].into_iter(), 1);
+        let garbage = |understood| assess_unmatched_responses(["200 x7"].into_iter(), understood);
         assert_eq!(
             [garbage(9).verdict, garbage(10).verdict],
             [Outcome::Fail, Outcome::Vacuous]
         );
-        BuiltIn::ResponseRules.assert_both_sides([errors, garbage(9)]);
+        BuiltInProperty::ResponseRules.assert_expected_outcomes([errors, garbage(9)]);
     }
 }

@@ -6,29 +6,29 @@ use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutc
 use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Schedule};
 use tribunal_nemesis::Coverage;
 
-use super::activity::Activity;
+use super::activity::ClientActivity;
 use super::agreement::Difference;
 use super::availability::AvailabilityCheck;
-use super::coverage::{CoverageAccount, fault_name};
+use super::coverage::{RunCoverage, fault_name};
 use super::evidence::Snapshots;
 use super::exercised;
 use super::liveness::{self, STALL_MAX};
 use super::load::MachineLoad;
-use super::observations::{self, FollowerProbe, Measurements, Observations};
+use super::observations::{self, FollowerProbeResult, Measurements, Observations};
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
 use crate::config::{CheckResult, History, check, planted};
 use crate::support::grouped;
-use crate::verdict::headline::cause_first;
+use crate::verdict::headline::sort_causes_first;
 use crate::verdict::outcome::outcome;
-use crate::verdict::untested::allow;
-use crate::verdict::{Assessment, BuiltIn, caveat, severity, tested};
+use crate::verdict::untested::allow_coverage_gaps;
+use crate::verdict::{Assessment, BuiltInProperty, caveat_property, severity, tested};
 
 /// A recorded history with its counts and the results of its checks.
 pub(crate) struct CheckedHistory<'a> {
     /// All events, or those that are not part of operations if the history is too long to hold.
     pub events: &'a [Event],
-    pub activity: Activity,
+    pub activity: ClientActivity,
     /// The counts of operations by function.
     pub counts: Vec<FunctionCounts>,
     /// One result for each check of the test.
@@ -37,13 +37,13 @@ pub(crate) struct CheckedHistory<'a> {
 
 impl<'a> CheckedHistory<'a> {
     /// Applies every check of a run to a history that is held in memory.
-    pub fn of(spec: &RunSpec, events: &'a [Event]) -> Self {
+    pub fn check_in_memory(spec: &RunSpec, events: &'a [Event]) -> Self {
         let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
         let checks = spec.checks.history.iter();
         Self {
             events,
-            activity: Activity::of(events),
-            results: checks.map(|each| check::run(&**each, &history)).collect(),
+            activity: ClientActivity::from_events(events),
+            results: checks.map(|each| check::run_check(&**each, &history)).collect(),
             counts: tribunal_reports::function_counts(history.operations()),
         }
     }
@@ -73,13 +73,19 @@ pub(crate) struct RunResults {
 
 impl FinishedRun<'_> {
     /// Decides every property of the run.
-    pub fn results(self, checked: &CheckedHistory<'_>, faults: &[FaultSummary], leaders: &[LeaderSpan]) -> RunResults {
+    pub fn evaluate_properties(
+        self,
+        checked: &CheckedHistory<'_>,
+        faults: &[FaultSummary],
+        leaders: &[LeaderSpan],
+    ) -> RunResults {
         let spec = self.spec;
         let ok: u64 = checked.counts.iter().map(|count| count.ok).sum();
 
         // First, what the system did: its history, its replicas and its nodes.
         let mut results = self.history_results(checked);
-        let not_exercised = exercised::property(&results.properties, &checked.counts, spec.functions());
+        let not_exercised =
+            exercised::unexercised_property(&results.properties, &checked.counts, spec.supported_functions());
         self.add_replica_properties(checked, &mut results);
         self.add_node_properties(checked, faults, &mut results.properties);
 
@@ -102,7 +108,7 @@ impl FinishedRun<'_> {
 
         let Property { verdict, detail, .. } = coverage.property_with(&names, checked.events);
         let effective = faults.iter().filter(|fault| fault.effective).count();
-        let account = CoverageAccount {
+        let account = RunCoverage {
             spec,
             schedule: self.schedule,
             faults,
@@ -113,18 +119,23 @@ impl FinishedRun<'_> {
         };
 
         let properties = &mut results.properties;
-        properties.push(self.final_reads(checked));
-        properties.push(BuiltIn::FaultsEffective.property(Assessment::adopted(verdict, effective, detail)));
+        properties.push(self.final_reads_property(checked));
+        properties.push(
+            BuiltInProperty::FaultsEffective.property(Assessment::from_external_verdict(verdict, effective, detail)),
+        );
         properties.extend(self.seen.snapshots.map(Snapshots::property));
         properties.push(tested(ok, spec.checks.ok_min));
-        properties.extend(not_exercised.or_else(|| exercised::unreachable_check(spec)));
-        properties.extend(exercised::missing_cas(spec.clients.workload.name(), spec.functions()));
+        properties.extend(not_exercised.or_else(|| exercised::unreachable_check_property(spec)));
+        properties.extend(exercised::missing_cas_property(
+            spec.clients.workload.name(),
+            spec.supported_functions(),
+        ));
         if spec.system.has_declared_client {
             properties.extend(super::response_rules::property(checked.events, &checked.counts));
         }
         if self.seen.started {
             properties.extend(account.properties());
-            properties.push(self.concurrency(checked));
+            properties.push(self.concurrency_property(checked));
         }
 
         properties.extend(checked.results.iter().filter_map(|result| result.sensitivity.clone()));
@@ -132,12 +143,12 @@ impl FinishedRun<'_> {
         properties.extend(
             spec.system
                 .has_configured_client
-                .then(|| observations::clients(self.seen)),
+                .then(|| observations::client_protocol_property(self.seen)),
         );
-        properties.push(observations::harness(self.seen, self.load));
+        properties.push(observations::harness_property(self.seen, self.load));
 
         // This comes last because it depends on the outcome of all other properties.
-        self.excuse_missing_coverage(properties);
+        self.waive_missing_coverage(properties);
 
         results.summary = format!(
             "{}, {}",
@@ -145,7 +156,7 @@ impl FinishedRun<'_> {
             account.summary(properties)
         );
         results.not_tried = coverage.not_tried;
-        cause_first(&mut results.findings);
+        sort_causes_first(&mut results.findings);
         results
     }
 
@@ -167,9 +178,9 @@ impl FinishedRun<'_> {
         properties.extend_from_slice(&self.measured.properties);
 
         if let Some(specification) = self.spec.checks.specification() {
-            exercised::add_durability(specification, checked.events, properties, findings);
+            exercised::add_durability_check(specification, checked.events, properties, findings);
             if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) {
-                properties.extend(exercised::queue_losses(specification, checked.events));
+                properties.extend(exercised::hidden_queue_loss_property(specification, checked.events));
             }
         }
         results
@@ -184,7 +195,7 @@ impl FinishedRun<'_> {
 
         #[cfg(feature = "bundled")]
         if let Some(audited) = &seen.audited {
-            properties.extend(audited.judged.iter().map(observations::invariant));
+            properties.extend(audited.judged.iter().map(observations::invariant_property));
             findings.extend(audited.findings.iter().cloned());
         }
 
@@ -221,14 +232,14 @@ impl FinishedRun<'_> {
         properties.extend(
             seen.faulty_code
                 .as_deref()
-                .map(|found| observations::no_panic(found, requests)),
+                .map(|found| observations::no_panic_property(found, requests)),
         );
-        properties.push(observations::no_crash(seen, requests));
+        properties.push(observations::no_crash_property(seen, requests));
 
         let bound = spec.checks.liveness_bound;
         if spec.clients.workload.profile().checks_liveness {
             let served = checked.activity.serving_nodes(Phase::Liveness);
-            properties.push(liveness::recovery(bound, seen, &served, events, load));
+            properties.push(liveness::recovery_property(bound, seen, &served, events, load));
         }
 
         // The follower and availability checks apply only to a run without harness errors.
@@ -237,11 +248,14 @@ impl FinishedRun<'_> {
         }
 
         let bypassed = &checked.activity.bypassed;
-        let bypassed = (spec.system.has_configured_client && !bypassed.is_empty()).then(|| FollowerProbe::Bypassed {
-            nodes: bypassed.iter().copied().collect(),
-        });
+        let bypassed =
+            (spec.system.has_configured_client && !bypassed.is_empty()).then(|| FollowerProbeResult::Bypassed {
+                nodes: bypassed.iter().copied().collect(),
+            });
         let probe = self.measured.followers.as_ref().or(bypassed.as_ref());
-        properties.extend(probe.map(|probe| liveness::followers(spec.failover_bound(), probe, seen, events, load)));
+        properties.extend(
+            probe.map(|probe| liveness::follower_liveness_property(spec.failover_bound(), probe, seen, events, load)),
+        );
 
         let outages = &checked.activity.outages;
         let availability_check = |limit| AvailabilityCheck {
@@ -252,9 +266,11 @@ impl FinishedRun<'_> {
             load,
         };
         if let Some(limit) = slow_links::outage_bound(spec) {
-            let progress = availability_check(limit).on_slow_links(outages);
+            let progress = availability_check(limit).slow_links_property(outages);
             if progress.verdict == Outcome::Vacuous {
-                properties.push(BuiltIn::Exercised.property(Assessment::untested(&progress.detail).required()));
+                properties.push(
+                    BuiltInProperty::Exercised.property(Assessment::untested(&progress.detail).fail_if_untested()),
+                );
             }
             properties.push(progress);
         } else if let Some(limit) = spec.config.max_outage {
@@ -262,14 +278,16 @@ impl FinishedRun<'_> {
         }
     }
 
-    fn final_reads(self, checked: &CheckedHistory<'_>) -> Property {
+    fn final_reads_property(self, checked: &CheckedHistory<'_>) -> Property {
         let profile = self.spec.clients.workload.profile();
         let served = checked.activity.serving_nodes(Phase::FinalReads);
-        let mut property = observations::final_reads(self.seen, &served, profile.needs_final_reads);
+        let mut property = observations::final_reads_property(self.seen, &served, profile.needs_final_reads);
         self.spec.system.final_reads_id.clone_into(&mut property.id);
         if profile.is_grow_only_set {
             let dumps = self.seen.holdings.as_ref();
-            property.detail.extend(observations::set_sizes(checked.events));
+            property
+                .detail
+                .extend(observations::describe_final_set_sizes(checked.events));
             property
                 .detail
                 .extend(dumps.and_then(|dumps| dumps.lacking(checked.events)));
@@ -279,26 +297,36 @@ impl FinishedRun<'_> {
 
     /// Transactions that run one after the other satisfy every isolation level. A pooler can queue them without the
     /// history showing it, so the count of a SQL client takes precedence.
-    fn concurrency(self, checked: &CheckedHistory<'_>) -> Property {
-        BuiltIn::Concurrency.property(match self.measured.overlapping_transactions {
-            Some(count) => Assessment::unrefuted(
+    fn concurrency_property(self, checked: &CheckedHistory<'_>) -> Property {
+        BuiltInProperty::Concurrency.property(match self.measured.overlapping_transactions {
+            Some(count) => Assessment::pass_if_observed(
                 if checked.activity.overlapping > 0 { count } else { 0 },
-                |count| format!("{} began while another one was open", count.of("transaction")),
+                |count| {
+                    format!(
+                        "{} began while another one was open",
+                        count.format_with_noun("transaction")
+                    )
+                },
                 "no two transactions were open at the same time, so isolation was not tested; raise --concurrency, \
                  or the connection limit of the user or the pooler",
             )
-            .required(),
-            None => Assessment::unrefuted(
+            .fail_if_untested(),
+            None => Assessment::pass_if_observed(
                 checked.activity.overlapping,
-                |count| format!("{} overlapped with another one", count.of("successful operation")),
+                |count| {
+                    format!(
+                        "{} overlapped with another one",
+                        count.format_with_noun("successful operation")
+                    )
+                },
                 "no two successful operations overlapped; raise --concurrency or --rate",
             ),
         })
     }
 
     /// Keeps missing coverage from deciding the outcome if the user accepts it, or if it is only a symptom.
-    fn excuse_missing_coverage(self, properties: &mut Vec<Property>) {
-        allow(&self.spec.config.allow_untested, properties);
+    fn waive_missing_coverage(self, properties: &mut Vec<Property>) {
+        allow_coverage_gaps(&self.spec.config.allow_untested, properties);
 
         // Missing coverage outranks an inconclusive result, so it would hide an undecided liveness check.
         let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
@@ -313,7 +341,7 @@ impl FinishedRun<'_> {
             .flags
             .get("defect")
             .filter(|_| verdict == RunOutcome::Pass);
-        properties.extend(planted.map(|names| not_caught(names)));
+        properties.extend(planted.map(|names| undetected_defect_property(names)));
 
         // A run that ended early is expected to lack coverage. If that lack decides the outcome, it must remain a
         // failure, or the run could pass.
@@ -362,10 +390,10 @@ fn inconclusive_for_stalls(property: &mut Property) {
 }
 
 /// Returns the property for a planted bug that did not show, with the commands that find it.
-fn not_caught(names: &str) -> Property {
-    let mut commands = names.split(',').filter_map(planted::commands);
+fn undetected_defect_property(names: &str) -> Property {
+    let mut commands = names.split(',').filter_map(planted::detection_commands);
     let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
-    caveat("planted-bug-caught", "The planted bug was caught", detail)
+    caveat_property("planted-bug-caught", "The planted bug was caught", detail)
 }
 
 /// Makes a failure of coverage vacuous, since the rest of the run might have reached it.

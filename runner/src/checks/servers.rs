@@ -9,12 +9,12 @@ use tribunal_clients::{ReplicaReads, ServerProfile};
 use tribunal_history::phantom::RANGE_READ;
 use tribunal_history::{Ending, Event, NodeId, Operation, Phase, Value};
 
-use super::conditions::{ConditionCheck, SwapCheck};
+use super::conditions::{CasCoverageCheck, ConditionCheck};
 use super::exercised::ATTEMPTS_MIN;
 use crate::config::spec::RunSpec;
 use crate::config::{Check, CheckResult, History};
 use crate::support::counted;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Returns the checks for the servers of a run. `spec` has the model that the user requested, if any.
 pub(crate) fn checks(spec: &RunSpec, profile: &ServerProfile) -> Vec<Arc<dyn Check>> {
@@ -26,7 +26,7 @@ pub(crate) fn checks(spec: &RunSpec, profile: &ServerProfile) -> Vec<Arc<dyn Che
 
     // Only a workload of transactions has a promise.
     if profile.setup.consistency.is_some() {
-        checks.push(Arc::new(RangeCheck));
+        checks.push(Arc::new(RangeReadCoverageCheck));
     }
 
     if profile.has_exact_conditions && specification == "register" {
@@ -34,7 +34,7 @@ pub(crate) fn checks(spec: &RunSpec, profile: &ServerProfile) -> Vec<Arc<dyn Che
             checks.push(Arc::new(ConditionCheck));
         }
         if !profile.setup.unsupported.contains(&"cas") {
-            checks.push(Arc::new(SwapCheck));
+            checks.push(Arc::new(CasCoverageCheck));
         }
     }
 
@@ -52,57 +52,58 @@ pub(crate) fn checks(spec: &RunSpec, profile: &ServerProfile) -> Vec<Arc<dyn Che
 
     let is_stronger = requested.is_none() && profile.setup.consistency != Some(primary_consistency);
     if let Some(model) = Consistency::named(primary_consistency).filter(|_| is_stronger) {
-        checks.push(Arc::new(PrimaryCheck {
+        checks.push(Arc::new(PrimaryConsistencyCheck {
             specification: specification.to_owned(),
             model,
             replicas: replicas.clone(),
         }));
     }
-    checks.extend(is_known.then(|| Arc::new(LagCheck { replicas }) as _));
+    checks.extend(is_known.then(|| Arc::new(ReplicaLagCheck { replicas }) as _));
     checks
 }
 
 /// Returns the steps of a transaction, each as its function, its key and its value.
-fn steps(value: &Value) -> impl Iterator<Item = &[Value]> {
+fn transaction_steps(value: &Value) -> impl Iterator<Item = &[Value]> {
     let steps = value.as_elements().unwrap_or_default().iter();
     steps.filter_map(Value::as_elements).filter(|step| step.len() == 3)
 }
 
 /// The witness that phantoms were tested. Other transactions may succeed while every read of a range fails.
-struct RangeCheck;
+struct RangeReadCoverageCheck;
 
-impl Check for RangeCheck {
+impl Check for RangeReadCoverageCheck {
     fn name(&self) -> &str {
-        BuiltIn::Ranges.id()
+        BuiltInProperty::Ranges.id()
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
-        let has_range = |txn: &&Operation| steps(&txn.input).any(|step| step[2].as_text() == Some(RANGE_READ));
+        let has_range =
+            |txn: &&Operation| transaction_steps(&txn.input).any(|step| step[2].as_text() == Some(RANGE_READ));
         let attempts = history.operations().iter().filter(has_range).count();
-        let assessment = Assessment::unrefuted(
+        let assessment = Assessment::pass_if_observed(
             history.successful("txn").filter(has_range).count(),
-            |count| format!("{} with a range committed", count.of("transaction")),
+            |count| format!("{} with a range committed", count.format_with_noun("transaction")),
             format!(
                 "no transaction with a range committed in {}, so phantoms were not tested",
                 counted(attempts, "attempt")
             ),
         );
-        BuiltIn::Ranges
-            .property(assessment.required_if(attempts as u64 >= ATTEMPTS_MIN))
+        BuiltInProperty::Ranges
+            .property(assessment.fail_if_required_and_untested(attempts as u64 >= ATTEMPTS_MIN))
             .into()
     }
 }
 
 /// Holds the transactions on the primary to its own model, which is stronger than that of its replicas. Leaving out
 /// read-only transactions cannot create an anomaly.
-struct PrimaryCheck {
+struct PrimaryConsistencyCheck {
     specification: String,
     model: Consistency,
     /// The nodes whose clients run their read-only transactions on a replica, and all others on the primary.
     replicas: BTreeSet<NodeId>,
 }
 
-impl Check for PrimaryCheck {
+impl Check for PrimaryConsistencyCheck {
     fn name(&self) -> &str {
         self.model.name()
     }
@@ -111,7 +112,7 @@ impl Check for PrimaryCheck {
         let mut on_replica = BTreeSet::new();
         let events = history.events().iter().filter(|event| match event {
             Event::Invoke(invocation) => {
-                let is_read_only = steps(&invocation.input).all(|step| step[0].as_text() == Some("r"));
+                let is_read_only = transaction_steps(&invocation.input).all(|step| step[0].as_text() == Some("r"));
                 !(is_read_only && self.replicas.contains(&invocation.node) && on_replica.insert(invocation.process))
             }
             Event::Ok(end) | Event::Fail(end) | Event::Info(end) => !on_replica.remove(&end.process),
@@ -123,22 +124,22 @@ impl Check for PrimaryCheck {
             consistency: Some(self.model),
             ..history.options().clone()
         };
-        let result = CheckResult::of_checker(
+        let result = CheckResult::from_checker_result(
             self.model,
             tribunal_checker::judge(&self.specification, &events, &options),
         );
-        result.named(self.model.name(), &format!("{}, on the primary", self.model.title()))
+        result.with_id_and_title(self.model.name(), &format!("{}, on the primary", self.model.title()))
     }
 }
 
 /// Reports the replicas whose final reads differ from the primary's. No model limits their lag, so it is no violation.
-struct LagCheck {
+struct ReplicaLagCheck {
     replicas: BTreeSet<NodeId>,
 }
 
-impl Check for LagCheck {
+impl Check for ReplicaLagCheck {
     fn name(&self) -> &str {
-        BuiltIn::ReplicasCaughtUp.id()
+        BuiltInProperty::ReplicasCaughtUp.id()
     }
 
     fn check(&self, history: &History<'_>) -> CheckResult {
@@ -150,7 +151,7 @@ impl Check for LagCheck {
         let mut on_primary = BTreeMap::new();
         let mut on_replicas = BTreeMap::new();
         for read in history.operations().iter().filter(is_final_read) {
-            for step in steps(&read.output) {
+            for step in transaction_steps(&read.output) {
                 match self.replicas.contains(&read.node) {
                     true => on_replicas.insert((read.node, &step[1]), &step[2]),
                     false => on_primary.insert(&step[1], &step[2]),
@@ -175,13 +176,13 @@ impl Check for LagCheck {
         });
         let assessment = match lagging.join("; ") {
             lag if !lag.is_empty() => Assessment::untested(lag),
-            _ => Assessment::unrefuted(
+            _ => Assessment::pass_if_observed(
                 counts.values().map(|(_, compared)| compared).sum::<usize>(),
-                |reads| format!("{} matched the primary", reads.of("final read")),
+                |reads| format!("{} matched the primary", reads.format_with_noun("final read")),
                 "no key was read on both a replica and the primary at the end",
             ),
         };
-        BuiltIn::ReplicasCaughtUp.property(assessment).into()
+        BuiltInProperty::ReplicasCaughtUp.property(assessment).into()
     }
 }
 
@@ -217,12 +218,12 @@ pub(super) mod tests {
     }
 
     pub fn result_of(check: &dyn Check, lines: &[&str]) -> CheckResult {
-        crate::config::check::run(check, &History::new(&events(lines), &Options::default()))
+        crate::config::check::run_check(check, &History::new(&events(lines), &Options::default()))
     }
 
     #[test]
     fn only_reads_on_replicas_are_exempt_from_serializability() {
-        let check = PrimaryCheck {
+        let check = PrimaryConsistencyCheck {
             specification: "list-append".to_owned(),
             model: Consistency::Serializable,
             replicas: [NodeId(2)].into(),
@@ -253,15 +254,15 @@ pub(super) mod tests {
     fn ranges_that_always_fail_are_untested() {
         let cases = [r#"0 ok [["r","x",[]]]"#, "0 fail 11"].map(|ending| {
             let lines = [r#"0 n1 txn [["r","x","range"]]"#, ending].repeat(ATTEMPTS_MIN as usize);
-            result_of(&RangeCheck, &lines).property
+            result_of(&RangeReadCoverageCheck, &lines).property
         });
         assert_eq!(cases[1].verdict, Outcome::Fail);
-        BuiltIn::Ranges.assert_both_sides(cases);
+        BuiltInProperty::Ranges.assert_expected_outcomes(cases);
     }
 
     #[test]
     fn lagging_replica_is_reported() {
-        let check = LagCheck {
+        let check = ReplicaLagCheck {
             replicas: [NodeId(2)].into(),
         };
         let cases = ["[1,2]", "[1]"].map(|list| {
@@ -275,6 +276,6 @@ pub(super) mod tests {
             result_of(&check, &lines).property
         });
         assert!(cases[1].detail.contains("n2 still lagged"), "{cases:?}");
-        BuiltIn::ReplicasCaughtUp.assert_both_sides(cases);
+        BuiltInProperty::ReplicasCaughtUp.assert_expected_outcomes(cases);
     }
 }

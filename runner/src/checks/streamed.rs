@@ -76,10 +76,10 @@ impl HistoryCounts {
         for event in events {
             counting.event(event);
         }
-        Self::finish(counting, events.last().map_or(0, Event::time_ns))
+        Self::from_counter(counting, events.last().map_or(0, Event::time_ns))
     }
 
-    fn finish(counting: Counting, end_ns: u64) -> Self {
+    fn from_counter(counting: Counting, end_ns: u64) -> Self {
         Self {
             clients: counting.clients(),
             nodes: counting.nodes(),
@@ -116,7 +116,7 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
             kept.push(event);
         }
     }
-    Ok((kept, HistoryCounts::finish(counting, end_ns)))
+    Ok((kept, HistoryCounts::from_counter(counting, end_ns)))
 }
 
 /// Checks a history while it is read, by the requested model or else by that of the specification.
@@ -150,7 +150,7 @@ pub fn check<E>(
     if followed.given_up > 0 || followed.reads == 0 {
         return Ok(StreamingResult::Open);
     }
-    let counted_all = HistoryCounts::finish(counting, end_ns);
+    let counted_all = HistoryCounts::from_counter(counting, end_ns);
     let sum = |of: fn(&FunctionCounts) -> u64| counted_all.functions.iter().map(of).sum::<u64>();
     let operations = sum(FunctionCounts::total);
     let failed = sum(|count| count.fail);
@@ -210,7 +210,7 @@ pub fn check_etcd<E>(events: impl Iterator<Item = Result<Event, E>>, options: &O
     Ok(match long.finish(options) {
         Ok(Some(judgement)) => StreamingResult::Holds(Box::new(StreamedHistory {
             marks,
-            counted: HistoryCounts::finish(counting, end_ns),
+            counted: HistoryCounts::from_counter(counting, end_ns),
             judgement,
         })),
         // The check of the whole history says what is wrong.
@@ -245,7 +245,7 @@ pub fn check_transactions<E>(
     let Ok(Some(judgement)) = long.finish(&marks, &Options::default()) else {
         return Ok(StreamingResult::Open);
     };
-    let counted = HistoryCounts::finish(counting, end_ns);
+    let counted = HistoryCounts::from_counter(counting, end_ns);
     Ok(StreamingResult::Holds(Box::new(StreamedHistory {
         marks,
         counted,

@@ -11,12 +11,12 @@ use tribunal_workload::{Counts, NodeProgress, NodeReads};
 use super::evidence::Snapshots;
 use super::load::MachineLoad;
 use super::load::tests::SECOND;
-use super::observations::{FaultyCode, FollowerProbe, Measurements, Observations};
+use super::observations::{FaultyCode, FollowerProbeResult, Measurements, Observations};
 use super::run::{CheckedHistory, FinishedRun};
-use crate::config::capabilities::Probe;
+use crate::config::capabilities::LazyCapabilityProbe;
 use crate::config::resolve::tests::resolved;
 use crate::output::report;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 use crate::verdict::outcome::ExitPolicy;
 
 /// A healthy run on one register.
@@ -148,7 +148,7 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
         let obstacle = run.lacks_privileges.then(|| "no namespaces".to_owned());
         machine.defaults.prefers_volatile_disk = true;
         machine.network_fallback.clone_from(&obstacle);
-        machine.volatile_disks = Some(Probe::new(|| obstacle));
+        machine.volatile_disks = Some(LazyCapabilityProbe::new(|| obstacle));
     });
     let spec = &spec.expect("valid flags");
     let finished = FinishedRun {
@@ -158,9 +158,9 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
         measured: &run.measured,
         load: &MachineLoad::default(),
     };
-    report::of_run(
+    report::build_run_report(
         finished,
-        CheckedHistory::of(spec, &history(steps)),
+        CheckedHistory::check_in_memory(spec, &history(steps)),
         String::new(),
         Vec::new(),
         &ExitPolicy::default(),
@@ -197,23 +197,26 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
 }
 
 #[test]
-fn history_needs_reads_and_acknowledged_writes() {
+fn history_checks_pass_only_with_reads_and_acknowledged_writes() {
     let lost = "write 1, kill, heal, final, read 0";
-    BuiltIn::Consistency.assert_both_sides(each("linearizable", [HEALTHY, lost, "write 1"].map(default_report)));
-    BuiltIn::Durability.assert_both_sides(each(
+    BuiltInProperty::Consistency
+        .assert_expected_outcomes(each("linearizable", [HEALTHY, lost, "write 1"].map(default_report)));
+    BuiltInProperty::Durability.assert_expected_outcomes(each(
         "durability",
         [HEALTHY, lost, "heal, final, read 0"].map(default_report),
     ));
-    BuiltIn::EnoughOperations.assert_both_sides(each("enough-operations", [HEALTHY, "timeout 1"].map(default_report)));
+    BuiltInProperty::EnoughOperations
+        .assert_expected_outcomes(each("enough-operations", [HEALTHY, "timeout 1"].map(default_report)));
 
     let accepted = run("write 1", |run| run.flag = Some("--allow-untested=exercised"));
-    BuiltIn::Exercised.assert_both_sides(each("exercised", [default_report("write 1"), accepted]));
+    BuiltInProperty::Exercised.assert_expected_outcomes(each("exercised", [default_report("write 1"), accepted]));
 }
 
 #[test]
-fn crashes_need_requests() {
+fn no_crash_and_no_panic_pass_only_if_requests_were_sent() {
     let crashed = run(HEALTHY, |run| run.seen.unexpected_exits.push("n1 exited".to_owned()));
-    BuiltIn::NoCrash.assert_both_sides(each("no-crash", [default_report(HEALTHY), crashed, default_report("")]));
+    BuiltInProperty::NoCrash
+        .assert_expected_outcomes(each("no-crash", [default_report(HEALTHY), crashed, default_report("")]));
 
     let panic = FaultyCode {
         title: "n1 panicked".to_owned(),
@@ -221,11 +224,11 @@ fn crashes_need_requests() {
     };
     let cases = [(HEALTHY, vec![]), (HEALTHY, vec![panic]), ("", vec![])];
     let reports = cases.map(|(steps, found)| run(steps, |run| run.seen.faulty_code = Some(found)));
-    BuiltIn::NoPanic.assert_both_sides(each("no-panic", reports));
+    BuiltInProperty::NoPanic.assert_expected_outcomes(each("no-panic", reports));
 }
 
 #[test]
-fn only_the_nodes_that_served_are_named() {
+fn recovery_report_lists_only_nodes_that_served_requests() {
     let routed = || run(HEALTHY, |run| with_clients(run, Some(Duration::ZERO)));
     let late = run(HEALTHY, |run| with_clients(run, None));
     let recovery = each("progress-after-heal", [routed(), late, default_report(HEALTHY)]);
@@ -234,20 +237,20 @@ fn only_the_nodes_that_served_are_named() {
     assert_eq!(recovery[0].detail, "n1 completed a write and a read within 0.00 s");
     assert_eq!(reads[0].detail, "3 reads, all served by n1");
     assert!(!recovery[0].title.contains("node") && !reads[0].title.contains("node"));
-    BuiltIn::Recovery.assert_both_sides(recovery);
-    BuiltIn::FinalReads.assert_both_sides(reads);
+    BuiltInProperty::Recovery.assert_expected_outcomes(recovery);
+    BuiltInProperty::FinalReads.assert_expected_outcomes(reads);
 }
 
 #[test]
 fn untested_followers_are_named_without_failing_the_run() {
     let followers = || vec![NodeId(2), NodeId(3)];
     let probes = [
-        FollowerProbe::Passed { followers: followers() },
-        FollowerProbe::Failed {
+        FollowerProbeResult::Passed { followers: followers() },
+        FollowerProbeResult::Failed {
             paused: vec![NodeId(1)],
             running: followers(),
         },
-        FollowerProbe::Skipped {
+        FollowerProbeResult::Skipped {
             followers: followers(),
             reason: "",
         },
@@ -255,11 +258,11 @@ fn untested_followers_are_named_without_failing_the_run() {
     let reports = probes.map(|probe| run(HEALTHY, |run| run.measured.followers = Some(probe)));
     assert_eq!(reports.each_ref().map(|report| report.verdict.exit_code), [0, 1, 0]);
     assert!(reports[2].verdict.headline.ends_with("the followers"));
-    BuiltIn::Followers.assert_both_sides(each("followers", reports));
+    BuiltInProperty::Followers.assert_expected_outcomes(each("followers", reports));
 }
 
 #[test]
-fn power_failure_needs_a_write_a_file_and_a_later_read() {
+fn power_failure_coverage_needs_write_data_file_and_later_read() {
     for untested in [
         default_report("kill, write 1, read 1"),
         default_report("write 1, read 1, kill"),
@@ -270,12 +273,13 @@ fn power_failure_needs_a_write_a_file_and_a_later_read() {
         }),
     ] {
         assert_eq!(untested.verdict.exit_code, 3);
-        BuiltIn::PowerFailure.assert_both_sides(each("power-failure", [default_report(HEALTHY), untested]));
+        BuiltInProperty::PowerFailure
+            .assert_expected_outcomes(each("power-failure", [default_report(HEALTHY), untested]));
     }
 }
 
 #[test]
-fn log_outside_the_data_directory_is_named_without_failing_the_run() {
+fn file_outside_data_directory_is_reported_without_failing_run() {
     let verdict = run(HEALTHY, |run| {
         run.measured.files_outside_data = ["server.log".into()].into()
     })
@@ -287,30 +291,36 @@ fn log_outside_the_data_directory_is_named_without_failing_the_run() {
 }
 
 #[test]
-fn node_that_seems_to_serve_while_it_is_down_is_bypassed() {
-    let bypassed = |steps| super::activity::Activity::of(&history(steps)).bypassed.len();
+fn response_from_down_node_marks_it_as_bypassed() {
+    let bypassed = |steps| {
+        super::activity::ClientActivity::from_events(&history(steps))
+            .bypassed
+            .len()
+    };
     assert_eq!(bypassed("down, read 0, up"), 1);
     assert_eq!(bypassed("begin 1, down, finish 0, timeout 2, begin 3, up, finish 4"), 0);
 }
 
 #[test]
-fn isolation_needs_transactions_that_overlap_in_the_server() {
+fn concurrency_coverage_requires_overlapping_transactions() {
     let concurrent = "begin 1, read 0, finish 0, kill, read 1";
-    BuiltIn::Concurrency.assert_both_sides(each("concurrency", [concurrent, HEALTHY].map(default_report)));
+    BuiltInProperty::Concurrency
+        .assert_expected_outcomes(each("concurrency", [concurrent, HEALTHY].map(default_report)));
 
     let pooled = [5, 0].map(|count| run(concurrent, |run| run.measured.overlapping_transactions = Some(count)));
     assert_eq!(pooled.map(|report| report.verdict.exit_code), [0, 3]);
 }
 
 #[test]
-fn faults_need_an_effect() {
-    BuiltIn::Faults.assert_both_sides(each("faults", [HEALTHY, "write 1"].map(default_report)));
-    BuiltIn::FaultsEffective.assert_both_sides(each("faults-effective", [HEALTHY, "miss"].map(default_report)));
-    BuiltIn::LeaderChange.assert_both_sides(each(
+fn fault_coverage_requires_effective_fault() {
+    BuiltInProperty::Faults.assert_expected_outcomes(each("faults", [HEALTHY, "write 1"].map(default_report)));
+    BuiltInProperty::FaultsEffective
+        .assert_expected_outcomes(each("faults-effective", [HEALTHY, "miss"].map(default_report)));
+    BuiltInProperty::LeaderChange.assert_expected_outcomes(each(
         "leader-change",
         ["leader 1, leader 2", "leader 1"].map(default_report),
     ));
-    BuiltIn::Snapshots.assert_both_sides([1, 0].map(|received| {
+    BuiltInProperty::Snapshots.assert_expected_outcomes([1, 0].map(|received| {
         Snapshots {
             made: 1,
             received,
@@ -335,18 +345,18 @@ fn missing_privileges_are_reported() {
         })
     };
     let reports = [None, Some("--allow-untested=volatile-disk")].map(unprivileged);
-    BuiltIn::VolatileDisk.assert_both_sides(each("volatile-disk", reports));
-    BuiltIn::PrivateNetwork.assert_both_sides(each("private-network", [unprivileged(None)]));
+    BuiltInProperty::VolatileDisk.assert_expected_outcomes(each("volatile-disk", reports));
+    BuiltInProperty::PrivateNetwork.assert_expected_outcomes(each("private-network", [unprivileged(None)]));
 }
 
 #[cfg(feature = "bundled")]
 #[test]
-fn invariant_that_was_never_evaluated_does_not_hold() {
+fn unevaluated_invariant_does_not_pass() {
     use tribunal_history::Outcome::{Fail, Pass};
 
-    BuiltIn::ProtocolInvariant.assert_both_sides([(Pass, 3, 0), (Fail, 3, 1), (Pass, 0, 0)].map(
+    BuiltInProperty::ProtocolInvariant.assert_expected_outcomes([(Pass, 3, 0), (Fail, 3, 1), (Pass, 0, 0)].map(
         |(outcome, judged, broken)| {
-            super::observations::invariant(&tribunal_checker::raft::PropertyResult {
+            super::observations::invariant_property(&tribunal_checker::raft::PropertyResult {
                 id: "one-leader",
                 title: "",
                 outcome,
@@ -358,7 +368,7 @@ fn invariant_that_was_never_evaluated_does_not_hold() {
 }
 
 #[test]
-fn no_specification_holds_for_an_empty_history() {
+fn empty_history_is_vacuous_for_every_specification() {
     for specification in tribunal_checker::specifications() {
         let judgement = tribunal_checker::judge(specification.name, &[], &Default::default());
         let property = crate::verdict::consistent(specification.consistency, judgement, &mut Vec::new());

@@ -61,7 +61,7 @@ impl fmt::Display for Operation {
 }
 
 impl Operation {
-    fn call(self, number: u64) -> Call {
+    fn build_request(self, number: u64) -> Call {
         let key = |number: u64| format!("key-{}", number % KEYS).into_bytes();
         let put = PutRequest {
             key: key(number).into(),
@@ -182,7 +182,7 @@ impl Benchmark {
         }
         for cluster in &clusters {
             // Reads must find every key.
-            load(cluster, Operation::Put, 64, LoadLimit::Count(KEYS)).await?;
+            measure_under_load(cluster, Operation::Put, 64, LoadLimit::Count(KEYS)).await?;
         }
         for &operation in &self.operations {
             for &outstanding in &self.outstanding {
@@ -191,7 +191,9 @@ impl Benchmark {
                     for turn in 0..clusters.len() {
                         // The order changes, since the machine's speed does.
                         let index = (round + turn) % clusters.len();
-                        let cost = load(&clusters[index], operation, outstanding, LoadLimit::Time(self.time)).await?;
+                        let cost =
+                            measure_under_load(&clusters[index], operation, outstanding, LoadLimit::Time(self.time))
+                                .await?;
                         systems[index].1.push(cost);
                     }
                 }
@@ -217,7 +219,12 @@ enum LoadLimit {
 }
 
 /// Sends requests without a pause, from `outstanding` clients that are spread over the nodes.
-async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: LoadLimit) -> anyhow::Result<Cost> {
+async fn measure_under_load(
+    cluster: &Cluster,
+    operation: Operation,
+    outstanding: u32,
+    until: LoadLimit,
+) -> anyhow::Result<Cost> {
     let endpoints = cluster.endpoints();
     let numbers = Arc::new(AtomicU64::new(0));
     let operations = Arc::<AtomicU64>::default();
@@ -243,7 +250,7 @@ async fn load(cluster: &Cluster, operation: Operation, outstanding: u32, until: 
                     return Ok::<_, anyhow::Error>(latencies);
                 }
                 let asked = Instant::now();
-                let answer = client.call(operation.call(number), RESPONSE_TIMEOUT).await;
+                let answer = client.call(operation.build_request(number), RESPONSE_TIMEOUT).await;
                 answer.map_err(|error| anyhow::anyhow!("a {operation} failed: {error:?}"))?;
                 if began.elapsed() >= WARM_UP {
                     latencies.push(asked.elapsed());

@@ -88,7 +88,7 @@ impl ActiveFaults {
         active.extend(nodes.iter().filter(|_| is_active).map(|node| (*node, kind)));
     }
 
-    fn of(&self, node: NodeId) -> String {
+    fn describe_for_node(&self, node: NodeId) -> String {
         let active = lock(&self.0);
         active
             .iter()
@@ -138,7 +138,7 @@ impl ControlSocket {
             let mut request = String::new();
             let mut reader = tokio::io::BufReader::new(reader.take(LINE_BYTES_MAX));
             let response = match reader.read_line(&mut request).await {
-                Ok(_) => match execute(&mut target, active, &request).await {
+                Ok(_) => match execute_command(&mut target, active, &request).await {
                     Ok(result) => {
                         if request.trim() != "status" {
                             on_change(&result);
@@ -159,12 +159,12 @@ impl ControlSocket {
 }
 
 /// Executes a request, and describes the result.
-async fn execute(target: &mut ClusterTarget, active: &ActiveFaults, request: &str) -> anyhow::Result<String> {
+async fn execute_command(target: &mut ClusterTarget, active: &ActiveFaults, request: &str) -> anyhow::Result<String> {
     let mut words = request.split_ascii_whitespace();
     let command = words.next().unwrap_or_default();
     let mut nodes = Vec::new();
     for name in words {
-        nodes.push(node(target, name).await?);
+        nodes.push(resolve_node_name(target, name).await?);
     }
     nodes.sort_unstable();
     nodes.dedup();
@@ -182,7 +182,7 @@ async fn execute(target: &mut ClusterTarget, active: &ActiveFaults, request: &st
             lock(&active.0).clear();
             return Ok("all faults are healed".to_owned());
         }
-        "status" => return Ok(status(target, active).await),
+        "status" => return Ok(status_table(target, active).await),
         "stop" => return Ok("stopping the cluster".to_owned()),
         other => bail!("unknown command {other:?}"),
     };
@@ -193,7 +193,7 @@ async fn execute(target: &mut ClusterTarget, active: &ActiveFaults, request: &st
     Ok(fault.to_string())
 }
 
-async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> {
+async fn resolve_node_name(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> {
     if name == "leader" {
         return target.leader().await.context("there is currently no leader");
     }
@@ -204,7 +204,7 @@ async fn node(target: &mut ClusterTarget, name: &str) -> anyhow::Result<NodeId> 
 }
 
 /// Returns a table with a row for each node.
-async fn status(target: &mut ClusterTarget, active: &ActiveFaults) -> String {
+async fn status_table(target: &mut ClusterTarget, active: &ActiveFaults) -> String {
     let row = |[node, endpoint, state, faults]: [&str; 4]| format!("{node:<4}  {endpoint:<21}  {state:<14}  {faults}");
     let leader = target.leader().await;
     let mut rows = vec![row(["node", "endpoint", "state", "faults"])];
@@ -215,7 +215,12 @@ async fn status(target: &mut ClusterTarget, active: &ActiveFaults) -> String {
             Err(_) => "not responding",
         };
         let endpoint = target.endpoint(node).to_string();
-        rows.push(row([&node.to_string(), &endpoint, state, &active.of(node)]));
+        rows.push(row([
+            &node.to_string(),
+            &endpoint,
+            state,
+            &active.describe_for_node(node),
+        ]));
     }
     rows.iter().map(|row| row.trim_end()).join("\n")
 }

@@ -18,7 +18,7 @@ use crate::config::settings::draw_seed;
 use crate::config::{Registry, RunConfig};
 use crate::output::RunError;
 use crate::output::run_dir::RunDir;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// The default duration of each level. It grows on a slow link.
 const TIME_LIMIT: Duration = Duration::from_secs(10);
@@ -146,7 +146,7 @@ impl Test {
         let has_ranges = report
             .properties
             .iter()
-            .any(|one| BuiltIn::Ranges.is(one) && one.verdict == Outcome::Pass);
+            .any(|one| BuiltInProperty::Ranges.matches(one) && one.verdict == Outcome::Pass);
         match has_ranges && table.phantoms.len() == table.table.levels.len() {
             true => table.phantoms.push(phantoms),
             false => table.phantoms.clear(),

@@ -42,7 +42,7 @@ pub fn curve(
     jobs: usize,
     fails: impl Fn(Duration, u64) -> Option<bool> + Sync,
 ) -> Vec<FailureRate> {
-    let measure = |at| measure(at, seeds, jobs, &fails);
+    let measure = |at| measure_failure_rate(at, seeds, jobs, &fails);
     let mut points: Vec<FailureRate> = Vec::new();
     for part in 0..=PARTS {
         match measure(end * part / PARTS) {
@@ -81,7 +81,7 @@ pub fn step(points: &[FailureRate]) -> Option<usize> {
     best.map(|(index, _)| index)
 }
 
-fn measure(
+fn measure_failure_rate(
     at: Duration,
     seeds: u32,
     jobs: usize,

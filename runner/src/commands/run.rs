@@ -11,7 +11,7 @@ use crate::backend::Test;
 use crate::backend::run::run_test;
 use crate::execution::{Progress, Quiet};
 use crate::output::RunError;
-use crate::support::threads::{block_on, until_set};
+use crate::support::threads::{block_on, wait_until_set};
 use crate::verdict::outcome::ExitPolicy;
 
 impl Test {
@@ -36,7 +36,7 @@ impl Test {
     }
 
     /// Runs the test on the calling thread until it ends or `abort` is set, without showing its progress.
-    pub(crate) fn run_until(&self, abort: &Arc<AtomicBool>) -> anyhow::Result<(Report, PathBuf)> {
+    pub(crate) fn run_until_aborted(&self, abort: &Arc<AtomicBool>) -> anyhow::Result<(Report, PathBuf)> {
         let policy = ExitPolicy::default();
         #[cfg(feature = "bundled")]
         if self.has_virtual_time() {
@@ -45,6 +45,6 @@ impl Test {
         }
 
         let abort = Arc::clone(abort);
-        block_on(self.run_processes(&policy, &Quiet, Box::pin(async move { until_set(&abort).await })))
+        block_on(self.run_processes(&policy, &Quiet, Box::pin(async move { wait_until_set(&abort).await })))
     }
 }

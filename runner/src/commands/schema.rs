@@ -23,7 +23,7 @@ pub fn system() -> Value {
         derive_inline_schema::<nemesis::tables::Document>(),
         derive_inline_schema::<search_table::Document>(),
     ] {
-        properties(&mut schema).append(properties(&mut part));
+        properties_mut(&mut schema).append(properties_mut(&mut part));
     }
     schema["title"] = json!("Tribunal system file");
     schema
@@ -41,9 +41,12 @@ pub fn campaign() -> Value {
         };
         let (meaning, default) = describe_flag(arg);
         let default = default.map_or_else(String::new, |default| format!(" Default: {default}."));
-        properties(runs).insert(name.to_owned(), setting(arg, meaning + &default));
+        properties_mut(runs).insert(name.to_owned(), flag_schema(arg, meaning + &default));
         for alias in arg.get_all_aliases().unwrap_or_default() {
-            properties(runs).insert(alias.to_owned(), setting(arg, format!("Another name for `{name}`.")));
+            properties_mut(runs).insert(
+                alias.to_owned(),
+                flag_schema(arg, format!("Another name for `{name}`.")),
+            );
         }
     }
     runs["additionalProperties"] = json!(false);
@@ -73,7 +76,7 @@ pub fn describe_flag(arg: &Arg) -> (String, Option<String>) {
 }
 
 /// Returns the schema of a flag in a `[[runs]]` table, where it takes one value or a list of them.
-fn setting(arg: &Arg, description: String) -> Value {
+fn flag_schema(arg: &Arg, description: String) -> Value {
     let parsed = arg.get_value_parser().type_id();
     let is_one_of = |types: &[TypeId]| types.iter().any(|one| parsed == *one);
     let names: Vec<String> = arg
@@ -107,7 +110,7 @@ fn setting(arg: &Arg, description: String) -> Value {
     json!({ "title": title, "description": description, "anyOf": [one, { "type": "array", "items": one, "minItems": 1 }] })
 }
 
-fn properties(schema: &mut Value) -> &mut Map<String, Value> {
+fn properties_mut(schema: &mut Value) -> &mut Map<String, Value> {
     schema["properties"]
         .as_object_mut()
         .expect("the schema describes a struct")

@@ -8,7 +8,7 @@ use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
 use crate::backend::Test;
-use crate::checks::activity::Activity;
+use crate::checks::activity::ClientActivity;
 use crate::checks::load::MachineLoad;
 use crate::checks::observations::Measurements;
 use crate::checks::run::{CheckedHistory, FinishedRun};
@@ -64,11 +64,11 @@ pub fn report(
         .unwrap_or_else(|| strongest(plan.workload.specification()));
     let result = CheckResult {
         sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
-        ..CheckResult::of_checker(model, recorded.judgement)
+        ..CheckResult::from_checker_result(model, recorded.judgement)
     };
     let checked = CheckedHistory {
         events,
-        activity: Activity::of(events),
+        activity: ClientActivity::from_events(events),
         counts: recorded.counts,
         results: vec![result],
     };
@@ -79,5 +79,5 @@ pub fn report(
         measured: &Measurements::default(),
         load: &MachineLoad::default(),
     };
-    test.report(dir, finished, checked, policy)
+    test.build_report(dir, finished, checked, policy)
 }

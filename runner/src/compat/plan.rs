@@ -13,13 +13,13 @@ use tribunal_world_process::{Snapshots, System, SystemFile};
 
 // Variants cannot be imported through a type alias.
 pub use self::SystemUnderTest as Defendant;
-use crate::backend::process::shortens_logs;
+use crate::backend::process::compacts_raft_logs;
 pub use crate::backend::simulation::Simulated;
 use crate::backend::{Backend, Test};
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
 use crate::config::spec::{
-    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, PileUpSpec, RunRecord, RunSpec,
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, PileUpSpec, RunRecord, RunSpec,
 };
 use crate::config::{Registry, RunConfig};
 
@@ -172,10 +172,10 @@ impl From<&Plan> for Test {
                 command: None,
             },
             system,
-            requested: ExplicitRequests::default(),
+            requested: ExplicitlyRequested::default(),
             unavailable: Vec::new(),
         };
-        Self::of(backend, spec)
+        Self::from_spec(backend, spec)
     }
 }
 
@@ -305,12 +305,12 @@ impl Plan {
     }
 
     pub fn spares(&self) -> u16 {
-        Test::from(self).spec.spares()
+        Test::from(self).spec.spare_node_count()
     }
 
     pub fn shortens_logs(&self) -> bool {
         let system = self.defendant.system();
-        system.is_some_and(|system| shortens_logs(system, &Test::from(self).spec))
+        system.is_some_and(|system| compacts_raft_logs(system, &Test::from(self).spec))
     }
 
     pub fn nodes_max(&self) -> u32 {

@@ -40,7 +40,7 @@ pub mod record {
     use super::{Plan, Test};
 
     pub fn of(plan: &Plan, schedule: &Schedule) -> Option<SimulatedPlan> {
-        plan.simulated()?.record(&Test::from(plan).spec, schedule)
+        plan.simulated()?.to_replay_record(&Test::from(plan).spec, schedule)
     }
 
     pub fn apply(record: &SimulatedPlan, plan: &mut Plan) -> anyhow::Result<()> {
@@ -66,7 +66,7 @@ pub mod simulated {
 
     use super::{Duration, ExitPolicy, PathBuf, Plan, Progress, ProgressRef, Report, RunError};
     pub use crate::backend::simulation::run::{InMemoryRun as Looked, SimulationResult as Ended};
-    use crate::backend::simulation::run::{RunOptions, observe, run_in_memory, run_test};
+    use crate::backend::simulation::run::{RunOptions, run_in_memory, run_test, run_with_observer};
 
     pub fn run(
         plan: &Plan,
@@ -104,7 +104,7 @@ pub mod simulated {
     }
 
     pub fn hear(plan: &Plan, interrupted: &AtomicBool, heard: Heard) -> Ended {
-        observe(&plan.into(), interrupted, heard)
+        run_with_observer(&plan.into(), interrupted, heard)
     }
 }
 

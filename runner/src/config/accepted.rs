@@ -23,17 +23,17 @@ pub(crate) struct AcceptedTable {
     pub until: Spanned<toml::Value>,
 }
 
-pub(crate) fn accepted(table: AcceptedTable) -> Result<Accepted, SpannedError> {
-    let text = |value: Spanned<String>| not_empty(value.get_ref(), value.span());
+pub(crate) fn parse_accepted_table(table: AcceptedTable) -> Result<Accepted, SpannedError> {
+    let text = |value: Spanned<String>| require_non_empty(value.get_ref(), value.span());
     Ok(Accepted {
         failure: text(table.failure)?,
         system: table.system.map(text).transpose()?,
         reason: text(table.reason)?,
-        until: day(&table.until)?,
+        until: parse_date(&table.until)?,
     })
 }
 
-pub(crate) fn not_empty(text: &str, at: Range<usize>) -> Result<String, SpannedError> {
+pub(crate) fn require_non_empty(text: &str, at: Range<usize>) -> Result<String, SpannedError> {
     match text.trim() {
         "" => Err((at, "the value must not be empty".to_owned())),
         _ => Ok(text.to_owned()),
@@ -41,7 +41,7 @@ pub(crate) fn not_empty(text: &str, at: Range<usize>) -> Result<String, SpannedE
 }
 
 /// Returns a string without its quotes, and any other value as it is written.
-pub(crate) fn unquoted(value: &toml::Value) -> String {
+pub(crate) fn to_unquoted_string(value: &toml::Value) -> String {
     match value {
         toml::Value::String(text) => text.clone(),
         toml::Value::Datetime(day) => day.to_string(),
@@ -50,8 +50,8 @@ pub(crate) fn unquoted(value: &toml::Value) -> String {
 }
 
 /// Parses a day in ISO 8601.
-fn day(value: &Spanned<toml::Value>) -> Result<String, SpannedError> {
-    let text = unquoted(value.get_ref());
+fn parse_date(value: &Spanned<toml::Value>) -> Result<String, SpannedError> {
+    let text = to_unquoted_string(value.get_ref());
     match text.parse::<jiff::civil::Date>() {
         Ok(day) if day.to_string() == text => Ok(text),
         _ => Err((value.span(), "expected a date, such as 2027-03-31".to_owned())),

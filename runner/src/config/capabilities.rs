@@ -25,9 +25,9 @@ pub(crate) struct Capabilities {
     /// The faults that a correct system need not survive, so that `--nemesis all` leaves them out.
     pub unfair_faults: BTreeSet<FaultKind>,
     /// The features that it lacks, each with the error for requesting it.
-    pub missing_features: BTreeMap<Feature, String>,
+    pub missing_features: BTreeMap<BackendFeature, String>,
     /// Whether the nodes can use Tribunal's file system. `None` if the backend models its disks itself.
-    pub volatile_disks: Option<Probe>,
+    pub volatile_disks: Option<LazyCapabilityProbe>,
     /// The network that the run gets, if the user or the system chose one. Never [`NetworkMode::Auto`].
     pub network: Option<NetworkMode>,
     /// The reason why `--network auto` did not get the private network.
@@ -54,7 +54,7 @@ impl Capabilities {
     }
 
     /// Returns an error if the backend lacks the feature.
-    pub fn require(&self, feature: Feature) -> anyhow::Result<()> {
+    pub fn require(&self, feature: BackendFeature) -> anyhow::Result<()> {
         match self.missing_features.get(&feature) {
             Some(error) => anyhow::bail!("{error}"),
             None => Ok(()),
@@ -64,7 +64,7 @@ impl Capabilities {
 
 /// An ability that not every backend has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Feature {
+pub(crate) enum BackendFeature {
     /// The system's own client can run built-in workloads.
     BuiltInWorkloads,
     /// `--network`
@@ -90,16 +90,16 @@ pub(crate) enum Feature {
 }
 
 /// A test of the machine that starts a process, and so runs only if its result is needed.
-pub(crate) struct Probe(LazyLock<Option<String>, Box<dyn FnOnce() -> Option<String> + Send>>);
+pub(crate) struct LazyCapabilityProbe(LazyLock<Option<String>, Box<dyn FnOnce() -> Option<String> + Send>>);
 
-impl Probe {
+impl LazyCapabilityProbe {
     /// Wraps a function that returns the reason for a failure.
     pub fn new(obstacle: impl FnOnce() -> Option<String> + Send + 'static) -> Self {
         Self(LazyLock::new(Box::new(obstacle)))
     }
 
     /// Returns the reason why the test failed, if it did.
-    pub fn obstacle(&self) -> Option<&str> {
+    pub fn failure_reason(&self) -> Option<&str> {
         self.0.as_deref()
     }
 }
@@ -130,7 +130,7 @@ pub(crate) struct Defaults {
 
 impl Defaults {
     /// Sets the load that suits a built-in client.
-    pub fn use_load_of(&mut self, api: &tribunal_clients::Api) {
+    pub fn set_load_for_api(&mut self, api: &tribunal_clients::Api) {
         self.rate = api.rate;
         self.keys = api.keys;
         self.concurrency = PerNode::all(api.clients);
@@ -254,7 +254,7 @@ impl SystemTraits {
             has_virtual_time: false,
             final_reads_id: "final-reads",
             draw_schedule: crate::config::nemesis::schedule::draw,
-            spares: crate::config::nemesis::schedule::spares,
+            spares: crate::config::nemesis::schedule::spare_node_count,
             client_mix: |_, _| Mix::default(),
         }
     }

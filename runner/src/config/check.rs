@@ -83,7 +83,7 @@ impl<'a> History<'a> {
 /// The result of a [`Check`]. A [`Judgement`] of the checker converts into one.
 #[derive(Clone, Debug)]
 pub struct CheckResult {
-    /// Its id and title are empty until [`run`] copies them from the check.
+    /// Its id and title are empty until [`run_check`] copies them from the check.
     pub(crate) property: Property,
     pub(crate) findings: Vec<Finding>,
     /// How many injected errors the check would have detected.
@@ -97,7 +97,7 @@ pub struct CheckResult {
 impl CheckResult {
     /// The property holds. `detail` says what was checked, with counts.
     pub fn pass(detail: impl Into<String>) -> Self {
-        Self::new(Assessment::vouched_for(detail))
+        Self::new(Assessment::user_check_passed(detail))
     }
 
     /// The property is violated. `sentence` says what happened, and the report draws `operations` on a timeline.
@@ -105,7 +105,7 @@ impl CheckResult {
         let mut finding = Finding::new("", AnomalyClass::BrokenPromise, sentence);
         let drawn = operations
             .into_iter()
-            .map(|operation| explain::labelled(operation, label(operation)));
+            .map(|operation| explain::labelled(operation, operation_label(operation)));
         finding.operations = drawn.collect();
         finding.operations.sort_by_key(|operation| operation.invoked);
         let ends = finding
@@ -153,11 +153,11 @@ impl CheckResult {
 
     /// A result that says how much was tested, not whether the store is correct.
     pub(crate) fn coverage(assessment: Assessment) -> Self {
-        assessment.into_row("", "", PropertyClass::Coverage).into()
+        assessment.into_property("", "", PropertyClass::Coverage).into()
     }
 
     /// Sets the id and the title of the property.
-    pub(crate) fn named(mut self, id: &str, title: &str) -> Self {
+    pub(crate) fn with_id_and_title(mut self, id: &str, title: &str) -> Self {
         self.property.id = id.to_owned();
         self.property.title = title.to_owned();
         self.findings
@@ -173,7 +173,7 @@ impl CheckResult {
 
     fn new(assessment: Assessment) -> Self {
         Self {
-            property: assessment.into_row("", "", PropertyClass::Safety),
+            property: assessment.into_property("", "", PropertyClass::Safety),
             findings: Vec::new(),
             sensitivity: None,
             model: None,
@@ -182,7 +182,7 @@ impl CheckResult {
     }
 
     /// Converts the checker's result. `model` names the property if the history could not be checked.
-    pub(crate) fn of_checker(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
+    pub(crate) fn from_checker_result(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
         let checked = judgement.as_ref().map_or(model.into(), Judgement::model);
         let summary = match &judgement {
@@ -204,7 +204,7 @@ impl CheckResult {
 
 impl From<Judgement> for CheckResult {
     fn from(judgement: Judgement) -> Self {
-        Self::of_checker(judgement.consistency, Ok(judgement))
+        Self::from_checker_result(judgement.consistency, Ok(judgement))
     }
 }
 
@@ -244,7 +244,7 @@ impl Check for Specification {
         let valid = judgement.as_ref().ok().filter(|_| history.measures_sensitivity);
         CheckResult {
             sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, options.time)),
-            ..CheckResult::of_checker(options.consistency.unwrap_or(self.consistency), judgement)
+            ..CheckResult::from_checker_result(options.consistency.unwrap_or(self.consistency), judgement)
         }
     }
 
@@ -254,14 +254,14 @@ impl Check for Specification {
 }
 
 /// Runs a check, and completes its result with the check's name and with the faults around each violation.
-pub(crate) fn run(check: &dyn Check, history: &History<'_>) -> CheckResult {
+pub(crate) fn run_check(check: &dyn Check, history: &History<'_>) -> CheckResult {
     let mut result = catch_unwind(AssertUnwindSafe(|| check.check(history))).unwrap_or_else(|panic| {
         let message = panic.downcast_ref::<String>().map(String::as_str);
         let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
         CheckResult::error(format!("the check {} panicked: {message}", check.name()))
     });
     if result.property.id.is_empty() {
-        result = result.named(check.name(), check.about());
+        result = result.with_id_and_title(check.name(), check.about());
         result.summary = format!("passed the check {}", check.name());
         for finding in &mut result.findings {
             if let [first, ..] = &finding.operations[..] {
@@ -281,13 +281,13 @@ pub(crate) fn with_distinct_ids(results: Vec<CheckResult>) -> impl Iterator<Item
         let title = result.property.title.clone();
         match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
             1 => result,
-            count => result.named(&format!("{id}_{count}"), &title),
+            count => result.with_id_and_title(&format!("{id}_{count}"), &title),
         }
     })
 }
 
 /// Returns the text on an operation's bar, such as `take {"lot": 2} → {"ticket": 17}`.
-fn label(operation: &Operation) -> String {
+fn operation_label(operation: &Operation) -> String {
     let part = |separator: &str, value: &Value| match value.is_null() || *value == Value::map([]) {
         true => String::new(),
         false => format!("{separator}{value}"),

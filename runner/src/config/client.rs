@@ -22,7 +22,7 @@ pub struct Node {
 }
 
 impl Node {
-    pub(crate) fn of(cluster: &Cluster, id: NodeId) -> Self {
+    pub(crate) fn from_cluster(cluster: &Cluster, id: NodeId) -> Self {
         Self {
             id,
             address: cluster.client_address(id),
@@ -181,7 +181,7 @@ pub(crate) struct ClientChoice {
 
 impl ClientChoice {
     /// Returns the built-in client of a run's system, with the settings of that run.
-    pub fn of(spec: &RunSpec) -> Option<Self> {
+    pub fn from_spec(spec: &RunSpec) -> Option<Self> {
         let Self { api, options } = spec.system.built_in_client.clone()?;
         let options = Options {
             seed: spec.seed,

@@ -5,7 +5,7 @@ use tribunal_store::defect::{Defect, TimingDefect};
 
 /// Returns the workload that shows the first of these bugs that needs a particular one.
 #[cfg(feature = "bundled")]
-pub(crate) fn workload(names: &[String]) -> Option<&'static str> {
+pub(crate) fn workload_for_defects(names: &[String]) -> Option<&'static str> {
     names.iter().find_map(|name| name.parse::<Defect>().ok()?.workload())
 }
 
@@ -18,7 +18,7 @@ pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
 
 /// Returns the commands that find a planted bug.
 #[cfg(feature = "bundled")]
-pub(crate) fn commands(name: &str) -> Option<String> {
+pub(crate) fn detection_commands(name: &str) -> Option<String> {
     let program = crate::support::program::program();
     if TimingDefect::named(name).is_some() {
         return Some(format!("`{program} run --defect {name} --bandwidth 64KiB`"));
@@ -37,7 +37,7 @@ pub(crate) fn commands(name: &str) -> Option<String> {
 }
 
 #[cfg(not(feature = "bundled"))]
-pub(crate) fn workload(_: &[String]) -> Option<&'static str> {
+pub(crate) fn workload_for_defects(_: &[String]) -> Option<&'static str> {
     None
 }
 
@@ -51,6 +51,6 @@ pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
 }
 
 #[cfg(not(feature = "bundled"))]
-pub(crate) fn commands(_: &str) -> Option<String> {
+pub(crate) fn detection_commands(_: &str) -> Option<String> {
     None
 }

@@ -11,13 +11,13 @@ use tribunal_history::campaign::Accepted;
 use tribunal_history::names::UnknownName;
 use tribunal_world_process::system::file::{Spanned, SystemFileError};
 
-use crate::config::accepted::{AcceptedTable, accepted};
+use crate::config::accepted::{AcceptedTable, parse_accepted_table};
 use crate::config::nemesis::tables::parse;
 
 /// A kind of fault that some correct stores do not claim to tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(crate) enum Assumption {
+pub(crate) enum ToleranceAssumption {
     PowerFailures,
     DiskErrors,
     Corruption,
@@ -26,9 +26,9 @@ pub(crate) enum Assumption {
 }
 
 #[cfg(feature = "bundled")]
-impl Assumption {
+impl ToleranceAssumption {
     /// Returns what a test with this fault assumes, apart from its disk.
-    pub fn of(kind: FaultKind) -> Option<Self> {
+    pub fn from_fault_kind(kind: FaultKind) -> Option<Self> {
         match (kind, kind.group()) {
             (FaultKind::SlowSync, _) => None,
             (FaultKind::BitRot, _) => Some(Self::Corruption),
@@ -40,7 +40,7 @@ impl Assumption {
     }
 
     /// Returns its key under `tolerates`, and its description.
-    pub fn words(self) -> (&'static str, &'static str) {
+    pub fn key_and_description(self) -> (&'static str, &'static str) {
         match self {
             Self::PowerFailures => ("power_failures", "power failures, which lose unsynced writes"),
             Self::DiskErrors => ("disk_errors", "failed reads, writes and syncs, and a full disk"),
@@ -109,7 +109,7 @@ pub(crate) struct SearchTable {
     pub options: BTreeMap<String, Vec<String>>,
     pub nodes: Vec<u16>,
     pub maintenance: Vec<String>,
-    pub not_tolerated: BTreeSet<Assumption>,
+    pub not_tolerated: BTreeSet<ToleranceAssumption>,
     pub tolerates_slow_links: bool,
     pub accepted: Vec<Accepted>,
 }
@@ -124,7 +124,7 @@ impl SearchTable {
                 let option = options.get(name.get_ref()).ok_or_else(|| (name.span(), unknown()))?;
                 let example = "{ default = \"1000\", values = [\"1000\", \"10\"] }";
                 let fixed = || format!("this option has no other values; list them, as in {example}");
-                let values = other_values(option).ok_or_else(|| (name.span(), fixed()))?;
+                let values = non_default_values(option).ok_or_else(|| (name.span(), fixed()))?;
                 table.options.insert(name.get_ref().clone(), values);
             }
             for nodes in &search.nodes {
@@ -141,16 +141,22 @@ impl SearchTable {
             let tolerates = search.tolerates;
             table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
             let claims = [
-                (Assumption::PowerFailures, tolerates.power_failures.unwrap_or(true)),
-                (Assumption::Corruption, tolerates.corruption.unwrap_or(true)),
-                (Assumption::DiskErrors, tolerates.disk_errors.unwrap_or(false)),
-                (Assumption::DataLoss, tolerates.data_loss.unwrap_or(false)),
-                (Assumption::ClockFaults, tolerates.clock_faults.unwrap_or(false)),
+                (
+                    ToleranceAssumption::PowerFailures,
+                    tolerates.power_failures.unwrap_or(true),
+                ),
+                (ToleranceAssumption::Corruption, tolerates.corruption.unwrap_or(true)),
+                (ToleranceAssumption::DiskErrors, tolerates.disk_errors.unwrap_or(false)),
+                (ToleranceAssumption::DataLoss, tolerates.data_loss.unwrap_or(false)),
+                (
+                    ToleranceAssumption::ClockFaults,
+                    tolerates.clock_faults.unwrap_or(false),
+                ),
             ];
             let unclaimed = claims.into_iter().filter(|(_, is_claimed)| !is_claimed);
             table.not_tolerated = unclaimed.map(|(assumption, _)| assumption).collect();
             for entry in search.accepted {
-                table.accepted.push(accepted(entry)?);
+                table.accepted.push(parse_accepted_table(entry)?);
             }
             Ok(table)
         })
@@ -158,7 +164,7 @@ impl SearchTable {
 }
 
 /// Returns the values of an option apart from its default, or `None` if it has none.
-fn other_values(option: &toml::Value) -> Option<Vec<String>> {
+fn non_default_values(option: &toml::Value) -> Option<Vec<String>> {
     let default = option.get("default")?.as_str()?;
     let values: Vec<&str> = match option.get("values")? {
         toml::Value::Table(texts) => texts.keys().map(String::as_str).collect(),
@@ -183,8 +189,8 @@ mod tests {
     }
 
     #[test]
-    fn a_file_claims_only_power_failures_and_its_own_damage_by_default() {
-        use Assumption::{ClockFaults, DataLoss, DiskErrors, PowerFailures};
+    fn only_power_failures_and_declared_damage_are_tolerated_by_default() {
+        use ToleranceAssumption::{ClockFaults, DataLoss, DiskErrors, PowerFailures};
         let table = parsed("vary = [\"size\"]").expect("valid");
         assert_eq!(table.not_tolerated, [DiskErrors, DataLoss, ClockFaults].into());
         assert_eq!(table.options["size"], ["1"]);

@@ -32,9 +32,9 @@ pub(crate) struct RunSpec {
     pub nemesis: NemesisSpec,
     pub checks: CheckSpec,
     pub record: RunRecord,
-    pub requested: ExplicitRequests,
+    pub requested: ExplicitlyRequested,
     /// The requests that the run does without. A request that it cannot do without is an error instead.
-    pub unavailable: Vec<Unavailable>,
+    pub unavailable: Vec<UnavailableFeature>,
 }
 
 /// The nodes, their disks and their network.
@@ -78,7 +78,7 @@ pub(crate) struct PileUpSpec {
 }
 
 impl PileUpSpec {
-    pub fn clients(self) -> u32 {
+    pub fn client_count(self) -> u32 {
         self.racers + self.readers
     }
 }
@@ -146,7 +146,7 @@ pub(crate) struct RunRecord {
 
 /// The parts of a run that a flag or a file asks for. Unlike defaults, they must be exercised for a pass.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ExplicitRequests {
+pub(crate) struct ExplicitlyRequested {
     pub faults: Vec<FaultRequest>,
     pub has_volatile_disk: bool,
 }
@@ -170,15 +170,15 @@ impl FaultRequest {
 
 /// A request that the backend cannot meet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Unavailable {
-    pub request: OptionalRequest,
+pub(crate) struct UnavailableFeature {
+    pub request: OptionalFeature,
     /// The cause, with the remedy if there is one.
     pub reason: String,
 }
 
 /// Something that a run uses only where it is available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OptionalRequest {
+pub(crate) enum OptionalFeature {
     /// `--network auto`.
     PrivateNetwork,
     /// `disk = "volatile"` in a system file.
@@ -189,14 +189,14 @@ pub(crate) enum OptionalRequest {
     Fault(FaultKind),
 }
 
-impl fmt::Display for Unavailable {
+impl fmt::Display for UnavailableFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = &self.reason;
         match self.request {
-            OptionalRequest::PrivateNetwork => f.write_str(reason),
-            OptionalRequest::VolatileDisk => write!(f, "using the real disk instead of a volatile one: {reason}"),
-            OptionalRequest::FileEvents => write!(f, "only log lines are crash points: {reason}"),
-            OptionalRequest::Fault(kind) => write!(f, "leaving out the fault {kind}: {reason}"),
+            OptionalFeature::PrivateNetwork => f.write_str(reason),
+            OptionalFeature::VolatileDisk => write!(f, "using the real disk instead of a volatile one: {reason}"),
+            OptionalFeature::FileEvents => write!(f, "only log lines are crash points: {reason}"),
+            OptionalFeature::Fault(kind) => write!(f, "leaving out the fault {kind}: {reason}"),
         }
     }
 }
@@ -209,12 +209,12 @@ impl RunSpec {
     }
 
     /// Returns true if the run does without something that it would use if it were available.
-    pub fn lacks(&self, request: OptionalRequest) -> bool {
+    pub fn is_unavailable(&self, request: OptionalFeature) -> bool {
         self.unavailable.iter().any(|missing| missing.request == request)
     }
 
     /// Returns the number of nodes that can become members in addition to the first ones.
-    pub fn spares(&self) -> u16 {
+    pub fn spare_node_count(&self) -> u16 {
         (self.system.spares)(self)
     }
 
@@ -228,13 +228,13 @@ impl RunSpec {
 
     /// Returns the largest number of members at a time.
     pub fn nodes_max(&self) -> u32 {
-        u32::from(self.cluster.nodes) + u32::from(self.spares())
+        u32::from(self.cluster.nodes) + u32::from(self.spare_node_count())
     }
 
     /// Returns the number of clients of the whole run: those of the workload, one for each node in each of the two phases
     /// after the heal, and those of the pile-ups.
     pub fn total_clients(&self) -> u32 {
-        self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.clients()
+        self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.client_count()
     }
 
     /// Returns true if the system promises to survive a kill of all its nodes.
@@ -251,12 +251,12 @@ impl RunSpec {
     }
 
     /// Returns what a kill does to unsynced writes in this run.
-    pub fn disk(&self) -> DiskModel {
+    pub fn disk_model(&self) -> DiskModel {
         self.system.disk.with_volatile_disks(self.cluster.has_volatile_disks)
     }
 
     /// Returns the functions that the system's client supports for the workload, if it lists them.
-    pub fn functions(&self) -> Option<&BTreeSet<String>> {
+    pub fn supported_functions(&self) -> Option<&BTreeSet<String>> {
         self.system.functions.get(self.clients.workload.name())
     }
 
@@ -269,7 +269,7 @@ impl RunSpec {
     /// Returns the generator of a client's operations.
     pub fn generator(&self, settings: RegisterSettings, client: ClientIndex) -> Box<dyn Generator> {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
-        context.functions = self.functions().cloned();
+        context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
         context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;
@@ -295,7 +295,7 @@ impl RunSpec {
     }
 
     /// Returns the weights of the register operations of client `number`.
-    pub fn mix(&self, number: u32) -> Mix {
+    pub fn operation_mix(&self, number: u32) -> Mix {
         let usual = (self.system.client_mix)(self.seed, number);
         if self.read_share().is_none() && self.config.delete_share.is_none() {
             return usual;

@@ -15,7 +15,7 @@ use crate::config::spec::RunSpec;
 
 /// The settings of one tour. It has none that the user has made.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-pub(crate) struct Variation {
+pub(crate) struct SettingsVariation {
     /// Options of the system file, each as `NAME=VALUE`.
     pub options: Vec<String>,
     pub etcd_flags: Vec<String>,
@@ -24,7 +24,7 @@ pub(crate) struct Variation {
     pub value_bytes: Option<u32>,
 }
 
-impl Variation {
+impl SettingsVariation {
     pub fn draw(spec: &RunSpec, rng: &mut ChaCha8Rng) -> Self {
         let config = &spec.config;
         let mut variation = Self::default();
@@ -45,7 +45,7 @@ impl Variation {
             {
                 flags.push("--snapshot-catchup-entries=40".to_owned());
             }
-            for choices in etcd_flags(config, spec.system.takes_catchup_entries) {
+            for choices in etcd_flag_choices(config, spec.system.takes_catchup_entries) {
                 flags.extend(choices.choose(rng).filter(|_| rng.random_bool(0.25)).cloned());
             }
         }
@@ -62,7 +62,7 @@ impl Variation {
     }
 
     /// Returns a sentence with a space before it that names the settings of the nodes, or nothing if there are none.
-    pub fn sentence(&self) -> String {
+    pub fn describe(&self) -> String {
         match self.options.iter().chain(&self.etcd_flags).join(" ").as_str() {
             "" => String::new(),
             settings => format!(" The store ran with {settings}."),
@@ -85,7 +85,7 @@ pub(crate) fn with_options(system: &str, options: &[String]) -> String {
 }
 
 /// Returns the choices for the settings of etcd that the user has not made. Since 3.6, no flag is experimental.
-pub(crate) fn etcd_flags(base: &RunConfig, is_at_least_3_6: bool) -> Vec<Vec<String>> {
+pub(crate) fn etcd_flag_choices(base: &RunConfig, is_at_least_3_6: bool) -> Vec<Vec<String>> {
     let prefix = if is_at_least_3_6 { "" } else { "experimental-" };
     let settings: [(&str, &str, &[&str]); 4] = [
         ("", "backend-batch-interval", &["2ms", "2s"]),

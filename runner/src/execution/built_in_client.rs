@@ -16,7 +16,7 @@ use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::output::RunError;
 use crate::support::threads::lock;
-use crate::verdict::measurement;
+use crate::verdict::measurement_property;
 
 /// The built-in client of a run.
 pub(crate) struct ActiveClient {
@@ -28,8 +28,8 @@ pub(crate) struct ActiveClient {
 
 impl ActiveClient {
     /// Creates the client of a run, if its system has a built-in one.
-    pub fn of(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
-        let ClientChoice { api, options } = ClientChoice::of(spec)?;
+    pub fn for_run(spec: &RunSpec, dir: &Path, recorder: &Recorder) -> Option<Self> {
+        let ClientChoice { api, options } = ClientChoice::from_spec(spec)?;
         let path = dir.join(statements::FILE);
         let file = Arc::new(Mutex::new(tribunal_history::file::create(&path).map(BufWriter::new)));
         let recorder = recorder.clone();
@@ -67,6 +67,6 @@ impl ActiveClient {
             .extend(error.map(|error| format!("{:#}", anyhow::Error::from(error))));
         let setup = self.client.setup()?;
         let facts = Vec::from_iter([&setup.server].into_iter().chain(&setup.notes).map(String::as_str));
-        Some(measurement(SERVER_PROPERTY, "The server", facts.join("; ")))
+        Some(measurement_property(SERVER_PROPERTY, "The server", facts.join("; ")))
     }
 }

@@ -47,7 +47,7 @@ impl LoadControl {
     }
 
     /// Pauses the clients, or lets them continue.
-    pub fn set_resting(&self, is_resting: bool) {
+    pub fn set_clients_paused(&self, is_resting: bool) {
         self.is_resting.store(is_resting, Ordering::Relaxed);
     }
 
@@ -57,7 +57,7 @@ impl LoadControl {
     }
 
     /// Returns the nodes of the latest announcement, once.
-    pub fn take_resuming(&self) -> Vec<NodeId> {
+    pub fn take_resuming_nodes(&self) -> Vec<NodeId> {
         std::mem::take(&mut lock(&self.resuming))
     }
 

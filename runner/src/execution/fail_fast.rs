@@ -67,7 +67,7 @@ impl PeriodicCheck {
                 ..self.options.clone()
             };
             // The check at the end reports a history that cannot be read.
-            let check = move || violation(&specification, &checks, &jsonl::read(&history).ok()?, &options);
+            let check = move || find_violation(&specification, &checks, &jsonl::read(&history).ok()?, &options);
             self.running = tribunal_world_process::Harness::current()
                 .spawn_thread("the periodic check", check)
                 .ok();
@@ -76,7 +76,12 @@ impl PeriodicCheck {
     }
 }
 
-fn violation(specification: &str, checks: &[Arc<dyn Check>], events: &[Event], options: &Options) -> Option<String> {
+fn find_violation(
+    specification: &str,
+    checks: &[Arc<dyn Check>],
+    events: &[Event],
+    options: &Options,
+) -> Option<String> {
     // After the heal the run is about to end, and some checks need all of its final reads.
     let is_heal = |event: &Event| matches!(event, Event::Phase(event) if event.phase >= Phase::Heal);
     if events.iter().any(is_heal) {

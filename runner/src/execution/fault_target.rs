@@ -12,11 +12,11 @@ use tribunal_nemesis::triggers::Triggers;
 use tribunal_nemesis::{Effect, Exclusion, FaultError, Footprint, Retarget, Target, fault_name};
 use tribunal_world_process::{Harness, ToolRuntime};
 
-use crate::config::fault::injection::{Action, Injection};
+use crate::config::fault::injection::{FaultAction, Injection};
 use crate::config::spec::{NemesisSpec, RunSpec};
 use crate::config::{Fault, Node};
 use crate::execution::bursts::LoadControl;
-use crate::support::threads::blocking;
+use crate::support::threads::run_blocking;
 
 /// Time for the reads of a pile-up to reach a paused node.
 const PILE_UP_TIME: Duration = Duration::from_millis(30);
@@ -43,7 +43,7 @@ struct ActiveFault {
     targets: Vec<NodeId>,
     fault: Arc<dyn Fault>,
     /// The actions that have begun, in order. Each has its proof if it was a successful call of [`Fault::start`].
-    actions: Vec<(Action, Option<String>)>,
+    actions: Vec<(FaultAction, Option<String>)>,
 }
 
 impl<T: Target> RegistryTarget<T> {
@@ -67,7 +67,7 @@ impl<T: Target> RegistryTarget<T> {
         }
     }
 
-    fn find(&self, scheduled: &Scheduled) -> Result<Arc<dyn Fault>, FaultError> {
+    fn find_registered_fault(&self, scheduled: &Scheduled) -> Result<Arc<dyn Fault>, FaultError> {
         match scheduled {
             Scheduled::Recorded { name } => self.nemesis.registered.get(name).map_err(fault_error),
             // A custom fault may have taken the name of a kind that a group or `all` still draws.
@@ -75,14 +75,14 @@ impl<T: Target> RegistryTarget<T> {
         }
     }
 
-    fn position(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Option<usize> {
+    fn active_fault_index(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Option<usize> {
         let mut active = self.active.iter();
         active.rposition(|fault| fault.scheduled == *scheduled && fault.targets == targets)
     }
 
     /// Returns the target of a custom fault. Its turns begin with a node that the seed selects.
     fn next_custom_target(&mut self, scheduled: &Scheduled) -> Option<Select> {
-        let target = self.find(scheduled).ok()?.target();
+        let target = self.find_registered_fault(scheduled).ok()?.target();
         let members = self.world.nodes();
         let turn = self.turns.entry(fault_name(scheduled).to_owned()).or_insert(self.seed);
         *turn = turn.wrapping_add(1);
@@ -96,7 +96,7 @@ impl<T: Target> RegistryTarget<T> {
     }
 
     /// Calls a method of a custom fault for a node, on a thread on which it may block.
-    fn call<R: Send + 'static>(
+    fn call_fault_method<R: Send + 'static>(
         &self,
         fault: &Arc<dyn Fault>,
         id: NodeId,
@@ -106,7 +106,7 @@ impl<T: Target> RegistryTarget<T> {
         let node = self.nodes.get(&id).cloned();
         async move {
             let node = node.ok_or_else(|| FaultError(format!("there is no node {id}")))?;
-            let result = blocking(move || method(&*fault, &node)).await;
+            let result = run_blocking(move || method(&*fault, &node)).await;
             result.map_err(fault_error)?.map_err(fault_error)
         }
     }
@@ -117,9 +117,9 @@ impl<T: Target> RegistryTarget<T> {
         // An action is removed only after it is undone, so that a heal can finish what a timeout interrupted.
         while let Some((action, _)) = self.active[index].actions.last().cloned() {
             match action {
-                Action::Apply(primitive, nodes) => result = result.and(self.world.stop(&primitive, &nodes).await),
-                Action::Start(id) => {
-                    let stopped = self.call(&self.active[index].fault, id, |fault, node| fault.stop(node));
+                FaultAction::Apply(primitive, nodes) => result = result.and(self.world.stop(&primitive, &nodes).await),
+                FaultAction::Start(id) => {
+                    let stopped = self.call_fault_method(&self.active[index].fault, id, |fault, node| fault.stop(node));
                     stopped.await?;
                 }
             }
@@ -179,24 +179,24 @@ impl<T: Target> Target for RegistryTarget<T> {
 
     fn footprint(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Footprint {
         let all = self.nodes.keys().copied().collect_vec();
-        let Ok(fault) = self.find(scheduled) else {
+        let Ok(fault) = self.find_registered_fault(scheduled) else {
             return Footprint::default();
         };
         if fault.during().is_none() && self.maintenance.iter().any(|name| name == fault.name()) {
             return Footprint::default();
         }
-        let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
+        let actions = Injection::collect_actions(&*fault, scheduled, &self.world.nodes(), targets);
         let footprints = actions.iter().map(|action| match action {
-            Action::Apply(primitive, nodes) => Footprint::of(primitive, nodes, &all),
-            Action::Start(node) => Footprint::of(scheduled, &[*node], &all),
+            FaultAction::Apply(primitive, nodes) => Footprint::of(primitive, nodes, &all),
+            FaultAction::Start(node) => Footprint::of(scheduled, &[*node], &all),
         });
         footprints.fold(Footprint::default(), Footprint::and)
     }
 
     async fn start(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Result<(), FaultError> {
-        let fault = self.find(scheduled)?;
+        let fault = self.find_registered_fault(scheduled)?;
         let index = self.active.len();
-        let actions = Injection::actions(&*fault, scheduled, &self.world.nodes(), targets);
+        let actions = Injection::collect_actions(&*fault, scheduled, &self.world.nodes(), targets);
         if let Scheduled::Recorded { name } = scheduled {
             let targets = targets.iter().join(" ");
             Harness::current().log(|| tracing::info!(name, targets, "starting a custom fault"));
@@ -214,9 +214,9 @@ impl<T: Target> Target for RegistryTarget<T> {
             // Recorded before it begins, so that it is undone even if only a part of it succeeded.
             self.active[index].actions.push((action.clone(), None));
             match action {
-                Action::Apply(primitive, nodes) => self.world.start(&primitive, &nodes).await?,
-                Action::Start(id) => {
-                    let started = self.call(&fault, id, |fault, node| fault.start(node));
+                FaultAction::Apply(primitive, nodes) => self.world.start(&primitive, &nodes).await?,
+                FaultAction::Start(id) => {
+                    let started = self.call_fault_method(&fault, id, |fault, node| fault.start(node));
                     self.active[index].actions[number].1 = Some(started.await?);
                 }
             }
@@ -225,14 +225,14 @@ impl<T: Target> Target for RegistryTarget<T> {
     }
 
     async fn effect(&mut self, scheduled: &Scheduled, targets: &[NodeId]) -> Effect {
-        let Some(index) = self.position(scheduled, targets) else {
+        let Some(index) = self.active_fault_index(scheduled, targets) else {
             return Effect::NotYet("it is not in effect".to_owned());
         };
         let mut proofs = Vec::new();
         for (action, proof) in self.active[index].actions.clone() {
             match action {
-                Action::Start(_) => proofs.extend(proof),
-                Action::Apply(primitive, nodes) => match self.world.effect(&primitive, &nodes).await {
+                FaultAction::Start(_) => proofs.extend(proof),
+                FaultAction::Apply(primitive, nodes) => match self.world.effect(&primitive, &nodes).await {
                     Effect::Proved(proof) => proofs.push(proof),
                     not_yet @ Effect::NotYet(_) => return not_yet,
                 },
@@ -246,7 +246,7 @@ impl<T: Target> Target for RegistryTarget<T> {
             load.announce_resume(targets);
             ToolRuntime::sleep(PILE_UP_TIME).await;
         }
-        match self.position(scheduled, targets) {
+        match self.active_fault_index(scheduled, targets) {
             Some(index) => self.undo(index).await,
             None => Ok(()),
         }
@@ -257,7 +257,7 @@ impl<T: Target> Target for RegistryTarget<T> {
         let mut result = Ok(());
         for index in (0..self.active.len()).rev() {
             let actions = &mut self.active[index].actions;
-            actions.retain(|(action, _)| matches!(action, Action::Start(_)));
+            actions.retain(|(action, _)| matches!(action, FaultAction::Start(_)));
             result = result.and(self.undo(index).await);
         }
         result.and(self.world.heal().await)

@@ -20,7 +20,7 @@ use tribunal_world_process::ToolEnv;
 use tribunal_world_process::logs::LogFeed;
 
 pub use self::progress::{Progress, Quiet, Stage};
-use self::triggers::PointHistory;
+use self::triggers::CrashPointHistory;
 use crate::checks::load::MachineLoad;
 use crate::checks::servers;
 use crate::config::Check;
@@ -41,7 +41,7 @@ pub(crate) struct ActiveRun<'a> {
     pub load: &'a MachineLoad,
     pub built_in: Option<&'a ActiveClient>,
     /// The crash points that related tests have tried.
-    pub crash_points: Option<&'a PointHistory>,
+    pub crash_points: Option<&'a CrashPointHistory>,
     /// Ends the run early when set.
     pub stop: &'a Arc<AtomicBool>,
     /// Ends the faults and the workload when set. Unless `stop` is set too, the final reads still happen.
@@ -66,7 +66,7 @@ impl ActiveRun<'_> {
         let profile = self.built_in.and_then(|active| active.client.profile());
         profile.map_or_else(
             || self.spec.clone(),
-            |profile| self.spec.on_server(profile, self.server_checks()),
+            |profile| self.spec.with_server_profile(profile, self.server_checks()),
         )
     }
 

@@ -34,7 +34,7 @@ use tribunal_world_process::{Cluster, Harness};
 #[cfg(feature = "bundled")]
 pub(crate) use self::restart::FINAL_RESTART;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
-use crate::checks::observations::{FollowerProbe, Observations};
+use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::{RunSpec, TimingBounds};
@@ -53,7 +53,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 const CATCH_UP_TIME: Duration = Duration::from_secs(3);
 
 /// A run on a started cluster.
-pub(crate) struct Phases<'a, W> {
+pub(crate) struct PhaseRunner<'a, W> {
     pub spec: &'a RunSpec,
     pub world: &'a W,
     pub recorder: &'a Recorder,
@@ -68,8 +68,8 @@ pub(crate) struct Phases<'a, W> {
     pub cluster: Option<&'a Cluster>,
 }
 
-impl<'a, W: World> Phases<'a, W> {
-    pub fn of(run: ActiveRun<'a>, world: &'a W) -> Self {
+impl<'a, W: World> PhaseRunner<'a, W> {
+    pub fn new(run: ActiveRun<'a>, world: &'a W) -> Self {
         Self {
             spec: run.spec,
             world,
@@ -83,41 +83,41 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbe> {
-        let keys = self.safety(schedule, seen).await;
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbeResult> {
+        let keys = self.run_safety_phase(schedule, seen).await;
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
         let followers = if self.has_workload_ended() {
             None
         } else {
-            self.liveness(seen).await
+            self.run_liveness_phase(seen).await
         };
         if self.spec.config.final_restart && !self.has_workload_ended() {
             self.final_restart(&keys, seen).await;
         }
-        if !self.stopped() {
-            self.final_reads(keys, seen).await;
+        if !self.is_stopped() {
+            self.run_final_reads(keys, seen).await;
         }
         followers
     }
 
     /// Writes and reads through each node.
-    async fn liveness(&self, seen: &mut Observations) -> Option<FollowerProbe> {
+    async fn run_liveness_phase(&self, seen: &mut Observations) -> Option<FollowerProbeResult> {
         if !self.spec.clients.workload.profile().checks_liveness {
             return self.untested_followers();
         }
 
         self.progress.stage(Stage::Liveness);
-        self.begin(Phase::Liveness);
+        self.begin_phase(Phase::Liveness);
         let bound = self.spec.checks.liveness_bound;
         let is_routed = self.spec.system.routes_to_leader;
-        let ended = self.on_each_node(self.spec.clients.count, seen, move |mut state| async move {
-            let (worker, generator) = state.work();
+        let ended = self.run_on_each_node(self.spec.clients.count, seen, move |mut state| async move {
+            let (worker, generator) = state.worker_and_generator();
             let progress = tribunal_workload::liveness(worker, generator, bound).await;
             (progress, is_routed.then_some(state))
         });
         let (progress, routed_clients): (Vec<_>, Vec<_>) = ended.await.into_iter().unzip();
-        if self.stopped() {
+        if self.is_stopped() {
             return None;
         }
 
@@ -135,7 +135,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Reads each key through each node, and compares the replicas.
-    async fn final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
+    async fn run_final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
 
@@ -157,15 +157,15 @@ impl<'a, W: World> Phases<'a, W> {
             Duration::ZERO
         };
         let read_at = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
-        while !keys.is_empty() && !self.stopped() && clock.monotonic() < read_at {
+        while !keys.is_empty() && !self.is_stopped() && clock.monotonic() < read_at {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
-        if self.stopped() {
+        if self.is_stopped() {
             return;
         }
 
         self.progress.stage(Stage::FinalReads);
-        self.begin(Phase::FinalReads);
+        self.begin_phase(Phase::FinalReads);
         seen.final_reads = Some(self.read_on_each_node(keys, true, seen).await);
         self.compare_replicas(seen).await;
     }
@@ -186,13 +186,13 @@ impl<'a, W: World> Phases<'a, W> {
         // Client numbers go to the workload first, then to the liveness phase (one per node), then to these reads.
         let first = self.spec.clients.count + self.spec.nodes_max();
 
-        let reads = self.on_each_node(first, seen, move |mut state| {
+        let reads = self.run_on_each_node(first, seen, move |mut state| {
             let keys = keys.clone();
             if !is_final {
                 state.process = state.recorder.new_process();
             }
             async move {
-                let (worker, generator) = state.work();
+                let (worker, generator) = state.worker_and_generator();
                 tribunal_workload::final_reads(worker, generator, &keys, bound).await
             }
         });
@@ -214,7 +214,7 @@ impl<'a, W: World> Phases<'a, W> {
         }
 
         let mut final_agreement = Agreement::default();
-        self.members(self.spec.config.op_timeout())
+        self.member_clients(self.spec.config.op_timeout())
             .rest(self.world.env(), bound, &mut final_agreement)
             .await;
         if let Some(difference) = &mut final_agreement.difference {
@@ -229,7 +229,9 @@ impl<'a, W: World> Phases<'a, W> {
         let clock = self.world.env().clock();
         let bound = self.spec.checks.liveness_bound;
         let assignments = (self.spec.clients.count..).zip(self.world.nodes());
-        let mut clients: Vec<_> = assignments.map(|(number, node)| self.client(node, number)).collect();
+        let mut clients: Vec<_> = assignments
+            .map(|(number, node)| self.new_client_state(node, number))
+            .collect();
         for state in &mut clients {
             state.generator.defer_drain();
         }
@@ -237,17 +239,17 @@ impl<'a, W: World> Phases<'a, W> {
 
         let mut fewest_missing = usize::MAX;
         let mut last_progress = clock.monotonic();
-        while !self.stopped() {
+        while !self.is_stopped() {
             let tasks = clients.into_iter().map(|mut state| {
                 let keys = keys.clone();
                 state.process = state.recorder.new_process();
                 self.world.spawn(state.lane.index, async move {
-                    let (worker, generator) = state.work();
+                    let (worker, generator) = state.worker_and_generator();
                     tribunal_workload::final_reads(worker, generator, &keys, bound).await;
                     state
                 })
             });
-            clients = join(tasks.collect(), seen).await;
+            clients = join_tasks(tasks.collect(), seen).await;
 
             let missing = match self.recorder.events() {
                 Ok(events) => convergence::missing(specification, &events),
@@ -265,23 +267,23 @@ impl<'a, W: World> Phases<'a, W> {
 
             // Each round reads the whole history, so the rounds get rarer.
             let next = clock.monotonic() + (waited / 2).max(POLL_INTERVAL).min(bound - waited);
-            while !self.stopped() && clock.monotonic() < next {
+            while !self.is_stopped() && clock.monotonic() < next {
                 <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
             }
         }
     }
 
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
-    async fn safety(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
+    async fn run_safety_phase(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
         let nodes = self.world.homes();
-        let create_client = |number| self.client(nodes[number as usize % nodes.len()], number);
+        let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
         self.start_clients(&mut clients).await;
 
         self.progress.stage(Stage::Safety);
-        self.begin(Phase::Safety);
+        self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {
-            self.set_up(first, seen).await;
+            self.run_workload_setup(first, seen).await;
         }
 
         // With adaptive timing, the end is not known yet, so the clients work until they are told to stop.
@@ -297,7 +299,7 @@ impl<'a, W: World> Phases<'a, W> {
             state.stop = Arc::clone(adaptive.as_ref().map_or(self.ends_workload, |(_, is_over)| is_over));
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
-                let (worker, generator) = state.work();
+                let (worker, generator) = state.worker_and_generator();
                 let is_paused = || load.as_ref().is_some_and(|load| load.is_paused());
                 tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
             }));
@@ -312,29 +314,29 @@ impl<'a, W: World> Phases<'a, W> {
         let env = self.world.env();
         let faults_and_workload = async {
             let nemesis_result = match &adaptive {
-                Some((bounds, is_over)) => self.drive_adaptively(&mut target, schedule, *bounds, is_over).await,
+                Some((bounds, is_over)) => self.run_adaptive_nemesis(&mut target, schedule, *bounds, is_over).await,
                 None => {
                     tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
                 }
             };
 
             let mut keys = BTreeSet::new();
-            for report in join(tasks, seen).await {
+            for report in join_tasks(tasks, seen).await {
                 keys.extend(report.keys);
             }
             workload_done.store(true, Ordering::SeqCst);
             (nemesis_result, keys)
         };
         let ((nemesis_result, mut keys), pile_up_keys) =
-            futures_util::future::join(faults_and_workload, self.pile_up(&workload_done)).await;
+            futures_util::future::join(faults_and_workload, self.run_pile_up_clients(&workload_done)).await;
         keys.extend(pile_up_keys);
         if let Some(comparison) = comparison {
-            seen.agreement = join(vec![comparison], seen).await.pop();
+            seen.agreement = join_tasks(vec![comparison], seen).await.pop();
         }
 
         // The nemesis healed the cluster before it returned. This phase only marks that in the history.
         self.progress.stage(Stage::Heal);
-        self.begin(Phase::Heal);
+        self.begin_phase(Phase::Heal);
         if let Err(error) = nemesis_result.healed {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));
@@ -343,7 +345,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
-    async fn drive_adaptively(
+    async fn run_adaptive_nemesis(
         &self,
         target: &mut W::Target,
         schedule: &Schedule,
@@ -361,7 +363,7 @@ impl<'a, W: World> Phases<'a, W> {
 
         let drive = async {
             let observer = RunObserver { recorder, progress };
-            let mut timing = bounds.timing(&observer);
+            let mut timing = bounds.to_adaptive_timing(&observer);
             let nemesis_result = drive_with(
                 env,
                 target,
@@ -386,12 +388,12 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
-    async fn set_up(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
+    async fn run_workload_setup(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
         if state.generator.setup().is_empty() {
             return;
         }
 
-        let (mut worker, generator) = state.work();
+        let (mut worker, generator) = state.worker_and_generator();
         // An indeterminate operation retires its process, so the setup has one of its own.
         worker.process = worker.recorder.new_process();
 
@@ -409,7 +411,7 @@ impl<'a, W: World> Phases<'a, W> {
     ///
     /// Diverged replicas cause more wrong responses, so a workload that isolates the cause ends at once.
     fn monitor_replicas(&self, workload_done: &Arc<AtomicBool>) -> impl Future<Output = Result<Agreement, TaskLost>> {
-        let members = self.members(ANSWER_WITHIN);
+        let members = self.member_clients(ANSWER_WITHIN);
         let recorder = self.recorder.clone();
         let workload_done = Arc::clone(workload_done);
         let stop = Arc::clone(self.stop);
@@ -429,13 +431,13 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Returns a client for each member, to compare their contents.
-    fn members(&self, within: Duration) -> Members<W::Client> {
+    fn member_clients(&self, within: Duration) -> Members<W::Client> {
         let clients = (self.spec.total_clients()..).zip(self.world.nodes());
         Members::new(clients.map(|(number, node)| self.world.client(number, node).1), within)
     }
 
     /// Runs `task` with a client at each node concurrently, and returns the results.
-    async fn on_each_node<T, F>(
+    async fn run_on_each_node<T, F>(
         &self,
         first: u32,
         seen: &mut Observations,
@@ -446,14 +448,16 @@ impl<'a, W: World> Phases<'a, W> {
         F: Future<Output = T> + Send + 'static,
     {
         let assignments = (first..).zip(self.world.nodes());
-        let mut clients: Vec<_> = assignments.map(|(number, node)| self.client(node, number)).collect();
+        let mut clients: Vec<_> = assignments
+            .map(|(number, node)| self.new_client_state(node, number))
+            .collect();
         self.start_clients(&mut clients).await;
 
         let tasks = (first..).zip(clients);
         let tasks = tasks
             .map(|(number, state)| self.world.spawn(number, task(state)))
             .collect();
-        join(tasks, seen).await
+        join_tasks(tasks, seen).await
     }
 
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
@@ -467,7 +471,7 @@ impl<'a, W: World> Phases<'a, W> {
         let until = clock.monotonic().saturating_add(CLIENT_START_TIMEOUT);
         let starts = clients.iter_mut().map(|state| async move {
             let within = Settings::CONNECT_TIMEOUT;
-            while !self.stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
+            while !self.is_stopped() && clock.monotonic() < until && state.client.connect(within).await.is_err() {
                 <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
             }
         });
@@ -475,7 +479,7 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     /// Returns everything that client `number` of the run needs.
-    fn client(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
+    fn new_client_state(&self, node: NodeId, number: u32) -> ClientState<W::Env, W::Client> {
         let lane = ClientIndex {
             index: number,
             count: self.spec.total_clients(),
@@ -483,7 +487,7 @@ impl<'a, W: World> Phases<'a, W> {
         let keys = NonZeroU32::new(self.spec.clients.keys).unwrap_or(NonZeroU32::MIN);
         let settings = RegisterSettings {
             keys,
-            mix: self.spec.mix(number),
+            mix: self.spec.operation_mix(number),
             value_bytes: self.spec.clients.value_bytes,
             ..RegisterSettings::default()
         };
@@ -507,7 +511,7 @@ impl<'a, W: World> Phases<'a, W> {
         }
     }
 
-    fn begin(&self, phase: Phase) {
+    fn begin_phase(&self, phase: Phase) {
         Harness::current().log(|| tracing::info!(?phase, "phase started"));
         self.recorder.phase(phase);
     }
@@ -519,15 +523,15 @@ impl<'a, W: World> Phases<'a, W> {
     }
 
     fn has_workload_ended(&self) -> bool {
-        self.stopped() || self.ends_workload.load(Ordering::SeqCst)
+        self.is_stopped() || self.ends_workload.load(Ordering::SeqCst)
     }
 
-    fn stopped(&self) -> bool {
+    fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::SeqCst)
     }
 }
 
-async fn join<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observations) -> Vec<T> {
+async fn join_tasks<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, seen: &mut Observations) -> Vec<T> {
     let mut results = Vec::new();
     for task in tasks {
         match task.await {
@@ -553,7 +557,7 @@ struct ClientState<E, C> {
 
 impl<E, C> ClientState<E, C> {
     /// Returns the client's worker and its generator.
-    fn work(&mut self) -> (Worker<'_, E, C, Recorder>, &mut dyn Generator) {
+    fn worker_and_generator(&mut self) -> (Worker<'_, E, C, Recorder>, &mut dyn Generator) {
         let worker = Worker {
             env: &self.env,
             client: &mut self.client,

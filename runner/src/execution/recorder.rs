@@ -178,7 +178,7 @@ impl Recorder {
 
     /// Records that the run enters a phase.
     pub fn phase(&self, phase: Phase) {
-        self.add(|seq, time_ns, _| Event::Phase(PhaseEvent { seq, time_ns, phase }));
+        self.record_event(|seq, time_ns, _| Event::Phase(PhaseEvent { seq, time_ns, phase }));
     }
 
     /// Appends new events to the file and flushes it.
@@ -216,7 +216,7 @@ impl Recorder {
     }
 
     /// Returns true if a node that is not in `except` has acknowledged a write that began after `since`.
-    pub(crate) fn has_acknowledged(&self, since: Duration, except: &[NodeId]) -> bool {
+    pub(crate) fn has_acknowledged_write_since(&self, since: Duration, except: &[NodeId]) -> bool {
         let state = self.lock();
         let mut writes = state.acknowledged.iter();
         writes.any(|(node, began)| *began >= since && !except.contains(node))
@@ -236,7 +236,7 @@ impl Recorder {
     }
 
     /// Returns a new step number for a fault that the nemesis does not inject.
-    pub(crate) fn unscheduled_step(&self) -> u32 {
+    pub(crate) fn next_unscheduled_step_number(&self) -> u32 {
         let mut state = self.lock();
         state.unscheduled_steps += 1;
         UNSCHEDULED_STEP_MIN + state.unscheduled_steps
@@ -264,7 +264,7 @@ impl Recorder {
     }
 
     /// Returns the time on the recorder's clock at which the recording began.
-    pub(crate) fn origin(&self) -> Duration {
+    pub(crate) fn start_time(&self) -> Duration {
         self.shared.began
     }
 
@@ -293,7 +293,7 @@ impl Recorder {
         })
     }
 
-    fn add(&self, event: impl FnOnce(Seq, u64, &mut Counts) -> Event) {
+    fn record_event(&self, event: impl FnOnce(Seq, u64, &mut Counts) -> Event) {
         let mut state = self.lock();
         if state.closed {
             return;
@@ -316,7 +316,7 @@ impl Recorder {
 
 impl WorkloadRecorder for Recorder {
     fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
-        self.add(|seq, time_ns, _| {
+        self.record_event(|seq, time_ns, _| {
             Event::Invoke(Invocation {
                 seq,
                 time_ns,
@@ -329,7 +329,7 @@ impl WorkloadRecorder for Recorder {
     }
 
     fn completed(&self, process: ProcessId, completion: &Completion) {
-        self.add(|seq, time_ns, counts| {
+        self.record_event(|seq, time_ns, counts| {
             let mut end = Recorded::new(seq, time_ns, process);
             match completion {
                 Completion::Ok(reply) => {
@@ -378,7 +378,7 @@ impl NemesisRecorder for Recorder {
             NemesisAction::Stop => _ = self.lock().active_faults.remove(&step),
             NemesisAction::Effective | NemesisAction::NoEffect | NemesisAction::Error => {}
         }
-        self.add(|seq, time_ns, counts| {
+        self.record_event(|seq, time_ns, counts| {
             match action {
                 NemesisAction::Start => {
                     counts.fault = Some(format!(
@@ -418,7 +418,7 @@ impl ClusterRecorder for Recorder {
                 _ => recording.starting.remove(&node),
             };
         }
-        self.add(|seq, time_ns, _| {
+        self.record_event(|seq, time_ns, _| {
             Event::Node(NodeEvent {
                 seq,
                 time_ns,
@@ -431,7 +431,7 @@ impl ClusterRecorder for Recorder {
     }
 
     fn leader(&self, node: NodeId, term: Term) {
-        self.add(|seq, time_ns, counts| {
+        self.record_event(|seq, time_ns, counts| {
             counts.leader = Some((node, term));
             Event::Leader(LeaderEvent {
                 seq,
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_is_reported_once_and_while_the_run_goes_on() {
+    fn online_check_reports_violation_once_during_run() {
         let recorder = Recorder::in_memory(Box::new(Ticks(AtomicU64::new(0))), 2);
         recorder.follow("register");
         let key = || Value::map([("key", "k".into())]);

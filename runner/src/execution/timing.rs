@@ -12,7 +12,7 @@ use crate::execution::recorder::Recorder;
 
 impl TimingBounds {
     /// Returns the timing of a cluster that has just started.
-    pub fn timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
+    pub fn to_adaptive_timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
         // A restart does the work of the first start, and also recovers data.
         let recovery = self.recovery.max(store.recorder.since_first_start() * 2);
         AdaptiveTiming::new(store, recovery, self.failover)
@@ -31,7 +31,7 @@ impl StoreObserver for RunObserver<'_> {
     }
 
     fn has_acknowledged(&self, since: Duration, except: &[NodeId]) -> bool {
-        self.recorder.has_acknowledged(since, except)
+        self.recorder.has_acknowledged_write_since(since, except)
     }
 
     fn is_starting(&self) -> bool {

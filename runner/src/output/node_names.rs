@@ -7,7 +7,7 @@ use tribunal_history::Report;
 use crate::verdict::harness_status;
 
 /// Adds a legend, and the name of each node where a sentence first mentions it. `names` has those of n1, n2 and so on.
-pub(crate) fn add(report: &mut Report, names: &[String]) {
+pub(crate) fn add_node_names(report: &mut Report, names: &[String]) {
     let nodes = (1..).map(|number| format!("n{number}")).zip(names);
     let renamed: Vec<(String, &String)> = nodes.filter(|(node, name)| node != *name).collect();
     if renamed.is_empty() {
@@ -25,7 +25,7 @@ pub(crate) fn add(report: &mut Report, names: &[String]) {
         .chain([&mut report.verdict.headline])
     {
         for (node, name) in &renamed {
-            annotate(text, node, name);
+            insert_node_name(text, node, name);
         }
     }
     let legend: Vec<String> = renamed.iter().map(|(node, name)| format!("{node} = {name}")).collect();
@@ -36,7 +36,7 @@ pub(crate) fn add(report: &mut Report, names: &[String]) {
 
 /// Inserts `name` after the first word `node`. Paths and values stay as they are, and so do later lines, which quote a
 /// log.
-fn annotate(text: &mut String, node: &str, name: &str) {
+fn insert_node_name(text: &mut String, node: &str, name: &str) {
     let mut start = 0;
     for word in text.lines().next().unwrap_or_default().split(' ') {
         if word.trim_end_matches([',', '.', ';', ':']) == node {
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_first_mention_of_a_node_gets_its_name() {
+    fn annotates_only_first_mention_of_node() {
         for (before, after) in [
             (
                 "see nodes/n1/log of n1, as n1 exited",
@@ -60,7 +60,7 @@ mod tests {
             ("n10 read \"n1\":\n n1 is up", "n10 read \"n1\":\n n1 is up"),
         ] {
             let mut text = before.to_owned();
-            annotate(&mut text, "n1", "db");
+            insert_node_name(&mut text, "n1", "db");
             assert_eq!(text, after);
         }
     }

@@ -19,15 +19,15 @@ use crate::output::run_dir::RunDir;
 use crate::support::program::program;
 use crate::support::{counted, grouped};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::untested::{Gap, allow};
-use crate::verdict::{caveat, consistent, sensitivity, tested, unseen};
+use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
+use crate::verdict::{caveat_property, consistent, sensitivity, tested, unseen};
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
 const SHORT_HISTORY: u64 = 20;
 
 /// Returns true if an imported history with this many operations passes only if one of them has observed a value.
 pub fn needs_observation(operations: u64, flags: &CoverageFlags) -> bool {
-    operations >= SHORT_HISTORY && !flags.allow_untested.contains(&Gap::Exercised)
+    operations >= SHORT_HISTORY && !flags.allow_untested.contains(&CoverageGap::Exercised)
 }
 
 /// The source of a history.
@@ -157,7 +157,7 @@ pub fn write_with(
         .map(|gap| format!("; not checked: {gap}"))
         .unwrap_or_default();
     let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
-    exercised::add_durability(source.specification, events, &mut properties, &mut findings);
+    exercised::add_durability_check(source.specification, events, &mut properties, &mut findings);
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
     // has no watch or lock that worked.
     let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
@@ -165,10 +165,14 @@ pub fn write_with(
     let is_required =
         source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
     let is_required = is_required || extras.must_be_exercised || counts.operations() >= SHORT_HISTORY;
-    let mut not_exercised = exercised::property(&properties, &[], None);
+    let mut not_exercised = exercised::unexercised_property(&properties, &[], None);
     let allowed = extras.coverage.map_or(&[][..], |flags| &flags.allow_untested);
-    allow(
-        if is_required { allowed } else { &[Gap::Exercised] },
+    allow_coverage_gaps(
+        if is_required {
+            allowed
+        } else {
+            &[CoverageGap::Exercised]
+        },
         not_exercised.as_mut_slice(),
     );
 
@@ -180,7 +184,7 @@ pub fn write_with(
             .or(not_exercised),
     );
     properties.extend(seen);
-    let failed_otherwise = source.manifest.and_then(|_| failure_of_run(source.history));
+    let failed_otherwise = source.manifest.and_then(|_| original_run_failure_note(source.history));
     let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
     let caveat = match failed_otherwise {
         Some(_) => "; the run itself failed, but not in a way that this check covers",
@@ -220,7 +224,7 @@ pub fn write_with(
         disk: None,
     };
     // The run that recorded the history has put the same finding first.
-    crate::verdict::headline::cause_first(&mut findings);
+    crate::verdict::headline::sort_causes_first(&mut findings);
     let mut draft = ReportDraft::new(run, events, counts.end_ns);
     draft.properties = properties;
     draft.findings = findings;
@@ -249,13 +253,13 @@ pub fn write_with(
 
 /// Returns a note if the run that recorded `history` failed. A run also checks its nodes, which the history does not
 /// cover, so a pass of the history alone must not suggest that the run was fine.
-fn failure_of_run(history: &Path) -> Option<Property> {
+fn original_run_failure_note(history: &Path) -> Option<Property> {
     let verdict = Report::load_within(history.parent()?, "report.json").ok()?.verdict;
     let detail = format!(
         "the run failed with \"{}\"; use `{} rerun` to repeat all of its checks",
         verdict.headline,
         program()
     );
-    let property = caveat("checks-of-the-run", "Other checks of the run", detail);
+    let property = caveat_property("checks-of-the-run", "Other checks of the run", detail);
     (verdict.outcome == RunOutcome::Violation).then_some(property)
 }

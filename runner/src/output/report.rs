@@ -13,8 +13,8 @@ use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::{STAMP, nanos};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::untested::allow;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::untested::allow_coverage_gaps;
+use crate::verdict::{Assessment, BuiltInProperty};
 
 mod annotations;
 
@@ -91,7 +91,7 @@ impl ReportDraft {
 }
 
 /// Creates the report of a run with this name. `commands` repeat it.
-pub(crate) fn of_run(
+pub(crate) fn build_run_report(
     finished: FinishedRun<'_>,
     checked: CheckedHistory<'_>,
     name: String,
@@ -115,11 +115,11 @@ pub(crate) fn of_run(
             .cloned(),
         started: (!spec.system.has_virtual_time).then(|| spec.record.started.clone()),
         duration_ns: end_ns,
-        disk: Some(spec.disk().description().to_owned()),
+        disk: Some(spec.disk_model().description().to_owned()),
     };
 
     let draft = ReportDraft::new(run, checked.events, end_ns);
-    let results = finished.results(&checked, &draft.faults, &draft.leaders);
+    let results = finished.evaluate_properties(&checked, &draft.faults, &draft.leaders);
     let draft = ReportDraft {
         properties: results.properties,
         findings: results.findings,
@@ -135,12 +135,12 @@ pub(crate) fn of_run(
     let is_incomplete =
         verdict == RunOutcome::InsufficientCoverage || verdict == RunOutcome::HarnessError && seen.started;
     let mut headline = draft.headline(|| results.summary);
-    if let Some(overload) = load.overload().filter(|_| is_incomplete) {
+    if let Some(overload) = load.describe_overload().filter(|_| is_incomplete) {
         headline += &format!(" · {overload}");
     }
 
     let mut report = draft.finish(policy, headline);
-    super::node_names::add(&mut report, &spec.system.node_names);
+    super::node_names::add_node_names(&mut report, &spec.system.node_names);
     report
 }
 
@@ -180,8 +180,8 @@ impl ReportWithoutHistory {
         let first = |verdict| self.properties.iter().find(|property| property.verdict == verdict);
         let gap = first(Outcome::Fail).or(first(Outcome::Vacuous));
         let reason = gap.map_or("nothing was checked", |gap| &gap.detail);
-        let mut exercised = [BuiltIn::Exercised.property(Assessment::untested(reason).required())];
-        allow(&flags.allow_untested, &mut exercised);
+        let mut exercised = [BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested())];
+        allow_coverage_gaps(&flags.allow_untested, &mut exercised);
 
         for gap in self.properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
             gap.verdict = exercised[0].verdict;

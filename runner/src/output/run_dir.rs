@@ -29,7 +29,7 @@ pub struct RunDirError {
 /// Makes the directory for the runs of this name, and tests that it is writable, for commands that write at their end.
 pub fn writable(runs: &Path, name: &str) -> Result<PathBuf, RunDirError> {
     let path = runs.join(name);
-    match fs::create_dir_all(&path).and_then(|()| probe(&path)) {
+    match fs::create_dir_all(&path).and_then(|()| check_writable(&path)) {
         Ok(()) => Ok(path),
         Err(source) => Err(RunDirError { path, source }),
     }
@@ -49,7 +49,7 @@ pub(crate) fn mark_as_newest(dir: &Path) -> Result<(), RunDirError> {
     .link_latest()
 }
 
-fn probe(directory: &Path) -> io::Result<()> {
+fn check_writable(directory: &Path) -> io::Result<()> {
     let probe = directory.join(format!(".probe-{}", std::process::id()));
     file::create(&probe)
         .and_then(|mut probe| probe.write_all(b"x"))
@@ -82,7 +82,7 @@ impl RunDir {
             let path = above.join(&own);
             match file::create_dir(&path) {
                 Ok(()) => {
-                    probe(&path).map_err(failed(&path))?;
+                    check_writable(&path).map_err(failed(&path))?;
                     return Ok(Self { path, name: own });
                 }
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -119,13 +119,13 @@ impl RunDir {
     /// Returns the names of the files in it, relative to it and sorted, without the data of the nodes.
     pub fn files(&self) -> Vec<String> {
         let mut found = Vec::new();
-        collect(&self.path, "", 0, &mut found);
+        collect_file_names(&self.path, "", 0, &mut found);
         found.sort();
         found
     }
 }
 
-fn collect(directory: &Path, prefix: &str, depth: usize, found: &mut Vec<String>) {
+fn collect_file_names(directory: &Path, prefix: &str, depth: usize, found: &mut Vec<String>) {
     // Everything that a run writes is at most four levels deep. Links are not followed.
     let Some(entries) = (depth < 4).then(|| fs::read_dir(directory).ok()).flatten() else {
         return;
@@ -134,7 +134,7 @@ fn collect(directory: &Path, prefix: &str, depth: usize, found: &mut Vec<String>
         let name = format!("{prefix}{}", entry.file_name().to_string_lossy());
         match entry.file_type() {
             Ok(kind) if kind.is_dir() && entry.file_name() == "data" => found.push(format!("{name}/")),
-            Ok(kind) if kind.is_dir() => collect(&entry.path(), &format!("{name}/"), depth + 1, found),
+            Ok(kind) if kind.is_dir() => collect_file_names(&entry.path(), &format!("{name}/"), depth + 1, found),
             Ok(kind) if kind.is_file() => found.push(name),
             _ => {}
         }
@@ -146,7 +146,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_run_has_its_own_directory_and_latest_is_the_newest() {
+    fn run_directories_are_unique_and_latest_links_to_newest() {
         let runs = tempfile::tempdir().expect("a directory");
         let first = RunDir::create(runs.path(), "run", "2026-11-22T06-20-01Z", 7).expect("makes it");
         let second = RunDir::create(runs.path(), "run", "2026-11-22T06-20-01Z", 7).expect("makes another");

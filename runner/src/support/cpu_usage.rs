@@ -8,11 +8,11 @@ use std::time::Duration;
 pub(super) struct CpuUsage {
     idle_ticks: u64,
     all_ticks: u64,
-    quotas: Vec<Quota>,
+    quotas: Vec<CgroupQuota>,
 }
 
 /// A cgroup that limits this process.
-struct Quota {
+struct CgroupQuota {
     cores: f64,
     used: Duration,
 }
@@ -42,7 +42,7 @@ impl CpuUsage {
         let mut usage = Self {
             idle_ticks: 0,
             all_ticks: 0,
-            quotas: quotas(
+            quotas: read_cgroup_quotas(
                 &root.join("sys/fs/cgroup"),
                 &text("proc/self/cgroup").unwrap_or_default(),
             ),
@@ -52,7 +52,7 @@ impl CpuUsage {
             let core = fields.next().and_then(|name| name.strip_prefix("cpu")?.parse().ok());
             let ticks: Vec<u64> = fields.take(8).map_while(|field| field.parse().ok()).collect();
             if let (Some(core), &[_, nice, _, idle, waiting, ..]) = (core, &ticks[..])
-                && is_listed(core, allowed)
+                && is_core_in_list(core, allowed)
             {
                 // Work with a low priority yields to our clusters, unless it is our own.
                 usage.idle_ticks += idle + waiting + if niceness > 0 { 0 } else { nice };
@@ -76,7 +76,7 @@ impl CpuUsage {
 }
 
 /// Returns true if a list such as `0-3,8` includes the core.
-fn is_listed(core: u32, list: &str) -> bool {
+fn is_core_in_list(core: u32, list: &str) -> bool {
     list.trim().split(',').any(|range| {
         let (first, last) = range.split_once('-').unwrap_or((range, range));
         matches!((first.parse(), last.parse()), (Ok(first), Ok(last)) if (first..=last).contains(&core))
@@ -84,7 +84,7 @@ fn is_listed(core: u32, list: &str) -> bool {
 }
 
 /// Returns the limits of this process's cgroup and of those above it. `membership` is the text of `/proc/self/cgroup`.
-fn quotas(mount: &Path, membership: &str) -> Vec<Quota> {
+fn read_cgroup_quotas(mount: &Path, membership: &str) -> Vec<CgroupQuota> {
     let mut quotas = Vec::new();
     for line in membership.lines() {
         let mut fields = line.splitn(3, ':').skip(1);
@@ -93,27 +93,27 @@ fn quotas(mount: &Path, membership: &str) -> Vec<Quota> {
         };
         for group in Path::new(path.trim_start_matches('/')).ancestors() {
             if controllers.is_empty() {
-                quotas.extend(quota_v2(&mount.join(group)));
+                quotas.extend(read_cgroup_v2_quota(&mount.join(group)));
             } else if controllers.split(',').any(|name| name == "cpu") {
-                quotas.extend(quota_v1(mount, group));
+                quotas.extend(read_cgroup_v1_quota(mount, group));
             }
         }
     }
     quotas
 }
 
-fn quota_v2(group: &Path) -> Option<Quota> {
+fn read_cgroup_v2_quota(group: &Path) -> Option<CgroupQuota> {
     let limit = read_to_string(group.join("cpu.max")).ok()?;
     let (quota, period) = limit.trim().split_once(' ')?;
     let statistics = read_to_string(group.join("cpu.stat")).ok()?;
     let used = statistics.lines().find_map(|line| line.strip_prefix("usage_usec "))?;
-    Some(Quota {
+    Some(CgroupQuota {
         cores: quota.parse::<f64>().ok()? / period.parse::<f64>().ok()?,
         used: Duration::from_micros(used.parse().ok()?),
     })
 }
 
-fn quota_v1(mount: &Path, group: &Path) -> Option<Quota> {
+fn read_cgroup_v1_quota(mount: &Path, group: &Path) -> Option<CgroupQuota> {
     let number = |controller: &str, file: &str| -> Option<u64> {
         read_to_string(mount.join(controller).join(group).join(file))
             .ok()?
@@ -121,7 +121,7 @@ fn quota_v1(mount: &Path, group: &Path) -> Option<Quota> {
             .parse()
             .ok()
     };
-    Some(Quota {
+    Some(CgroupQuota {
         cores: number("cpu", "cpu.cfs_quota_us")? as f64 / number("cpu", "cpu.cfs_period_us")? as f64,
         used: Duration::from_nanos(number("cpuacct", "cpuacct.usage")?),
     })

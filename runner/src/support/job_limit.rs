@@ -39,12 +39,13 @@ impl JobLimit {
             let now = CpuUsage::now();
             if let Some((before, now)) = self.usage.as_ref().zip(now.as_ref()) {
                 let idle = now.idle_share_since(before, self.measured.elapsed());
-                let idle = if available_kib() < Some(MEMORY_MIN_KIB) {
+                let idle = if available_memory_kib() < Some(MEMORY_MIN_KIB) {
                     0.0
                 } else {
                     idle
                 };
-                self.jobs = adjusted(self.jobs, running, idle).min(JOBS_PER_CORE * crate::support::threads::cores());
+                self.jobs =
+                    adjusted_job_limit(self.jobs, running, idle).min(JOBS_PER_CORE * crate::support::threads::cores());
             }
             self.usage = now;
             self.measured = Instant::now();
@@ -53,7 +54,7 @@ impl JobLimit {
     }
 }
 
-fn adjusted(jobs: usize, running: usize, idle: f64) -> usize {
+fn adjusted_job_limit(jobs: usize, running: usize, idle: f64) -> usize {
     match idle {
         IDLE_MIN.. => jobs.max(running + 1),
         // Tests in progress go on. The next one that ends is not replaced.
@@ -62,7 +63,7 @@ fn adjusted(jobs: usize, running: usize, idle: f64) -> usize {
     }
 }
 
-fn available_kib() -> Option<u64> {
+fn available_memory_kib() -> Option<u64> {
     let text = std::fs::read_to_string("/proc/meminfo").ok()?;
     let line = text.lines().find_map(|line| line.strip_prefix("MemAvailable:"))?;
     line.split_whitespace().next()?.parse().ok()
@@ -74,10 +75,10 @@ mod tests {
 
     #[test]
     fn job_limit_tracks_idle_cpu_in_steps_of_one() {
-        assert_eq!(adjusted(3, 3, 0.9), 4);
-        assert_eq!(adjusted(4, 4, 0.2), 4);
-        assert_eq!(adjusted(4, 4, 0.0), 3);
-        assert_eq!(adjusted(3, 4, 0.0), 3);
-        assert_eq!(adjusted(1, 1, 0.0), 1);
+        assert_eq!(adjusted_job_limit(3, 3, 0.9), 4);
+        assert_eq!(adjusted_job_limit(4, 4, 0.2), 4);
+        assert_eq!(adjusted_job_limit(4, 4, 0.0), 3);
+        assert_eq!(adjusted_job_limit(3, 4, 0.0), 3);
+        assert_eq!(adjusted_job_limit(1, 1, 0.0), 1);
     }
 }

@@ -18,12 +18,12 @@ pub fn program() -> &'static str {
         variable(VARIABLE).unwrap_or_else(|| {
             // Cargo sets it for the programs that it runs, and for tests of other packages that start this program.
             let is_by_cargo = variable("CARGO_PKG_NAME").is_some_and(|name| name == "tribunal");
-            invocation(env::args().next().as_deref(), is_by_cargo)
+            format_invocation(env::args().next().as_deref(), is_by_cargo)
         })
     })
 }
 
-fn invocation(path: Option<&str>, is_by_cargo: bool) -> String {
+fn format_invocation(path: Option<&str>, is_by_cargo: bool) -> String {
     let path = path.filter(|path| !path.is_empty()).unwrap_or("tribunal");
     if !is_by_cargo {
         return shell_word(path);
@@ -43,19 +43,19 @@ mod tests {
 
     #[test]
     fn command_name_matches_invocation() {
-        assert_eq!(invocation(Some("tribunal"), false), "tribunal");
+        assert_eq!(format_invocation(Some("tribunal"), false), "tribunal");
         assert_eq!(
-            invocation(Some("./my builds/tribunal"), false),
+            format_invocation(Some("./my builds/tribunal"), false),
             "'./my builds/tribunal'"
         );
-        assert_eq!(invocation(None, false), "tribunal");
-        assert_eq!(invocation(Some("target/debug/tribunal"), true), "cargo run --");
+        assert_eq!(format_invocation(None, false), "tribunal");
+        assert_eq!(format_invocation(Some("target/debug/tribunal"), true), "cargo run --");
         assert_eq!(
-            invocation(Some("target/release/tribunal"), true),
+            format_invocation(Some("target/release/tribunal"), true),
             "cargo run --release --"
         );
         assert_eq!(
-            invocation(Some("target/quick/tribunal"), true),
+            format_invocation(Some("target/quick/tribunal"), true),
             "cargo run --profile quick --"
         );
     }

@@ -39,13 +39,13 @@ pub fn block_on<T, E: Into<anyhow::Error>>(future: impl Future<Output = Result<T
 
 /// Calls a user's function on a thread on which it may block. It fails if the function panics.
 #[expect(clippy::disallowed_methods, reason = "only runs on real processes call it")]
-pub(crate) async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
+pub(crate) async fn run_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> Result<T, JoinError> {
     tokio::task::spawn_blocking(work).await
 }
 
 /// Completes soon after the flag is set.
 #[expect(clippy::disallowed_methods, reason = "an interruption comes in real time")]
-pub(crate) async fn until_set(flag: &AtomicBool) {
+pub(crate) async fn wait_until_set(flag: &AtomicBool) {
     while !flag.load(Ordering::SeqCst) {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -59,13 +59,13 @@ pub(crate) fn block_on_until<T>(
     block_on(async {
         tokio::select! {
             result = future => result.map(Some),
-            () = until_set(interrupted) => Ok(None),
+            () = wait_until_set(interrupted) => Ok(None),
         }
     })
 }
 
 /// Calls `work` on a new thread, which is outside any runtime of the caller and has enough stack for a simulation.
-pub(crate) fn on_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
+pub(crate) fn run_on_new_thread<T: Send>(work: impl FnOnce() -> T + Send) -> std::io::Result<T> {
     thread::scope(|scope| {
         let thread = thread::Builder::new()
             .stack_size(STACK_BYTES)
@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_of_concurrent_results_wins_and_no_later_item_is_started() {
+    fn find_first_returns_earliest_match_and_skips_later_items() {
         let both = Barrier::new(2);
         let found = find_first(&[0, 1, 2, 3], 2, |item| {
             assert!(*item < 3);

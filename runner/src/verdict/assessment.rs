@@ -1,4 +1,4 @@
-//! The result of one check. A property can hold only with a [`Witness`].
+//! The result of one check. A property can hold only with a [`ObservationCount`].
 
 use std::fmt;
 use std::num::NonZeroU64;
@@ -8,16 +8,16 @@ use tribunal_reports::{grouped, plural};
 
 /// The number of observations that could have refuted a property. Count what happened, never what was planned.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Witness(NonZeroU64);
+pub(crate) struct ObservationCount(NonZeroU64);
 
-impl Witness {
+impl ObservationCount {
     /// Formats the count with its noun, as in `3 kills`.
-    pub fn of(self, noun: &str) -> String {
+    pub fn format_with_noun(self, noun: &str) -> String {
         plural(self.0.get(), noun)
     }
 }
 
-impl fmt::Display for Witness {
+impl fmt::Display for ObservationCount {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&grouped(self.0.get()))
     }
@@ -34,32 +34,32 @@ pub(crate) struct Assessment {
 impl Assessment {
     /// Nothing has refuted the property. It holds if there were any `observations`, and is otherwise untested for
     /// the given reason.
-    pub fn unrefuted(
+    pub fn pass_if_observed(
         observations: impl TryInto<u64>,
-        sentence: impl FnOnce(Witness) -> String,
+        sentence: impl FnOnce(ObservationCount) -> String,
         reason: impl Into<String>,
     ) -> Self {
         match observations.try_into().ok().and_then(NonZeroU64::new) {
-            Some(count) => Self::new(Outcome::Pass, sentence(Witness(count))),
+            Some(count) => Self::new(Outcome::Pass, sentence(ObservationCount(count))),
             None => Self::untested(reason),
         }
     }
 
-    /// Like [`Assessment::unrefuted`], with a sentence that already has the count and is also true if that is zero.
-    pub fn counted(observations: impl TryInto<u64>, sentence: String) -> Self {
-        Self::unrefuted(observations, |_| sentence.clone(), &sentence)
+    /// Like [`Assessment::pass_if_observed`], with a sentence that already has the count and is also true if that is zero.
+    pub fn from_observation_count(observations: impl TryInto<u64>, sentence: String) -> Self {
+        Self::pass_if_observed(observations, |_| sentence.clone(), &sentence)
     }
 
     /// Takes over a verdict from another crate. A pass still needs a witness.
-    pub fn adopted(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
+    pub fn from_external_verdict(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
         match verdict {
-            Outcome::Pass => Self::counted(observations, sentence),
+            Outcome::Pass => Self::from_observation_count(observations, sentence),
             verdict => Self::new(verdict, sentence),
         }
     }
 
     /// A user's own check has passed. It counts as witnessed, since only its author knows what could have refuted it.
-    pub fn vouched_for(sentence: impl Into<String>) -> Self {
+    pub fn user_check_passed(sentence: impl Into<String>) -> Self {
         Self::new(Outcome::Pass, sentence.into())
     }
 
@@ -82,17 +82,17 @@ impl Assessment {
     }
 
     /// Makes a coverage property fail if it is untested, which gives exit code 3.
-    pub fn required(self) -> Self {
-        self.required_if(true)
+    pub fn fail_if_untested(self) -> Self {
+        self.fail_if_required_and_untested(true)
     }
 
-    /// Like [`Assessment::required`], for something that is needed only if the user asked for it.
-    pub fn required_if(self, is_required: bool) -> Self {
+    /// Like [`Assessment::fail_if_untested`], for something that is needed only if the user asked for it.
+    pub fn fail_if_required_and_untested(self, is_required: bool) -> Self {
         Self { is_required, ..self }
     }
 
     /// Returns the row of the report. Built-in properties go through [`super::BuiltIn::property`].
-    pub fn into_row(self, id: &str, title: &str, class: PropertyClass) -> Property {
+    pub fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Property {
         // In any other class, a failure would accuse the store.
         let is_missing = self.is_required && class == PropertyClass::Coverage && self.verdict == Outcome::Vacuous;
         Property {
@@ -114,17 +114,17 @@ impl Assessment {
 }
 
 /// Returns a row that reports a measurement. It claims nothing about the store, and cannot earn a pass.
-pub(crate) fn measurement(id: &str, title: &str, detail: String) -> Property {
-    Assessment::new(Outcome::Pass, detail).into_row(id, title, PropertyClass::Coverage)
+pub(crate) fn measurement_property(id: &str, title: &str, detail: String) -> Property {
+    Assessment::new(Outcome::Pass, detail).into_property(id, title, PropertyClass::Coverage)
 }
 
 /// Returns a row that points out a limit of the result, without changing the outcome.
-pub(crate) fn caveat(id: &str, title: &str, detail: String) -> Property {
-    Assessment::untested(detail).into_row(id, title, PropertyClass::Coverage)
+pub(crate) fn caveat_property(id: &str, title: &str, detail: String) -> Property {
+    Assessment::untested(detail).into_property(id, title, PropertyClass::Coverage)
 }
 
 /// Returns a row about Tribunal itself: what it has observed, or its problem. It cannot earn a pass.
 pub(crate) fn harness_status(id: &str, title: &str, status: Result<String, Assessment>) -> Property {
     let assessment = status.map_or_else(|problem| problem, |detail| Assessment::new(Outcome::Pass, detail));
-    assessment.into_row(id, title, PropertyClass::Harness)
+    assessment.into_property(id, title, PropertyClass::Harness)
 }

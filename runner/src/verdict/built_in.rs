@@ -8,12 +8,12 @@ macro_rules! built_in {
     ($($name:ident: $class:ident, $id:literal, $title:literal;)*) => {
         /// A built-in property. One without an ID stands for a family, whose members have their own IDs and titles.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-        pub(crate) enum BuiltIn {
+        pub(crate) enum BuiltInProperty {
             $($name),*
         }
 
-        impl BuiltIn {
-            const fn row(self) -> (PropertyClass, &'static str, &'static str) {
+        impl BuiltInProperty {
+            const fn class_id_and_title(self) -> (PropertyClass, &'static str, &'static str) {
                 match self {
                     $(Self::$name => (PropertyClass::$class, $id, $title)),*
                 }
@@ -83,40 +83,43 @@ built_in! {
     ModelCoverage: Coverage, "", "";
 }
 
-impl BuiltIn {
+impl BuiltInProperty {
     /// Returns the ID in `report.json`.
     pub const fn id(self) -> &'static str {
-        self.row().1
+        self.class_id_and_title().1
     }
 
     /// Returns the title in reports.
     pub const fn title(self) -> &'static str {
-        self.row().2
+        self.class_id_and_title().2
     }
 
     /// Returns true if `property` is this one, and not a user's check with the same name.
-    pub fn is(self, property: &Property) -> bool {
-        property.id == self.id() && property.class == self.row().0
+    pub fn matches(self, property: &Property) -> bool {
+        property.id == self.id() && property.class == self.class_id_and_title().0
     }
 
     /// Returns the row of the report.
     pub fn property(self, assessment: Assessment) -> Property {
-        self.named(self.id(), self.title(), assessment)
+        self.property_with_name(self.id(), self.title(), assessment)
     }
 
     /// Returns the row of the report, under another name.
-    pub fn named(self, id: &str, title: &str, assessment: Assessment) -> Property {
-        assessment.into_row(id, title, self.row().0)
+    pub fn property_with_name(self, id: &str, title: &str, assessment: Assessment) -> Property {
+        assessment.into_property(id, title, self.class_id_and_title().0)
     }
 
     /// Asserts the outcomes that the check of this property gave in three situations. A coverage property cannot be
     /// violated, so it has only two: with a witness, and without one.
     #[cfg(test)]
     #[track_caller]
-    pub fn assert_both_sides<const N: usize>(self, cases: [Property; N]) {
+    pub fn assert_expected_outcomes<const N: usize>(self, cases: [Property; N]) {
         use tribunal_history::Outcome::{Fail, Pass, Vacuous};
 
-        let is_right = match (self.row().0, &cases.each_ref().map(|case| case.verdict)[..]) {
+        let is_right = match (
+            self.class_id_and_title().0,
+            &cases.each_ref().map(|case| case.verdict)[..],
+        ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
             (_, [Vacuous]) => matches!(self, Self::PrivateNetwork | Self::CompareAndSet),
@@ -125,7 +128,7 @@ impl BuiltIn {
         };
         assert!(is_right, "{cases:#?}");
         assert!(
-            self.id().is_empty() || cases.iter().all(|case| self.is(case)),
+            self.id().is_empty() || cases.iter().all(|case| self.matches(case)),
             "{cases:#?}"
         );
     }

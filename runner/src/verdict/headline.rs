@@ -17,7 +17,7 @@ pub fn headline(
     let first = |wanted: &dyn Fn(&Property) -> bool| properties.iter().find(|property| wanted(property));
     match outcome {
         RunOutcome::Pass => shown(),
-        RunOutcome::Violation => of_violation(properties, findings),
+        RunOutcome::Violation => describe_violation(properties, findings),
         RunOutcome::Inconclusive => {
             first(&|one| one.verdict == Outcome::Unknown && one.class != PropertyClass::Coverage)
                 .or_else(|| first(&|property| property.verdict == Outcome::Unknown))
@@ -40,7 +40,7 @@ pub fn headline(
 /// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
 /// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
 /// except for a lost update under a lock.
-pub(crate) fn cause_first(findings: &mut [Finding]) {
+pub(crate) fn sort_causes_first(findings: &mut [Finding]) {
     let seen_by_clients = findings.iter().filter(|finding| !finding.operations.is_empty());
     let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
     // An update under a lock is lost because two clients held it.
@@ -56,7 +56,7 @@ pub(crate) fn cause_first(findings: &mut [Finding]) {
 
 /// Returns the headline of a violation. A crash comes first, since it usually causes the rest. Only a violated invariant
 /// is closer to the cause.
-pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> String {
+pub(crate) fn describe_violation(properties: &[Property], findings: &[Finding]) -> String {
     let is_failure = |one: &&Property| one.verdict == Outcome::Fail && one.class != PropertyClass::Coverage;
     let mut failures = properties.iter().filter(is_failure);
     let crash = failures
@@ -66,9 +66,9 @@ pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> Str
     match (crash, findings.first()) {
         (Some(crash), None) => crash.to_owned(),
         (Some(crash), Some(finding)) if finding.class != AnomalyClass::BrokenPromise => {
-            format!("{crash} · also {}", of_finding(finding))
+            format!("{crash} · also {}", describe_finding(finding))
         }
-        (_, Some(finding)) => of_finding(finding),
+        (_, Some(finding)) => describe_finding(finding),
         (None, None) => failures
             .next()
             .map_or_else(String::new, |failure| match failure.id.as_str() {
@@ -79,7 +79,7 @@ pub(crate) fn of_violation(properties: &[Property], findings: &[Finding]) -> Str
 }
 
 /// Says what happened: the anomaly with its key, or the first sentence of the finding if its class says too little.
-pub(crate) fn of_finding(finding: &Finding) -> String {
+pub(crate) fn describe_finding(finding: &Finding) -> String {
     let title = tribunal_history::phantom::title(finding);
     let model = ConsistencyModel::named(&finding.property).filter(|model| *model != Consistency::Invariant.into());
     let key = finding.key.as_ref().map(|key| format!("key {key}"));
@@ -124,32 +124,32 @@ mod tests {
             ("lock", WrongAnswer, "Two clients held k5 at 1.5 s"),
             ("committed-once", BrokenPromise, "Two clients held k5 at 1.5 s"),
         ] {
-            assert_eq!(of_finding(&finding(property, class, 0)), expected);
+            assert_eq!(describe_finding(&finding(property, class, 0)), expected);
         }
     }
 
     #[test]
-    fn a_crash_comes_before_its_symptoms() {
+    fn headline_lists_crash_before_other_violations() {
         let failed = |id, detail: &str| crate::verdict::safety(id, id, Outcome::Fail, detail.to_owned());
         let properties = [
             failed("progress-after-heal", "n1 is late"),
             failed("no-crash", "n1 exited · n2 exited"),
         ];
-        assert_eq!(of_violation(&properties, &[]), "n1 exited");
+        assert_eq!(describe_violation(&properties, &[]), "n1 exited");
         assert_eq!(
-            of_violation(&properties[..1], &[]),
+            describe_violation(&properties[..1], &[]),
             "the cluster did not recover · n1 is late"
         );
         let lost = [finding("durability", AnomalyClass::LostWrite, 0)];
         assert_eq!(
-            of_violation(&properties, &lost),
+            describe_violation(&properties, &lost),
             "n1 exited · also lost write on key k5"
         );
-        assert_eq!(of_violation(&properties[..1], &lost), "lost write on key k5");
+        assert_eq!(describe_violation(&properties[..1], &lost), "lost write on key k5");
     }
 
     #[test]
-    fn a_cause_leads_only_if_it_precedes_its_symptom() {
+    fn cause_is_listed_first_only_if_it_precedes_symptom() {
         use AnomalyClass::{G0, LostUpdate, LostWrite, WrongAnswer};
         let invocation = Event::Invoke(Invocation {
             seq: Seq(0),
@@ -167,7 +167,7 @@ mod tests {
             finding("cause", AnomalyClass::BrokenPromise, 7),
         ];
         findings[2].operations.push(read.clone());
-        cause_first(&mut findings);
+        sort_causes_first(&mut findings);
         assert_eq!(
             findings.map(|one| one.property),
             ["cause", "symptom", "late", "diverged"]
@@ -181,13 +181,13 @@ mod tests {
                 operations: vec![read.clone()],
                 ..finding(property, class, time_ns)
             });
-            cause_first(&mut findings);
+            sort_causes_first(&mut findings);
             assert_eq!(findings[0].class, expected);
         }
     }
 
     #[test]
-    fn the_headline_names_only_the_kinds_that_never_took_effect() {
+    fn headline_lists_only_ineffective_fault_kinds() {
         let counts = |effective, miss: Option<&str>| tribunal_nemesis::KindCoverage {
             tried: 1,
             effective,

@@ -4,7 +4,7 @@ use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, lea
 use tribunal_history::{Finding, Outcome, Property};
 use tribunal_reports::{grouped, plural};
 
-use super::{Assessment, BuiltIn};
+use super::{Assessment, BuiltInProperty};
 
 /// Returns the consistency model that a specification is checked by if no other is requested.
 pub fn strongest(specification: &str) -> Consistency {
@@ -37,7 +37,7 @@ pub fn consistent(
         Err(error) => {
             let model = ConsistencyModel::from(model);
             let error = Assessment::error(format!("the history could not be checked: {error}"));
-            return BuiltIn::Consistency.named(model.name(), model.title(), error);
+            return BuiltInProperty::Consistency.property_with_name(model.name(), model.title(), error);
         }
     };
 
@@ -55,10 +55,10 @@ pub fn consistent(
         .operations
         .saturating_sub(judgement.indeterminate + judgement.failed);
     findings.extend(judgement.findings);
-    BuiltIn::Consistency.named(
+    BuiltInProperty::Consistency.property_with_name(
         id,
         title,
-        Assessment::adopted(judgement.outcome, succeeded.max(judgement.reads), judgement.detail),
+        Assessment::from_external_verdict(judgement.outcome, succeeded.max(judgement.reads), judgement.detail),
     )
 }
 
@@ -76,11 +76,11 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
     let assessment = if (1..ok_min).contains(&ok) {
         Assessment::untested(format!("only {}", sentence(plural(ok, "operation"))))
     } else {
-        Assessment::unrefuted(
+        Assessment::pass_if_observed(
             ok,
-            |ok| sentence(ok.of("operation")),
+            |ok| sentence(ok.format_with_noun("operation")),
             "no operation succeeded, so nothing was tested",
         )
     };
-    BuiltIn::EnoughOperations.property(assessment.required_if(ok_min > 0))
+    BuiltInProperty::EnoughOperations.property(assessment.fail_if_required_and_untested(ok_min > 0))
 }

@@ -10,8 +10,8 @@ pub(crate) mod untested;
 
 use tribunal_history::Outcome;
 
-pub(crate) use self::assessment::{Assessment, caveat, harness_status, measurement};
-pub(crate) use self::built_in::BuiltIn;
+pub(crate) use self::assessment::{Assessment, caveat_property, harness_status, measurement_property};
+pub(crate) use self::built_in::BuiltInProperty;
 pub use self::headline::headline;
 pub use self::judgement::{consistent, strongest, tested, unseen};
 pub use crate::compat::verdict::*;

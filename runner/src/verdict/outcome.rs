@@ -20,7 +20,7 @@ use tribunal_history::names::UnknownName;
 use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
-use super::{Assessment, BuiltIn};
+use super::{Assessment, BuiltInProperty};
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
 pub fn exit_code(outcome: RunOutcome) -> u8 {
@@ -39,12 +39,12 @@ pub const EXIT_USAGE: u8 = 64;
 
 /// Returns the outcome of a command with these properties. No other code creates a pass.
 pub fn outcome(properties: &[Property], interrupted: bool) -> RunOutcome {
-    let outcomes = properties.iter().filter_map(contribution);
+    let outcomes = properties.iter().filter_map(outcome_from_property);
     combine(outcomes.chain(interrupted.then_some(RunOutcome::Interrupted)))
 }
 
 /// Returns the outcome that a property would give on its own, or `None` if it neither earns nor prevents a pass.
-fn contribution(property: &Property) -> Option<RunOutcome> {
+fn outcome_from_property(property: &Property) -> Option<RunOutcome> {
     use PropertyClass::{Coverage, Harness, Liveness, Safety};
     Some(match (property.class, property.verdict) {
         (Safety | Liveness, Outcome::Fail) => RunOutcome::Violation,
@@ -53,7 +53,7 @@ fn contribution(property: &Property) -> Option<RunOutcome> {
         (_, Outcome::Unknown) => RunOutcome::Inconclusive,
         (Safety | Liveness, Outcome::Pass) => RunOutcome::Pass,
         // The missing witness of the main property was accepted.
-        (_, Outcome::Vacuous) if BuiltIn::Exercised.is(property) => RunOutcome::Pass,
+        (_, Outcome::Vacuous) if BuiltInProperty::Exercised.matches(property) => RunOutcome::Pass,
         (_, Outcome::Pass | Outcome::Vacuous) => return None,
     })
 }
@@ -81,13 +81,13 @@ pub fn of_counts(observations: u64, violations: usize, undecided: usize) -> RunO
     let assessment = match (violations, undecided) {
         (1.., _) => Assessment::violated(""),
         (0, 1..) => Assessment::undecided(""),
-        (0, 0) => Assessment::counted(observations, String::new()),
+        (0, 0) => Assessment::from_observation_count(observations, String::new()),
     };
-    outcome(&[BuiltIn::Consistency.property(assessment)], false)
+    outcome(&[BuiltInProperty::Consistency.property(assessment)], false)
 }
 
 /// Adds the properties of a test to those of its repetitions. One violation decides, and so does one witness.
-pub(crate) fn add_up(sum: &mut Vec<Property>, properties: &[Property]) {
+pub(crate) fn merge_repeated_properties(sum: &mut Vec<Property>, properties: &[Property]) {
     let rank = |property: &Property| match property.verdict {
         Outcome::Pass if property.class == PropertyClass::Coverage => 5,
         Outcome::Vacuous => 0,
@@ -141,7 +141,7 @@ impl ExitPolicy {
 
     /// Returns the exit code of an outcome.
     pub fn code(&self, outcome: RunOutcome) -> u8 {
-        let code = match FailOn::of(outcome) {
+        let code = match FailOn::from_outcome(outcome) {
             Some(kind) if !self.fail_on.contains(&kind) => 0,
             _ => exit_code(outcome),
         };
@@ -179,7 +179,7 @@ impl FailOn {
     /// All values.
     pub const ALL: [Self; 4] = [Self::Violation, Self::Harness, Self::Coverage, Self::Inconclusive];
 
-    fn of(outcome: RunOutcome) -> Option<Self> {
+    fn from_outcome(outcome: RunOutcome) -> Option<Self> {
         match outcome {
             RunOutcome::Violation => Some(Self::Violation),
             RunOutcome::HarnessError => Some(Self::Harness),
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_violation_wins_over_everything() {
+    fn violation_takes_precedence_over_other_outcomes() {
         let all = [
             property(PropertyClass::Coverage, Outcome::Fail),
             property(PropertyClass::Safety, Outcome::Unknown),
@@ -236,8 +236,10 @@ mod tests {
     }
 
     #[test]
-    fn pass_requires_property_with_witness() {
-        let no_crash = |observations| BuiltIn::NoCrash.property(Assessment::counted(observations, String::new()));
+    fn pass_requires_at_least_one_exercised_property() {
+        let no_crash = |observations| {
+            BuiltInProperty::NoCrash.property(Assessment::from_observation_count(observations, String::new()))
+        };
         let mut properties = vec![
             property(PropertyClass::Coverage, Outcome::Pass),
             property(PropertyClass::Harness, Outcome::Pass),
@@ -261,8 +263,11 @@ mod tests {
     }
 
     #[test]
-    fn witnesses_add_up_and_never_outweigh_a_violation() {
-        let triggers = |count| BuiltIn::Triggers.property(Assessment::counted(count, String::new()).required());
+    fn merging_properties_sums_coverage_and_keeps_violations() {
+        let triggers = |count| {
+            BuiltInProperty::Triggers
+                .property(Assessment::from_observation_count(count, String::new()).fail_if_untested())
+        };
         let promise = |verdict| property(PropertyClass::Safety, verdict);
         let mut sum = Vec::new();
         for (test, expected) in [
@@ -272,7 +277,7 @@ mod tests {
             ([triggers(1), promise(Outcome::Fail)], 1),
             ([triggers(1), promise(Outcome::Pass)], 1),
         ] {
-            add_up(&mut sum, &test);
+            merge_repeated_properties(&mut sum, &test);
             assert_eq!(exit_code(outcome(&sum, false)), expected, "{sum:?}");
         }
     }

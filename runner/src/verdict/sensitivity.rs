@@ -8,7 +8,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome, Property};
 
 use crate::support::{counted, grouped};
-use crate::verdict::{caveat, measurement};
+use crate::verdict::{caveat_property, measurement_property};
 
 /// Number of errors of each kind that are injected: enough to tell often from seldom.
 const EACH: usize = 20;
@@ -22,13 +22,13 @@ const OPERATIONS_MAX: usize = 200_000;
 
 /// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
 pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
-    measured(judgement, check_time, |each, options| {
+    measure_with_injector(judgement, check_time, |each, options| {
         sensitivity(&judgement.specification, events, each, options).ok()?
     })
 }
 
 /// Like [`property`], with a function that injects a number of errors of each kind.
-pub(crate) fn measured(
+pub(crate) fn measure_with_injector(
     judgement: &Judgement,
     check_time: Option<Duration>,
     inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
@@ -47,31 +47,35 @@ pub(crate) fn measured(
         time: Some(check_time.map_or(TIME_MAX, |time| TIME_MAX.min(time / 4))),
         ..Options::default()
     };
-    Some(of(&inject(each, &options)?))
+    Some(sensitivity_to_property(&inject(each, &options)?))
 }
 
 /// If fewer than one in this many errors of a kind are detected, the history is unlikely to reveal one.
 const NOTICED_MIN: usize = 10;
 
-fn of(found: &Sensitivity) -> Property {
+fn sensitivity_to_property(found: &Sensitivity) -> Property {
     let tried = || found.caught.iter().filter(|caught| caught.tried > 0);
     let unseen: Vec<&str> = tried()
         .filter(|caught| (caught.caught + caught.undecided) * NOTICED_MIN < caught.tried)
         .map(|caught| caught.mutation.title())
         .collect();
     let row = match unseen.is_empty() && tried().next().is_some() {
-        true => measurement,
-        false => caveat,
+        true => measurement_property,
+        false => caveat_property,
     };
     let what = match unseen.len() {
         0 => String::new(),
         all if all == tried().count() => "this history is unlikely to reveal a violation; ".to_owned(),
         _ => format!("this history is unlikely to reveal {}; ", unseen.join(" or ")),
     };
-    row("sensitivity", "Sensitivity of the check", what + &detail(found))
+    row(
+        "sensitivity",
+        "Sensitivity of the check",
+        what + &describe_sensitivity(found),
+    )
 }
 
-fn detail(found: &Sensitivity) -> String {
+fn describe_sensitivity(found: &Sensitivity) -> String {
     let mut parts: Vec<String> = Vec::new();
     for caught in found.caught.iter().filter(|caught| caught.tried > 0) {
         let undecided = match caught.undecided {
@@ -126,7 +130,7 @@ mod tests {
                 caught,
                 undecided: 0,
             };
-            of(&Sensitivity {
+            sensitivity_to_property(&Sensitivity {
                 caught: vec![
                     caught(Mutation::StaleRead, stale),
                     caught(Mutation::LostAcknowledgement, lost),

@@ -4,13 +4,13 @@ use clap::ValueEnum;
 use itertools::Itertools as _;
 use tribunal_history::{Outcome, Property};
 
-use super::BuiltIn;
+use super::BuiltInProperty;
 
 /// A value of `--allow-untested`. Its name is the ID of a coverage property, which
 /// `docs/concepts/what-a-pass-means.md` explains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Gap {
+pub(crate) enum CoverageGap {
     VolatileDisk,
     PowerFailure,
     Faults,
@@ -28,45 +28,47 @@ pub(crate) enum Gap {
     Cases,
 }
 
-impl Gap {
+impl CoverageGap {
     /// Returns its property, and its words in a headline.
-    fn row(self) -> (BuiltIn, &'static str) {
+    fn property_and_label(self) -> (BuiltInProperty, &'static str) {
         match self {
-            Self::VolatileDisk => (BuiltIn::VolatileDisk, "the volatile disk"),
-            Self::PowerFailure => (BuiltIn::PowerFailure, "power failures"),
-            Self::Faults => (BuiltIn::Faults, "some faults"),
+            Self::VolatileDisk => (BuiltInProperty::VolatileDisk, "the volatile disk"),
+            Self::PowerFailure => (BuiltInProperty::PowerFailure, "power failures"),
+            Self::Faults => (BuiltInProperty::Faults, "some faults"),
             // `faults` names the same ones.
-            Self::FaultsEffective => (BuiltIn::FaultsEffective, ""),
-            Self::Triggers => (BuiltIn::Triggers, "some triggers"),
-            Self::CrashPoints => (BuiltIn::CrashPoints, "some crash points"),
-            Self::Recordings => (BuiltIn::Recordings, "the end of the workload"),
-            Self::LeaderChange => (BuiltIn::LeaderChange, "leader changes"),
-            Self::MinorityFault => (BuiltIn::MinorityFault, "availability"),
-            Self::LostWrites => (BuiltIn::LostWrites, "lost writes"),
-            Self::Concurrency => (BuiltIn::Concurrency, "concurrency"),
-            Self::Swaps => (BuiltIn::Swaps, "swaps"),
-            Self::Exercised => (BuiltIn::Exercised, "the workload's guarantees"),
-            Self::Workloads => (BuiltIn::Workloads, "some workloads"),
-            Self::Cases => (BuiltIn::Cases, "some cases"),
+            Self::FaultsEffective => (BuiltInProperty::FaultsEffective, ""),
+            Self::Triggers => (BuiltInProperty::Triggers, "some triggers"),
+            Self::CrashPoints => (BuiltInProperty::CrashPoints, "some crash points"),
+            Self::Recordings => (BuiltInProperty::Recordings, "the end of the workload"),
+            Self::LeaderChange => (BuiltInProperty::LeaderChange, "leader changes"),
+            Self::MinorityFault => (BuiltInProperty::MinorityFault, "availability"),
+            Self::LostWrites => (BuiltInProperty::LostWrites, "lost writes"),
+            Self::Concurrency => (BuiltInProperty::Concurrency, "concurrency"),
+            Self::Swaps => (BuiltInProperty::Swaps, "swaps"),
+            Self::Exercised => (BuiltInProperty::Exercised, "the workload's guarantees"),
+            Self::Workloads => (BuiltInProperty::Workloads, "some workloads"),
+            Self::Cases => (BuiltInProperty::Cases, "some cases"),
         }
     }
 
     pub fn id(self) -> &'static str {
-        self.row().0.id()
+        self.property_and_label().0.id()
     }
 
-    pub fn of(property: &Property) -> Option<Self> {
+    pub fn from_property(property: &Property) -> Option<Self> {
         Self::value_variants()
             .iter()
             .copied()
-            .find(|gap| gap.row().0.is(property))
+            .find(|gap| gap.property_and_label().0.matches(property))
     }
 }
 
 /// Accepts the `allowed` gaps, and says of the others how they can be accepted.
-pub(crate) fn allow(allowed: &[Gap], properties: &mut [Property]) {
+pub(crate) fn allow_coverage_gaps(allowed: &[CoverageGap], properties: &mut [Property]) {
     for property in properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
-        let Some(gap) = Gap::of(property) else { continue };
+        let Some(gap) = CoverageGap::from_property(property) else {
+            continue;
+        };
 
         // A batch applies its own flag to properties that a run has already explained.
         let hint = format!(" (to accept this, use --allow-untested {})", gap.id());
@@ -86,16 +88,19 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
     let untested = untested.collect_vec();
 
     let never_required = [
-        (BuiltIn::CompareAndSet, "compare-and-set"),
-        (BuiltIn::ResponseRules, "reads that match no rule"),
-        (BuiltIn::BareQuorum, "recovery by a bare quorum"),
-        (BuiltIn::Followers, "the followers"),
-        (BuiltIn::PrivateNetwork, "the private network"),
+        (BuiltInProperty::CompareAndSet, "compare-and-set"),
+        (BuiltInProperty::ResponseRules, "reads that match no rule"),
+        (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),
+        (BuiltInProperty::Followers, "the followers"),
+        (BuiltInProperty::PrivateNetwork, "the private network"),
     ];
-    let all = Gap::value_variants().iter().map(|gap| gap.row()).chain(never_required);
-    let named = all.filter(|(built_in, words)| !words.is_empty() && untested.iter().any(|one| built_in.is(one)));
+    let all = CoverageGap::value_variants()
+        .iter()
+        .map(|gap| gap.property_and_label())
+        .chain(never_required);
+    let named = all.filter(|(built_in, words)| !words.is_empty() && untested.iter().any(|one| built_in.matches(one)));
     let mut words = named.map(|(built_in, words)| match built_in {
-        BuiltIn::Faults if !faults.is_empty() => faults,
+        BuiltInProperty::Faults if !faults.is_empty() => faults,
         _ => words,
     });
     match words.join(", ").as_str() {

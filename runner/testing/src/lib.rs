@@ -23,7 +23,7 @@ impl TestCluster {
     /// If the program is missing or the cluster does not start; its messages are on standard error.
     pub fn start(flags: &[&str]) -> io::Result<Self> {
         let runs = tempfile::tempdir()?;
-        let mut child = Command::new(program())
+        let mut child = Command::new(tribunal_executable())
             .args(["cluster", "--runs-dir"])
             .arg(runs.path())
             .args(flags)
@@ -56,7 +56,7 @@ impl TestCluster {
     /// # Errors
     /// If the command fails, with the reason.
     pub fn act(&self, words: &[&str]) -> io::Result<()> {
-        let output = Command::new(program())
+        let output = Command::new(tribunal_executable())
             .arg("cluster")
             .args(words)
             .arg("--dir")
@@ -81,6 +81,6 @@ impl Drop for TestCluster {
     }
 }
 
-fn program() -> OsString {
+fn tribunal_executable() -> OsString {
     std::env::var_os("TRIBUNAL").unwrap_or_else(|| "tribunal".into())
 }

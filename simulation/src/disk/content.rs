@@ -23,7 +23,7 @@ const GATHERED_MAX: usize = 64 << 10;
 
 /// The bytes of a file. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Content {
+pub(crate) struct FileContent {
     length: u64,
     /// Sorted, not empty, and without overlaps.
     extents: Vec<Extent>,
@@ -58,13 +58,13 @@ impl Extent {
     }
 }
 
-impl Content {
+impl FileContent {
     pub(crate) fn len(&self) -> u64 {
         self.length
     }
 
     /// Returns the end of the last byte that was written.
-    pub(crate) fn written(&self) -> u64 {
+    pub(crate) fn written_end_offset(&self) -> u64 {
         self.extents.last().map_or(0, Extent::end)
     }
 
@@ -95,7 +95,7 @@ impl Content {
     }
 
     /// Returns contiguous bytes from `offset` on; empty in a hole.
-    pub(crate) fn read_on(&self, offset: u64) -> Bytes {
+    pub(crate) fn read_contiguous(&self, offset: u64) -> Bytes {
         let range = offset..self.length.max(offset);
         let extent = self
             .overlapping_extents(&range)
@@ -166,12 +166,12 @@ impl Content {
     }
 
     /// Returns the number of allocated pages.
-    pub(crate) fn pages(&self) -> u64 {
+    pub(crate) fn allocated_page_count(&self) -> u64 {
         self.page_numbers().count() as u64
     }
 
     /// Returns the number of pages that a write would allocate.
-    pub(crate) fn pages_added(&self, offset: u64, length: u64) -> u64 {
+    pub(crate) fn pages_needed_for_write(&self, offset: u64, length: u64) -> u64 {
         let missing = split_at_units(offset, length, PAGE).filter(|piece| !self.has_page(piece.unit));
         missing.count() as u64
     }
@@ -224,14 +224,14 @@ impl Content {
     }
 }
 
-impl PartialEq for Content {
+impl PartialEq for FileContent {
     /// Compares the bytes that readers see, not the extents.
     fn eq(&self, other: &Self) -> bool {
         self.length == other.length && self.read(0, usize::MAX) == other.read(0, usize::MAX)
     }
 }
 
-impl Eq for Content {}
+impl Eq for FileContent {}
 
 /// The part of a range that lies in one unit.
 pub(crate) struct UnitRange {
@@ -269,7 +269,7 @@ mod tests {
     /// Compares it with a plain vector, over writes, truncations and flips around the edges of pages.
     #[test]
     fn content_behaves_like_byte_vector() {
-        let mut content = Content::default();
+        let mut content = FileContent::default();
         let mut twin: Vec<u8> = Vec::new();
         for step in 0..400_u64 {
             let offset = step * 2_741 % 20_000;
@@ -304,12 +304,12 @@ mod tests {
 
     #[test]
     fn holes_are_unallocated_and_clones_share_memory() {
-        let mut content = Content::default();
+        let mut content = FileContent::default();
         content.set_len(64 << 20);
-        assert_eq!(content.pages(), 0);
+        assert_eq!(content.allocated_page_count(), 0);
         content.write(5_000_000, "x".into());
-        assert_eq!(content.pages(), 1);
-        assert_eq!(content.pages_added(5_000_000, 5_000), 1);
+        assert_eq!(content.allocated_page_count(), 1);
+        assert_eq!(content.pages_needed_for_write(5_000_000, 5_000), 1);
         let before = content.clone();
         content.flip_bit(5_000_000, 0);
         assert_eq!(before.read(5_000_000, 1), "x");
@@ -320,7 +320,7 @@ mod tests {
 
     #[test]
     fn small_writes_are_coalesced() {
-        let mut content = Content::default();
+        let mut content = FileContent::default();
         let mut twin = content.clone();
         let sizes = [3, 1, 2_000, 5, 5, 0, 700, 900, 3_000, 3_000, 9];
         let mut at = 10;
@@ -332,20 +332,23 @@ mod tests {
         }
         content.coalesce();
         assert_eq!(content, twin);
-        assert_eq!((content.len(), content.pages()), (twin.len(), twin.pages()));
+        assert_eq!(
+            (content.len(), content.allocated_page_count()),
+            (twin.len(), twin.allocated_page_count())
+        );
         assert!(
             content.extents.len() * 3 < twin.extents.len() * 2,
             "{}",
             content.extents.len()
         );
         assert!(content.extents.windows(2).all(|pair| pair[0].end() <= pair[1].at));
-        assert_eq!(content.read_on(10).len(), 4);
-        assert!(content.read_on(0).is_empty() && content.read_on(1 << 40).is_empty());
+        assert_eq!(content.read_contiguous(10).len(), 4);
+        assert!(content.read_contiguous(0).is_empty() && content.read_contiguous(1 << 40).is_empty());
     }
 
     #[test]
     fn single_write_is_read_without_copying() {
-        let mut content = Content::default();
+        let mut content = FileContent::default();
         content.write(0, "head".into());
         let written = Bytes::from(vec![7; 10_000]);
         content.write(4, written.clone());
@@ -353,7 +356,7 @@ mod tests {
         content.write(100, "over".into());
         let read = content.read(98, 8);
         assert_eq!(read, [7, 7, b'o', b'v', b'e', b'r', 7, 7][..]);
-        assert_eq!(content.pages(), 3);
+        assert_eq!(content.allocated_page_count(), 3);
         assert_eq!(content.sectors().count(), 20);
     }
 }

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use super::content::Content;
+use super::content::FileContent;
 use super::settings::DiskCounters;
 use super::state::DiskState;
 
@@ -52,7 +52,7 @@ impl<'a> DurableView<'a> {
 
     /// Returns the length of a file in bytes.
     pub fn len(&self, path: &str) -> Option<u64> {
-        self.content(path).map(Content::len)
+        self.content(path).map(FileContent::len)
     }
 
     /// Returns true if there are no files.
@@ -68,10 +68,10 @@ impl<'a> DurableView<'a> {
 
     /// Returns contiguous bytes of a file from `offset` on; empty in a hole.
     pub fn read_on(&self, path: &str, offset: u64) -> Option<Bytes> {
-        self.content(path).map(|content| content.read_on(offset))
+        self.content(path).map(|content| content.read_contiguous(offset))
     }
 
-    fn content(&self, path: &str) -> Option<&Content> {
+    fn content(&self, path: &str) -> Option<&FileContent> {
         let inode = self.disk.inodes.get(self.disk.durable.get(path)?)?;
         Some(&inode.durable)
     }

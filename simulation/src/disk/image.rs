@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::content::Content;
+use super::content::FileContent;
 
 /// The files of a disk at one moment. Cheap to create, since it shares its bytes with the disk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DiskImage {
     pub(super) folders: BTreeSet<String>,
-    pub(super) files: BTreeMap<String, Arc<Content>>,
+    pub(super) files: BTreeMap<String, Arc<FileContent>>,
 }
 
 impl DiskImage {
@@ -25,7 +25,7 @@ impl DiskImage {
 
     /// Returns the end of the last byte that was written to a file; only zeros follow.
     pub fn written(&self, path: &str) -> Option<u64> {
-        self.files.get(path).map(|content| content.written())
+        self.files.get(path).map(|content| content.written_end_offset())
     }
 
     /// Removes a file.

@@ -23,8 +23,8 @@ use tribunal_env::{Disk, DiskFile, OpenMode};
 
 use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use crate::runtime::sleep_true;
+use crate::host::{Host, HostIncarnation};
+use crate::runtime::sleep_in_true_time;
 use state::SyncOutcome;
 
 pub use durable::{DurableChanges, DurableView};
@@ -36,7 +36,7 @@ pub(crate) use state::DiskState;
 #[derive(Clone)]
 pub struct SimDisk {
     pub(crate) kernel: Arc<Kernel>,
-    pub(crate) owner: Owner,
+    pub(crate) owner: HostIncarnation,
 }
 
 /// An open file.
@@ -83,7 +83,7 @@ impl SimDisk {
     /// Waits for the device, in true time.
     async fn wait_for_device(&self, nanos: u64) {
         if nanos > 0 {
-            sleep_true(&self.kernel, Duration::from_nanos(nanos)).await;
+            sleep_in_true_time(&self.kernel, Duration::from_nanos(nanos)).await;
         }
     }
 

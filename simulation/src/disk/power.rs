@@ -6,10 +6,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::content::{Content, SECTOR, split_at_units};
+use super::content::{FileContent, SECTOR, split_at_units};
 use super::settings::UnsyncedWeights;
-use super::state::{Change, DiskState, RngStream};
-use crate::random::{below, chance};
+use super::state::{ContentChange, DiskState, RngStream};
+use crate::random::{random_below, random_bool};
 
 enum UnsyncedOutcome {
     Lost,
@@ -44,7 +44,7 @@ impl DiskState {
         self.lose_unsynced_name_changes();
     }
 
-    fn apply_surviving_changes(&mut self, unsynced: Vec<(u64, Change)>, content: &mut Content) {
+    fn apply_surviving_changes(&mut self, unsynced: Vec<(u64, ContentChange)>, content: &mut FileContent) {
         match self.draw_unsynced_outcome() {
             UnsyncedOutcome::Lost => {}
             UnsyncedOutcome::Kept => {
@@ -53,15 +53,15 @@ impl DiskState {
                 }
             }
             UnsyncedOutcome::Prefix => {
-                let whole = below(self.rng(RngStream::Crash), unsynced.len() as u64 + 1) as usize;
+                let whole = random_below(self.rng(RngStream::Crash), unsynced.len() as u64 + 1) as usize;
                 for (index, (_, change)) in unsynced.into_iter().enumerate() {
                     if index < whole {
                         change.apply(content);
                     } else if index == whole
-                        && let Change::Write(offset, bytes) = change
+                        && let ContentChange::Write(offset, bytes) = change
                     {
                         let sectors = split_at_units(offset, bytes.len() as u64, SECTOR).count() as u64;
-                        let survive = below(self.rng(RngStream::Crash), sectors);
+                        let survive = random_below(self.rng(RngStream::Crash), sectors);
                         let end = split_at_units(offset, bytes.len() as u64, SECTOR)
                             .take(survive as usize)
                             .last();
@@ -76,16 +76,16 @@ impl DiskState {
             UnsyncedOutcome::Reordered => {
                 for (_, change) in unsynced {
                     match change {
-                        Change::SetLen(length) => {
-                            if chance(self.rng(RngStream::Crash), 0.5) {
+                        ContentChange::SetLen(length) => {
+                            if random_bool(self.rng(RngStream::Crash), 0.5) {
                                 content.set_len(length);
                             }
                         }
-                        Change::Write(offset, bytes) => {
+                        ContentChange::Write(offset, bytes) => {
                             let mut kept = 0;
                             let mut lost = 0;
                             for piece in split_at_units(offset, bytes.len() as u64, SECTOR) {
-                                if chance(self.rng(RngStream::Crash), 0.5) {
+                                if random_bool(self.rng(RngStream::Crash), 0.5) {
                                     content.write(offset + piece.from as u64, bytes.slice(piece.from..piece.to));
                                     kept += 1;
                                 } else {
@@ -94,7 +94,7 @@ impl DiskState {
                             }
                             self.counters.torn_writes += u64::from(kept > 0 && lost > 0);
                             // The new length may be on the medium before the bytes, which then read as zeros.
-                            if chance(self.rng(RngStream::Crash), 0.5) {
+                            if random_bool(self.rng(RngStream::Crash), 0.5) {
                                 content.extend(offset + bytes.len() as u64);
                             }
                         }
@@ -112,7 +112,7 @@ impl DiskState {
             kept,
         } = self.settings.unsynced;
         let weights = [lost, prefix, reordered, kept].map(u64::from);
-        let mut drawn = below(self.rng(RngStream::Crash), weights.iter().sum());
+        let mut drawn = random_below(self.rng(RngStream::Crash), weights.iter().sum());
         let mut fates = [
             UnsyncedOutcome::Lost,
             UnsyncedOutcome::Prefix,
@@ -134,16 +134,16 @@ impl DiskState {
         let renames = std::mem::take(&mut self.renames);
         let mut counts: BTreeMap<String, u64> = BTreeMap::new();
         for change in &renames {
-            *counts.entry(change.folder().to_owned()).or_default() += 1;
+            *counts.entry(change.directory().to_owned()).or_default() += 1;
         }
         let mut survive: BTreeMap<String, u64> = BTreeMap::new();
         for (folder, count) in counts {
             let is_all_lost = matches!(self.draw_unsynced_outcome(), UnsyncedOutcome::Lost);
-            let drawn = below(self.rng(RngStream::Crash), count + 1);
+            let drawn = random_below(self.rng(RngStream::Crash), count + 1);
             survive.insert(folder, if is_all_lost { 0 } else { drawn });
         }
         for change in renames {
-            match survive.get_mut(change.folder()) {
+            match survive.get_mut(change.directory()) {
                 Some(left) if *left > 0 => {
                     *left -= 1;
                     change.apply(&mut self.durable);

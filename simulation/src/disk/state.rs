@@ -8,12 +8,12 @@ use bytes::Bytes;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{OpenMode, Purpose, Stream, seeded};
 
-use super::content::{Content, SECTOR, split_at_units};
+use super::content::{FileContent, SECTOR, split_at_units};
 use super::durable::DurableChanges;
 use super::image::DiskImage;
 use super::settings::{DiskCounters, DiskSettings};
 use crate::host::Host;
-use crate::random::{below, chance};
+use crate::random::{random_below, random_bool};
 
 /// Purposes of a disk's random streams.
 #[derive(Clone, Copy)]
@@ -56,10 +56,10 @@ pub(crate) struct DiskState {
 /// A file, independent of its names.
 #[derive(Default)]
 pub(super) struct Inode {
-    pub seen: Content,
-    pub durable: Arc<Content>,
+    pub seen: FileContent,
+    pub durable: Arc<FileContent>,
     /// Changes of the content that are not durable yet, in order.
-    pub unsynced: Vec<(u64, Change)>,
+    pub unsynced: Vec<(u64, ContentChange)>,
     pub changes_made: u64,
     pub unreadable: BTreeSet<u64>,
     /// Flipped bits that were not overwritten since: byte and bit.
@@ -68,13 +68,13 @@ pub(super) struct Inode {
 }
 
 #[derive(Clone)]
-pub(super) enum Change {
+pub(super) enum ContentChange {
     Write(u64, Bytes),
     SetLen(u64),
 }
 
-impl Change {
-    pub(super) fn apply(&self, content: &mut Content) {
+impl ContentChange {
+    pub(super) fn apply(&self, content: &mut FileContent) {
         match self {
             Self::Write(offset, bytes) => content.write(*offset, bytes.clone()),
             Self::SetLen(length) => content.set_len(*length),
@@ -105,7 +105,7 @@ impl NameChange {
     }
 
     /// Returns the directory whose sequence of changes includes this one.
-    pub(super) fn folder(&self) -> &str {
+    pub(super) fn directory(&self) -> &str {
         parent_directory(self.to.as_ref().or(self.from.as_ref()).map_or("", String::as_str))
     }
 
@@ -238,17 +238,17 @@ impl DiskState {
 
     pub(super) fn read(&mut self, number: u64, offset: u64, length: usize) -> io::Result<Bytes> {
         let settings = self.settings;
-        let fails = chance(self.rng(RngStream::ReadError), settings.read_errors);
-        let rots = chance(self.rng(RngStream::Rot), settings.bit_rot);
-        let breaks = chance(self.rng(RngStream::Latent), settings.latent_sector_errors);
+        let fails = random_bool(self.rng(RngStream::ReadError), settings.read_errors);
+        let rots = random_bool(self.rng(RngStream::Rot), settings.bit_rot);
+        let breaks = random_bool(self.rng(RngStream::Latent), settings.latent_sector_errors);
         let inode = self.inode(number)?;
         let there = inode.seen.len().saturating_sub(offset).min(length as u64);
         if rots && there > 0 {
-            let word = below(self.rng(RngStream::Rot), there * 8);
+            let word = random_below(self.rng(RngStream::Rot), there * 8);
             self.flip_bit(number, offset + word / 8, (word % 8) as u8)?;
         }
         if breaks && there > 0 {
-            let byte = offset + below(self.rng(RngStream::Latent), there);
+            let byte = offset + random_below(self.rng(RngStream::Latent), there);
             self.inode(number)?.unreadable.insert(byte / SECTOR);
         }
         let inode = self.inode(number)?;
@@ -264,8 +264,12 @@ impl DiskState {
         self.maybe_inject_write_error()?;
         let length = bytes.len() as u64;
         if let Some(capacity) = self.settings.capacity {
-            let used: u64 = self.inodes.values().map(|inode| inode.seen.pages()).sum();
-            let added = self.inode(number)?.seen.pages_added(offset, length);
+            let used: u64 = self
+                .inodes
+                .values()
+                .map(|inode| inode.seen.allocated_page_count())
+                .sum();
+            let added = self.inode(number)?.seen.pages_needed_for_write(offset, length);
             if added > 0 && (used + added) * 4096 > capacity {
                 self.counters.full += 1;
                 return Err(io::Error::new(io::ErrorKind::StorageFull, "no space left on the disk"));
@@ -276,13 +280,13 @@ impl DiskState {
             inode.unreadable.remove(&piece.unit);
             inode.flipped.retain(|(byte, _)| byte / SECTOR != piece.unit);
         }
-        inode.apply_unsynced(Change::Write(offset, bytes.clone()));
+        inode.apply_unsynced(ContentChange::Write(offset, bytes.clone()));
         Ok(())
     }
 
     pub(super) fn set_len(&mut self, number: u64, length: u64) -> io::Result<()> {
         self.maybe_inject_write_error()?;
-        self.inode(number)?.apply_unsynced(Change::SetLen(length));
+        self.inode(number)?.apply_unsynced(ContentChange::SetLen(length));
         Ok(())
     }
 
@@ -290,8 +294,8 @@ impl DiskState {
     pub(super) fn draw_sync(&mut self) -> (u64, SyncOutcome) {
         let settings = self.settings;
         let delay = settings.sync.draw(self.rng(RngStream::Sync));
-        let fails = chance(self.rng(RngStream::SyncError), settings.sync_errors);
-        let lies = chance(self.rng(RngStream::Lie), settings.lying_syncs);
+        let fails = random_bool(self.rng(RngStream::SyncError), settings.sync_errors);
+        let lies = random_bool(self.rng(RngStream::Lie), settings.lying_syncs);
         let end = match (fails, lies) {
             (true, _) => SyncOutcome::Failed,
             (false, true) => SyncOutcome::Lied,
@@ -322,7 +326,7 @@ impl DiskState {
                 .filter(|(change, _)| *change < upto)
                 .count();
             kept = (0..count)
-                .map(|_| chance(self.rng(RngStream::SyncError), 0.5))
+                .map(|_| random_bool(self.rng(RngStream::SyncError), 0.5))
                 .collect();
         }
         match end {
@@ -402,7 +406,7 @@ impl DiskState {
     }
 
     /// Undoes all flipped bits, and makes every sector readable.
-    pub(super) fn mend(&mut self) {
+    pub(super) fn repair_corruption(&mut self) {
         self.changed.otherwise += 1;
         for inode in self.inodes.values_mut() {
             inode.unreadable.clear();
@@ -419,15 +423,15 @@ impl DiskState {
 
     /// Returns the disk as it would be if all unsynced data were lost.
     pub(super) fn durable_image(&self) -> DiskImage {
-        self.image(&self.durable, |inode| Arc::clone(&inode.durable))
+        self.build_image(&self.durable, |inode| Arc::clone(&inode.durable))
     }
 
     /// Returns the disk as the node sees it.
-    pub(super) fn seen_image(&self) -> DiskImage {
-        self.image(&self.seen, |inode| Arc::new(inode.seen.clone()))
+    pub(super) fn visible_image(&self) -> DiskImage {
+        self.build_image(&self.seen, |inode| Arc::new(inode.seen.clone()))
     }
 
-    fn image(&self, names: &BTreeMap<String, u64>, content: impl Fn(&Inode) -> Arc<Content>) -> DiskImage {
+    fn build_image(&self, names: &BTreeMap<String, u64>, content: impl Fn(&Inode) -> Arc<FileContent>) -> DiskImage {
         let files = names.iter().filter_map(|(path, number)| {
             let inode = self.inodes.get(number)?;
             Some((path.clone(), content(inode)))
@@ -439,7 +443,7 @@ impl DiskState {
     }
 
     /// Replaces the whole content of the disk.
-    pub(super) fn replace(&mut self, image: DiskImage) {
+    pub(super) fn restore_from_image(&mut self, image: DiskImage) {
         self.changed.otherwise += 1;
         self.folders = image.folders;
         self.folders.insert(String::new());
@@ -492,7 +496,7 @@ impl DiskState {
 
     fn maybe_inject_write_error(&mut self) -> io::Result<()> {
         let probability = self.settings.write_errors;
-        if chance(self.rng(RngStream::WriteError), probability) {
+        if random_bool(self.rng(RngStream::WriteError), probability) {
             self.counters.write_errors += 1;
             return Err(eio());
         }
@@ -501,8 +505,8 @@ impl DiskState {
 }
 
 impl Inode {
-    fn apply_unsynced(&mut self, change: Change) {
-        if let Change::SetLen(length) = change {
+    fn apply_unsynced(&mut self, change: ContentChange) {
+        if let ContentChange::SetLen(length) = change {
             // Truncated bytes are gone; if the file grows again, they are zeros.
             self.flipped.retain(|(byte, _)| *byte < length);
         }

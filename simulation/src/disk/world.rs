@@ -9,7 +9,7 @@ use super::settings::{DiskCounters, DiskSettings};
 use super::state::{DiskState, RngStream};
 use crate::executor::trace::Kind;
 use crate::host::Host;
-use crate::random::below;
+use crate::random::random_below;
 use crate::world::World;
 
 impl World {
@@ -41,7 +41,7 @@ impl World {
 
     /// Returns the content of a disk as its node sees it, including unsynced writes.
     pub fn seen_image(&self, node: NodeId) -> DiskImage {
-        self.with_disk(node, |disk| disk.seen_image())
+        self.with_disk(node, |disk| disk.visible_image())
     }
 
     /// Replaces a node's disk by an image, all of it durable. Returns `false` if the node is running.
@@ -49,7 +49,7 @@ impl World {
         if self.is_up(node) {
             return false;
         }
-        self.with_disk(node, |disk| disk.replace(image));
+        self.with_disk(node, |disk| disk.restore_from_image(image));
         true
     }
 
@@ -61,7 +61,7 @@ impl World {
         self.with_disk(node, |disk| {
             let drawn = draw_sectors(disk, RngStream::Rot, path_start, sectors);
             for (inode, sector) in drawn.chosen {
-                let word = below(disk.rng(RngStream::Rot), SECTOR * 8);
+                let word = random_below(disk.rng(RngStream::Rot), SECTOR * 8);
                 // The file was just listed, so it exists.
                 let _ = disk.flip_bit(inode, sector * SECTOR + word / 8, (word % 8) as u8);
             }
@@ -73,7 +73,7 @@ impl World {
     /// are readable again, except for data that was written in the meantime.
     pub fn mend(&self, node: NodeId) {
         self.kernel.trace(Kind::Disk, Host::Node(node).number(), 0, b"mend");
-        self.with_disk(node, DiskState::mend);
+        self.with_disk(node, DiskState::repair_corruption);
     }
 
     /// Makes random sectors of a node's files unreadable (EIO) until they are written again. The arguments and the
@@ -113,7 +113,7 @@ fn draw_sectors(disk: &mut DiskState, lot: RngStream, path_start: &str, count: u
     let among = all.len() as u64;
     let mut chosen = Vec::new();
     for _ in 0..count.min(among) {
-        let index = below(disk.rng(lot), all.len() as u64);
+        let index = random_below(disk.rng(lot), all.len() as u64);
         chosen.push(all.swap_remove(index as usize));
     }
     DrawnSectors { among, chosen }

@@ -4,23 +4,23 @@ use std::cell::{Cell, RefCell};
 use std::sync::Arc;
 
 use super::Kernel;
-use crate::host::Owner;
+use crate::host::HostIncarnation;
 
 thread_local! {
     static KERNEL: RefCell<Option<Arc<Kernel>>> = const { RefCell::new(None) };
-    static OWNER: Cell<Owner> = const { Cell::new(Owner::HARNESS) };
+    static OWNER: Cell<HostIncarnation> = const { Cell::new(HostIncarnation::HARNESS) };
 }
 
 /// A guard: while it exists, static functions act in this simulation.
 pub(crate) struct EnterGuard {
     before: Option<Arc<Kernel>>,
-    owner: Owner,
+    owner: HostIncarnation,
 }
 
 pub(crate) fn enter(kernel: &Arc<Kernel>) -> EnterGuard {
     EnterGuard {
         before: KERNEL.replace(Some(Arc::clone(kernel))),
-        owner: OWNER.replace(Owner::HARNESS),
+        owner: OWNER.replace(HostIncarnation::HARNESS),
     }
 }
 
@@ -32,26 +32,26 @@ impl Drop for EnterGuard {
 }
 
 /// Runs `work` with `owner` as the current owner.
-pub(crate) fn with_owner<T>(owner: Owner, work: impl FnOnce() -> T) -> T {
-    struct Restore(Owner);
-    impl Drop for Restore {
+pub(crate) fn with_owner<T>(owner: HostIncarnation, work: impl FnOnce() -> T) -> T {
+    struct RestoreOwnerGuard(HostIncarnation);
+    impl Drop for RestoreOwnerGuard {
         fn drop(&mut self) {
             OWNER.set(self.0);
         }
     }
-    let _restore = Restore(OWNER.replace(owner));
+    let _restore = RestoreOwnerGuard(OWNER.replace(owner));
     work()
 }
 
 /// Returns the simulation and the owner of the running task.
-pub(crate) fn current() -> (Arc<Kernel>, Owner) {
+pub(crate) fn current() -> (Arc<Kernel>, HostIncarnation) {
     let kernel = KERNEL.with_borrow(Clone::clone);
     let kernel = kernel.expect(NOBODY_RUNS);
     (kernel, OWNER.get())
 }
 
 /// Reads from the simulation, with the owner of the running task.
-pub(crate) fn with_current<T>(read: impl FnOnce(&Kernel, Owner) -> T) -> T {
+pub(crate) fn with_current<T>(read: impl FnOnce(&Kernel, HostIncarnation) -> T) -> T {
     KERNEL.with_borrow(|kernel| {
         let kernel = kernel.as_ref().expect(NOBODY_RUNS);
         read(kernel, OWNER.get())
@@ -61,6 +61,6 @@ pub(crate) fn with_current<T>(read: impl FnOnce(&Kernel, Owner) -> T) -> T {
 const NOBODY_RUNS: &str = "SimRuntime works only in code that a Simulation runs; use World::spawn or boot";
 
 /// Returns the owner of the running task.
-pub(crate) fn owner() -> Owner {
+pub(crate) fn owner() -> HostIncarnation {
     OWNER.get()
 }

@@ -84,7 +84,7 @@ thread_local! {
 }
 
 /// Installs the hook, once per process.
-pub(super) fn install_hook() {
+pub(super) fn install_panic_hook() {
     static HOOK: Once = Once::new();
     HOOK.call_once(|| {
         let before = panic::take_hook();
@@ -120,16 +120,16 @@ pub(super) fn catch_panic<T>(work: impl FnOnce() -> T) -> CatchOutcome<T> {
     CATCHING.set(before);
     match result {
         Ok(value) => CatchOutcome::Done(value),
-        Err(payload) if payload.is::<CrashHere>() => CatchOutcome::Crashed,
+        Err(payload) if payload.is::<CrashUnwindPayload>() => CatchOutcome::Crashed,
         Err(_) => CatchOutcome::Panicked(CAUGHT.take().unwrap_or_default()),
     }
 }
 
-struct CrashHere;
+struct CrashUnwindPayload;
 
 /// Unwinds the running task; the executor then ends the incarnation of its node. Runs no panic hook.
 pub(super) fn crash_here() -> ! {
-    panic::resume_unwind(Box::new(CrashHere))
+    panic::resume_unwind(Box::new(CrashUnwindPayload))
 }
 
 #[cfg(test)]
@@ -138,7 +138,7 @@ mod tests {
 
     #[test]
     fn caught_panic_keeps_message_and_location() {
-        install_hook();
+        install_panic_hook();
         let tried = catch_panic(|| -> u32 { panic!("no {}", "quorum") });
         let CatchOutcome::Panicked(caught) = tried else {
             panic!("it did not panic")

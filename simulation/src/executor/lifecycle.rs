@@ -13,13 +13,13 @@ use super::trace::Kind;
 use super::{Kernel, enter};
 use crate::clock::HostClock;
 use crate::crash::Crash;
-use crate::host::{Host, Owner};
+use crate::host::{Host, HostIncarnation};
 
 /// Creates the first task of an incarnation, given its number.
 pub(crate) type Program = Arc<dyn Fn(u32) -> TaskFuture + Send + Sync>;
 
 /// State of a host in the executor.
-pub(crate) struct Lifecycle {
+pub(crate) struct HostLifecycle {
     pub is_alive: bool,
     pub incarnation: u32,
     pub host_clock: HostClock,
@@ -45,7 +45,7 @@ enum CrashTrigger {
     Point { point: &'static str, passes: u64 },
 }
 
-impl Lifecycle {
+impl HostLifecycle {
     /// Creates a running host without a program.
     pub(crate) fn running() -> Self {
         Self {
@@ -89,7 +89,7 @@ impl Lifecycle {
 
 impl Kernel {
     /// Adds a host. Returns `false` if it exists already, and then does not change it.
-    pub(crate) fn add_host(&self, host: Host, lifecycle: Lifecycle) -> bool {
+    pub(crate) fn add_host(&self, host: Host, lifecycle: HostLifecycle) -> bool {
         let mut state = self.state();
         if state.lifecycles.get(host).is_some() {
             return false;
@@ -110,7 +110,7 @@ impl Kernel {
         };
         lifecycle.program = Some(program);
         drop(state);
-        self.start(host, 0)
+        self.start_incarnation(host, 0)
     }
 
     /// Starts a host's program again after its incarnation has ended.
@@ -121,12 +121,12 @@ impl Kernel {
         };
         let incarnation = lifecycle.incarnation + 1;
         drop(state);
-        self.start(host, incarnation)
+        self.start_incarnation(host, incarnation)
     }
 
     #[track_caller]
-    fn start(self: &Arc<Self>, host: Host, incarnation: u32) -> bool {
-        let owner = Owner { host, incarnation };
+    fn start_incarnation(self: &Arc<Self>, host: Host, incarnation: u32) -> bool {
+        let owner = HostIncarnation { host, incarnation };
         let mut state = self.state();
         let now = state.now;
         let Some(lifecycle) = state.lifecycles.get_mut(host) else {
@@ -149,13 +149,13 @@ impl Kernel {
     }
 
     /// Ends an incarnation: drops its tasks, and applies the effects of the crash to disk and network.
-    pub(crate) fn end(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
+    pub(crate) fn end_incarnation(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
         let mut guard = self.state();
         let state = &mut *guard;
         let Some(lifecycle) = state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) else {
             return false;
         };
-        let owner = Owner {
+        let owner = HostIncarnation {
             host,
             incarnation: lifecycle.incarnation,
         };
@@ -194,9 +194,9 @@ impl Kernel {
     }
 
     /// Ends an incarnation. If the running task belongs to it, this unwinds that task and does not return.
-    pub(crate) fn end_incarnation_now(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
+    pub(crate) fn end_incarnation_or_unwind(self: &Arc<Self>, host: Host, crash: Crash) -> bool {
         let is_own_task = self.live_incarnation(host) == Some(super::owner());
-        let has_ended = self.end(host, crash);
+        let has_ended = self.end_incarnation(host, crash);
         // Unwinding twice at once would abort the process.
         if has_ended && is_own_task && !std::thread::panicking() {
             crash_here();
@@ -205,19 +205,19 @@ impl Kernel {
     }
 
     /// Ends the process of a program that has returned or panicked.
-    pub(super) fn exit(self: &Arc<Self>, owner: Owner) {
+    pub(super) fn exit_process(self: &Arc<Self>, owner: HostIncarnation) {
         if self.state().is_alive(owner) {
-            self.end(owner.host, Crash::PROCESS);
+            self.end_incarnation(owner.host, Crash::PROCESS);
         }
     }
 
     /// Ends an incarnation with the crash that was scheduled.
-    pub(super) fn crash_as_scheduled(self: &Arc<Self>, owner: Owner) {
+    pub(super) fn crash_as_scheduled(self: &Arc<Self>, owner: HostIncarnation) {
         let mut state = self.state();
         let lifecycle = state.lifecycles.get_mut(owner.host);
         let armed = lifecycle.and_then(|lifecycle| lifecycle.armed.take());
         drop(state);
-        self.end(owner.host, armed.map_or(Crash::PROCESS, |armed| armed.crash));
+        self.end_incarnation(owner.host, armed.map_or(Crash::PROCESS, |armed| armed.crash));
     }
 
     /// Schedules a crash after this many more polls of the host's tasks: at any await point.
@@ -242,14 +242,14 @@ impl Kernel {
     }
 
     /// Cancels a scheduled crash.
-    pub(crate) fn disarm(&self, host: Host) -> bool {
+    pub(crate) fn cancel_scheduled_crash(&self, host: Host) -> bool {
         let mut state = self.state();
         let lifecycle = state.lifecycles.get_mut(host);
         lifecycle.is_some_and(|lifecycle| lifecycle.armed.take().is_some())
     }
 
     /// Called when a task passes a named point. If its host is to crash there, this does not return.
-    pub(crate) fn pass_crash_point(&self, owner: Owner, passed: &'static str) {
+    pub(crate) fn pass_crash_point(&self, owner: HostIncarnation, passed: &'static str) {
         let mut state = self.state();
         let is_running = super::owner() == owner && state.is_alive(owner) && !std::thread::panicking();
         let lifecycle = state.lifecycles.get_mut(owner.host).filter(|_| is_running);
@@ -296,17 +296,17 @@ impl Kernel {
     }
 
     /// Returns the current incarnation of a host, if it is running.
-    pub(crate) fn live_incarnation(&self, host: Host) -> Option<Owner> {
+    pub(crate) fn live_incarnation(&self, host: Host) -> Option<HostIncarnation> {
         let state = self.state();
         let lifecycle = state.lifecycles.get(host).filter(|lifecycle| lifecycle.is_alive)?;
-        Some(Owner {
+        Some(HostIncarnation {
             host,
             incarnation: lifecycle.incarnation,
         })
     }
 
     /// Returns ready if the host is not running, and keeps the waker otherwise.
-    pub(crate) fn poll_end(&self, host: Host, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll_host_stopped(&self, host: Host, waker: &Waker) -> Poll<()> {
         let mut state = self.state();
         match state.lifecycles.get_mut(host).filter(|lifecycle| lifecycle.is_alive) {
             None => Poll::Ready(()),
@@ -336,7 +336,7 @@ impl Kernel {
 
 impl Kernel {
     /// Applies the effects of a crash to network, evidence and disk.
-    fn apply_crash_effects(self: &Arc<Self>, owner: Owner, crash: Crash) {
+    fn apply_crash_effects(self: &Arc<Self>, owner: HostIncarnation, crash: Crash) {
         self.break_connections(owner, crash.is_silent);
         self.drop_unflushed_evidence(owner);
         self.close_files(owner.host);

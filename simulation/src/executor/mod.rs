@@ -29,10 +29,10 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 
 pub(crate) use current::{current, enter, owner, with_current, with_owner};
-use finding::{CatchOutcome, catch_panic, install_hook};
+use finding::{CatchOutcome, catch_panic, install_panic_hook};
 pub use finding::{Finding, FindingKind};
-pub(crate) use lifecycle::Lifecycle;
-use task::{PolledTask, ReadyQueue, Slot, Task, TaskFuture, TaskKey, TaskWaker};
+pub(crate) use lifecycle::HostLifecycle;
+use task::{PolledTask, ReadyQueue, Task, TaskFuture, TaskKey, TaskSlot, TaskWaker};
 use timer::{TimerAction, Timers};
 use trace::{Kind, Trace};
 
@@ -40,9 +40,9 @@ use crate::buggify::FaultPoints;
 use crate::clock::HostClock;
 use crate::disk::DiskState;
 use crate::evidence::EvidenceBuffer;
-use crate::host::{Host, HostMap, Owner};
+use crate::host::{Host, HostIncarnation, HostMap};
 use crate::network::Network;
-use crate::random::below;
+use crate::random::random_below;
 
 /// Number of findings that are kept. Further ones are only counted, so that one broken loop does not fill the memory.
 const FINDINGS_KEPT: usize = 100;
@@ -102,7 +102,7 @@ pub enum StopReason {
 pub(crate) struct Kernel {
     pub seed: u64,
     ready: Arc<ReadyQueue>,
-    state: Mutex<State>,
+    state: Mutex<ExecutorState>,
     pub points: Mutex<FaultPoints>,
     pub disks: Mutex<BTreeMap<Host, DiskState>>,
     pub network: Mutex<Network>,
@@ -110,15 +110,15 @@ pub(crate) struct Kernel {
 }
 
 /// State of the executor, behind one lock.
-pub(crate) struct State {
+pub(crate) struct ExecutorState {
     /// True time in nanoseconds since the start.
     pub now: u64,
     pub timers: Timers,
-    slots: Vec<Slot>,
+    slots: Vec<TaskSlot>,
     free: Vec<u32>,
     spawned: u64,
     mains: u32,
-    pub lifecycles: HostMap<Lifecycle>,
+    pub lifecycles: HostMap<HostLifecycle>,
     scheduling: ChaCha8Rng,
     pub trace: Trace,
     findings: Vec<Finding>,
@@ -140,13 +140,13 @@ fn scheduler_rng(seed: u64) -> ChaCha8Rng {
 
 impl Kernel {
     pub(crate) fn new(seed: u64, limits: Limits, keep_trace: bool) -> Arc<Self> {
-        install_hook();
+        install_panic_hook();
         let mut lifecycles = HostMap::new();
-        lifecycles.insert(Host::Harness, Lifecycle::running());
+        lifecycles.insert(Host::Harness, HostLifecycle::running());
         Arc::new(Self {
             seed,
             ready: Arc::new(ReadyQueue::new()),
-            state: Mutex::new(State {
+            state: Mutex::new(ExecutorState {
                 now: 0,
                 timers: Timers::default(),
                 slots: Vec::new(),
@@ -178,7 +178,7 @@ impl Kernel {
         }
     }
 
-    pub(crate) fn state(&self) -> MutexGuard<'_, State> {
+    pub(crate) fn state(&self) -> MutexGuard<'_, ExecutorState> {
         lock(&self.state)
     }
 
@@ -205,7 +205,7 @@ impl Kernel {
     /// Spawns a task, unless the incarnation has ended.
     pub(crate) fn spawn(
         &self,
-        owner: Owner,
+        owner: HostIncarnation,
         spawned: &'static Location<'static>,
         is_program: bool,
         future: TaskFuture,
@@ -218,7 +218,7 @@ impl Kernel {
             return false;
         }
         let index = state.free.pop().unwrap_or_else(|| {
-            state.slots.push(Slot {
+            state.slots.push(TaskSlot {
                 generation: 0,
                 task: None,
             });
@@ -268,14 +268,14 @@ impl Kernel {
                 if self.fire_next_timers(until) {
                     continue;
                 }
-                let is_deadlock = main.is_some() && self.state().timers.first().is_none_or(|at| at == u64::MAX);
+                let is_deadlock = main.is_some() && self.state().timers.next_deadline().is_none_or(|at| at == u64::MAX);
                 if is_deadlock {
                     return Err(StopReason::Deadlock);
                 }
                 return Ok(None);
             };
             if key.index != TaskKey::MAIN {
-                self.poll(key, state);
+                self.poll_task(key, state);
                 continue;
             }
             drop(state);
@@ -310,13 +310,13 @@ impl Kernel {
     }
 
     /// Draws the next task to poll, if one is ready. Also returns the lock that was taken for it.
-    fn draw_ready_task(&self) -> Result<Option<(TaskKey, MutexGuard<'_, State>)>, StopReason> {
+    fn draw_ready_task(&self) -> Result<Option<(TaskKey, MutexGuard<'_, ExecutorState>)>, StopReason> {
         let mut guard = self.state();
         let state = &mut *guard;
         let limits = state.limits;
-        let drawn = self.ready.take(|count| match count {
+        let drawn = self.ready.take_random(|count| match count {
             1 => 0,
-            _ => below(&mut state.scheduling, count as u64) as usize,
+            _ => random_below(&mut state.scheduling, count as u64) as usize,
         });
         let Some(key) = drawn else {
             return Ok(None);
@@ -340,7 +340,7 @@ impl Kernel {
     }
 
     /// Polls a task, unless it is gone or its host is paused.
-    fn poll(self: &Arc<Self>, key: TaskKey, mut guard: MutexGuard<'_, State>) {
+    fn poll_task(self: &Arc<Self>, key: TaskKey, mut guard: MutexGuard<'_, ExecutorState>) {
         let state = &mut *guard;
         let slot = &mut state.slots[key.index as usize];
         let Some(task) = slot.task.as_mut().filter(|_| slot.generation == key.generation) else {
@@ -400,7 +400,7 @@ impl Kernel {
         };
         with_owner(owner, || self.return_polled_task(key, awake, is_done));
         if is_done && is_program {
-            self.exit(owner);
+            self.exit_process(owner);
         }
     }
 
@@ -426,7 +426,7 @@ impl Kernel {
     /// Fires the timers of the next instant; returns false if there is none up to `until`.
     fn fire_next_timers(self: &Arc<Self>, until: u64) -> bool {
         let mut state = self.state();
-        let instant = match state.timers.first() {
+        let instant = match state.timers.next_deadline() {
             // A timer at `u64::MAX` has a deadline that its clock never reaches, so it must not fire.
             Some(at) if at <= until && at != u64::MAX => at.max(state.now),
             _ => {
@@ -441,27 +441,27 @@ impl Kernel {
         drop(state);
         loop {
             let mut state = self.state();
-            let Some((number, event)) = state.timers.pop_until(instant) else {
+            let Some((number, event)) = state.timers.pop_due(instant) else {
                 return true;
             };
             state.trace.record(Kind::Timer, instant, number, 0, &[]);
             drop(state);
             match event {
                 TimerAction::Wake(waker) => waker.wake(),
-                TimerAction::Run(work) => with_owner(Owner::HARNESS, || work(self)),
+                TimerAction::Run(work) => with_owner(HostIncarnation::HARNESS, || work(self)),
             }
         }
     }
 
     /// Runs `work` after a delay in true time.
-    pub(crate) fn after(&self, delay: u64, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
+    pub(crate) fn schedule_after(&self, delay: u64, work: impl FnOnce(&Arc<Self>) + Send + 'static) {
         let mut state = self.state();
         let at = state.now.saturating_add(delay);
         state.timers.insert(at, None, TimerAction::Run(Box::new(work)));
     }
 
     /// Drops a value of `owner`. A `Drop` that panics is a finding and must not end the sweep.
-    fn drop_catching_panics<T>(&self, owner: Owner, value: T) {
+    fn drop_catching_panics<T>(&self, owner: HostIncarnation, value: T) {
         if let CatchOutcome::Panicked(caught) = with_owner(owner, || catch_panic(move || drop(value))) {
             let kind = FindingKind::Panic {
                 message: caught.message,
@@ -475,12 +475,13 @@ impl Kernel {
 
     fn note_foreign_wakes(&self) {
         if self.ready.take_foreign_wake_flag() {
-            self.state().add_finding(Owner::HARNESS, 0, FindingKind::ForeignWake);
+            self.state()
+                .add_finding(HostIncarnation::HARNESS, 0, FindingKind::ForeignWake);
         }
     }
 
     /// Adds a finding about an action of an incarnation that has ended.
-    pub(crate) fn report_action_after_crash(&self, owner: Owner, what: &'static str) {
+    pub(crate) fn report_action_after_crash(&self, owner: HostIncarnation, what: &'static str) {
         self.state().add_finding(owner, 0, FindingKind::ActsAfterDeath { what });
     }
 
@@ -492,7 +493,7 @@ impl Kernel {
     }
 
     /// Returns the number of polls.
-    pub(crate) fn polls(&self) -> u64 {
+    pub(crate) fn poll_count(&self) -> u64 {
         self.state().polls
     }
 
@@ -522,19 +523,19 @@ impl Kernel {
             for task in tasks {
                 self.drop_catching_panics(task.owner, task);
             }
-            self.drop_catching_panics(Owner::HARNESS, (timers, programs, services));
+            self.drop_catching_panics(HostIncarnation::HARNESS, (timers, programs, services));
         }
     }
 }
 
-impl State {
-    pub(crate) fn is_alive(&self, owner: Owner) -> bool {
+impl ExecutorState {
+    pub(crate) fn is_alive(&self, owner: HostIncarnation) -> bool {
         self.lifecycles
             .get(owner.host)
             .is_some_and(|lifecycle| lifecycle.is_alive && lifecycle.incarnation == owner.incarnation)
     }
 
-    fn add_finding(&mut self, owner: Owner, task: u64, kind: FindingKind) {
+    fn add_finding(&mut self, owner: HostIncarnation, task: u64, kind: FindingKind) {
         self.findings_count += 1;
         if self.findings.len() < FINDINGS_KEPT {
             self.findings.push(Finding {

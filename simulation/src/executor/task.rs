@@ -9,7 +9,7 @@ use std::task::{Wake, Waker};
 use std::thread::{self, ThreadId};
 
 use super::lock;
-use crate::host::Owner;
+use crate::host::HostIncarnation;
 
 /// The future of a task.
 pub(super) type TaskFuture = Pin<Box<dyn Future<Output = ()> + Send>>;
@@ -27,7 +27,7 @@ impl TaskKey {
 }
 
 /// A slot for a task; free if there is none.
-pub(super) struct Slot {
+pub(super) struct TaskSlot {
     pub generation: u32,
     pub task: Option<Task>,
 }
@@ -36,7 +36,7 @@ pub(super) struct Slot {
 pub(super) struct Task {
     /// Number in order of spawning, never reused; identifies the task in the trace.
     pub number: u64,
-    pub owner: Owner,
+    pub owner: HostIncarnation,
     /// None during a poll.
     pub awake: Option<PolledTask>,
     pub alarm: Arc<TaskWaker>,
@@ -74,7 +74,7 @@ impl ReadyQueue {
 
     /// Takes the key at the index that `draw` returns for the number of keys; the last key moves there. `None` if there
     /// are no keys.
-    pub(super) fn take(&self, draw: impl FnOnce(usize) -> usize) -> Option<TaskKey> {
+    pub(super) fn take_random(&self, draw: impl FnOnce(usize) -> usize) -> Option<TaskKey> {
         let mut keys = lock(&self.keys);
         if keys.is_empty() {
             return None;

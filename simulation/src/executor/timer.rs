@@ -10,14 +10,14 @@ use super::Kernel;
 use crate::host::Host;
 
 /// Work of the simulator itself.
-pub(crate) type Work = Box<dyn FnOnce(&Arc<Kernel>) + Send>;
+pub(crate) type TimerCallback = Box<dyn FnOnce(&Arc<Kernel>) + Send>;
 
 /// Action of a timer.
 pub(crate) enum TimerAction {
     /// Wakes a task.
     Wake(Waker),
     /// Runs work of the simulator itself, such as the arrival of a message.
-    Run(Work),
+    Run(TimerCallback),
 }
 
 /// Identifies a timer: its time, and its number among all timers.
@@ -57,12 +57,12 @@ impl Timers {
             .collect()
     }
 
-    pub(super) fn first(&self) -> Option<u64> {
+    pub(super) fn next_deadline(&self) -> Option<u64> {
         self.set.first_key_value().map(|((at, _), _)| *at)
     }
 
     /// Removes the first timer, if it is due.
-    pub(super) fn pop_until(&mut self, now: u64) -> Option<(u64, TimerAction)> {
+    pub(super) fn pop_due(&mut self, now: u64) -> Option<(u64, TimerAction)> {
         let entry = self.set.first_entry().filter(|entry| entry.key().0 <= now)?;
         let ((_, number), timer) = entry.remove_entry();
         Some((number, timer.event))
@@ -84,7 +84,7 @@ impl Timers {
     }
 
     /// Returns true if the timer is still set; it then wakes this task from now on.
-    fn rearm(&mut self, key: TimerKey, waker: &Waker) -> bool {
+    fn update_waker(&mut self, key: TimerKey, waker: &Waker) -> bool {
         match self.set.get_mut(&key).map(|timer| &mut timer.event) {
             Some(TimerAction::Wake(old)) => {
                 if !old.will_wake(waker) {
@@ -136,7 +136,7 @@ impl Future for SimSleep {
             return Poll::Ready(());
         }
         if let Some(key) = this.timer
-            && state.timers.rearm(key, context.waker())
+            && state.timers.update_waker(key, context.waker())
         {
             return Poll::Pending;
         }

@@ -11,20 +11,20 @@ use tribunal_history::MemberId;
 use super::link::Packet;
 use super::{Handler, Network};
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use crate::runtime::spawn_for;
+use crate::host::{Host, HostIncarnation};
+use crate::runtime::spawn_with_owner;
 
 type CallResult = Result<Bytes, CallError>;
 type Receiver = <TokioOneshot as Oneshot>::Receiver<CallResult>;
 
 /// The state of a call. It is kept while the caller waits or a copy of the request is in transit.
-pub(super) struct Call {
+pub(super) struct CallState {
     from: Host,
     waiting: Option<TokioOneshotSender<CallResult>>,
     /// Number of requests in transit.
     copies: u32,
     /// The nodes that are executing it, once for each copy.
-    executing: Vec<Owner>,
+    executing: Vec<HostIncarnation>,
     /// Number of copies that were executed, at least in part.
     executions: u32,
     /// True if the caller received a refusal. No copy of the request may be executed after that.
@@ -37,7 +37,7 @@ impl Network {
         self.calls_made += 1;
         self.calls.insert(
             self.calls_made,
-            Call {
+            CallState {
                 from,
                 waiting: Some(waiting),
                 copies: 1,
@@ -49,18 +49,18 @@ impl Network {
         (self.calls_made, receiver)
     }
 
-    pub(super) fn add_copy(&mut self, call: u64) {
+    pub(super) fn add_in_flight_copy(&mut self, call: u64) {
         if let Some(call) = self.calls.get_mut(&call) {
             call.copies += 1;
         }
     }
 
-    pub(super) fn drop_copy(&mut self, call: u64) {
+    pub(super) fn drop_in_flight_copy(&mut self, call: u64) {
         self.with_call(call, |call| call.copies -= 1);
     }
 
     /// Changes a call, and removes it if nothing more can happen to it.
-    fn with_call<R>(&mut self, number: u64, change: impl FnOnce(&mut Call) -> R) -> Option<R> {
+    fn with_call<R>(&mut self, number: u64, change: impl FnOnce(&mut CallState) -> R) -> Option<R> {
         let call = self.calls.get_mut(&number)?;
         let result = change(call);
         if call.waiting.is_none() && call.copies == 0 && call.executing.is_empty() {
@@ -70,7 +70,7 @@ impl Network {
     }
 
     /// Returns the calls that an ended incarnation was executing, with the responses of its operating system.
-    pub(super) fn break_calls(&mut self, owner: Owner) -> Vec<(Host, Packet)> {
+    pub(super) fn break_calls(&mut self, owner: HostIncarnation) -> Vec<(Host, Packet)> {
         let mut broken = Vec::new();
         let numbers: Vec<u64> = self.calls.keys().copied().collect();
         for number in numbers {
@@ -102,7 +102,7 @@ impl Drop for CancelGuard {
 /// Sends a response when dropped, even if the handler panicked after executing part of the request.
 struct ResponseGuard {
     kernel: Arc<Kernel>,
-    owner: Owner,
+    owner: HostIncarnation,
     from: Host,
     call: u64,
     answer: Option<CallResult>,
@@ -174,7 +174,7 @@ impl Kernel {
         let is_meant = network.members.get(&member).map(|node| Host::Node(*node)) == Some(to);
         let service = network.services.get(&to);
         let service = service.filter(|service| Some(service.owner) == alive && is_meant);
-        let handler: Option<(Owner, Handler)> =
+        let handler: Option<(HostIncarnation, Handler)> =
             service.and_then(|service| Some((service.owner, Arc::clone(service.calls.as_ref()?))));
         let says_no = network.with_call(call, |call| {
             call.copies -= 1;
@@ -203,7 +203,7 @@ impl Kernel {
                     call,
                     answer: None,
                 };
-                drop(spawn_for(self, owner, async move {
+                drop(spawn_with_owner(self, owner, async move {
                     let mut response_guard = response_guard;
                     let answer = handler(from, method, body).await;
                     response_guard.answer = Some(answer);

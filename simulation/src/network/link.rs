@@ -9,7 +9,7 @@ use tribunal_history::MemberId;
 
 use super::settings::{Cut, LinkCounters, LinkSettings};
 use crate::host::Host;
-use crate::random::{below, chance, nanos};
+use crate::random::{nanos, random_below, random_bool};
 
 /// Additional delay of a lost message in a stream, in nanoseconds: TCP's minimum timeout for a retransmission.
 const RETRANSMISSION: u64 = 200_000_000;
@@ -65,7 +65,7 @@ pub(super) enum Packet {
 
 impl Packet {
     /// Returns the stream with which the message must stay in order.
-    pub(super) fn stream(&self) -> Option<u64> {
+    pub(super) fn stream_id(&self) -> Option<u64> {
         match self {
             Self::Request { .. } | Self::Reply { .. } => None,
             Self::Open { stream, .. }
@@ -158,19 +158,25 @@ impl Link {
     }
 
     /// Draws the fate of a message that is sent now. The number of draws does not depend on the settings.
-    pub(super) fn send(&mut self, now: u64, usual: &LinkSettings, packet: &Packet, may_copy: bool) -> Delivery {
+    pub(super) fn draw_delivery(
+        &mut self,
+        now: u64,
+        usual: &LinkSettings,
+        packet: &Packet,
+        may_copy: bool,
+    ) -> Delivery {
         let settings = self.settings.unwrap_or(*usual);
         let delay = settings.delay.draw(&mut self.delays);
-        let is_lost = chance(&mut self.losses, settings.loss);
-        let is_copied = chance(&mut self.copies, settings.duplication) && may_copy;
-        let copy_late_max = COPY_LATE_MAX >> below(&mut self.copies, COPY_HALVINGS);
-        let copy_delay = settings.delay.draw(&mut self.copies) + below(&mut self.copies, copy_late_max);
-        let is_late = chance(&mut self.orders, settings.reordering);
-        let late_by = below(&mut self.orders, nanos(settings.reordering_max).saturating_add(1));
+        let is_lost = random_bool(&mut self.losses, settings.loss);
+        let is_copied = random_bool(&mut self.copies, settings.duplication) && may_copy;
+        let copy_late_max = COPY_LATE_MAX >> random_below(&mut self.copies, COPY_HALVINGS);
+        let copy_delay = settings.delay.draw(&mut self.copies) + random_below(&mut self.copies, copy_late_max);
+        let is_late = random_bool(&mut self.orders, settings.reordering);
+        let late_by = random_below(&mut self.orders, nanos(settings.reordering_max).saturating_add(1));
 
         self.counters.sent += 1;
         if let Some(cut) = self.cut {
-            self.stop(packet);
+            self.record_blocked_packet(packet);
             let is_new = matches!(packet, Packet::Request { .. } | Packet::Open { .. });
             return match cut {
                 Cut::Refusing if is_new => Delivery::Refused(now.saturating_add(delay)),
@@ -180,7 +186,7 @@ impl Link {
         if self.held.is_some() {
             return Delivery::Withheld;
         }
-        let is_ordered = packet.stream().is_some();
+        let is_ordered = packet.stream_id().is_some();
         let size = packet.body().len() as u64 + OVERHEAD;
         let sending = settings
             .bytes_per_second
@@ -221,9 +227,9 @@ impl Link {
     }
 
     /// Records a message that is stopped by a cut.
-    pub(super) fn stop(&mut self, packet: &Packet) {
+    pub(super) fn record_blocked_packet(&mut self, packet: &Packet) {
         self.counters.cut += 1;
-        if let Some(stream) = packet.stream() {
+        if let Some(stream) = packet.stream_id() {
             self.stalled.insert(stream);
         }
     }

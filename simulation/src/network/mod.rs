@@ -26,8 +26,8 @@ use tribunal_history::{MemberId, NodeId};
 
 use crate::executor::trace::Kind;
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use call::Call;
+use crate::host::{Host, HostIncarnation};
+use call::CallState;
 use link::{Delivery, Link, Packet};
 use stream::Pipe;
 
@@ -46,8 +46,8 @@ type Handler = Arc<dyn Fn(Host, Method, Bytes) -> ResponseFuture + Send + Sync>;
 type StreamHandler = Arc<dyn Fn(Host, Method, SimStream) -> StreamFuture + Send + Sync>;
 
 /// The handlers of a running node.
-pub(crate) struct Service {
-    owner: Owner,
+pub(crate) struct NodeHandlers {
+    owner: HostIncarnation,
     calls: Option<Handler>,
     streams: Option<StreamHandler>,
 }
@@ -61,12 +61,12 @@ pub(crate) struct Network {
     copied: Option<&'static [Method]>,
     links: BTreeMap<(Host, Host), Link>,
     /// The harness's rule for passing, holding or refusing calls.
-    rule: Option<rule::Rule>,
+    rule: Option<rule::CallRule>,
     ruled: Vec<(Host, Host, Packet)>,
-    services: BTreeMap<Host, Service>,
+    services: BTreeMap<Host, NodeHandlers>,
     /// Hosts that are powered off. Calls to them time out instead of being refused.
     silent: BTreeSet<Host>,
-    calls: BTreeMap<u64, Call>,
+    calls: BTreeMap<u64, CallState>,
     calls_made: u64,
     pipes: BTreeMap<u64, Pipe>,
     pipes_made: u64,
@@ -115,21 +115,21 @@ impl Network {
 }
 
 impl Kernel {
-    pub(crate) fn serve(&self, owner: Owner, handler: Handler) {
+    pub(crate) fn serve(&self, owner: HostIncarnation, handler: Handler) {
         self.with_service(owner, |service| drop(service.calls.replace(handler)));
     }
 
-    pub(crate) fn serve_streams(&self, owner: Owner, handler: StreamHandler) {
+    pub(crate) fn serve_streams(&self, owner: HostIncarnation, handler: StreamHandler) {
         self.with_service(owner, |service| drop(service.streams.replace(handler)));
     }
 
-    fn with_service(&self, owner: Owner, change: impl FnOnce(&mut Service)) {
+    fn with_service(&self, owner: HostIncarnation, change: impl FnOnce(&mut NodeHandlers)) {
         if !self.state().is_alive(owner) {
             self.report_action_after_crash(owner, "serve");
             return;
         }
         let mut network = lock(&self.network);
-        let service = network.services.entry(owner.host).or_insert(Service {
+        let service = network.services.entry(owner.host).or_insert(NodeHandlers {
             owner,
             calls: None,
             streams: None,
@@ -138,7 +138,7 @@ impl Kernel {
     }
 
     /// Removes all handlers, to be dropped without a lock.
-    pub(crate) fn take_services(&self) -> Vec<Service> {
+    pub(crate) fn take_services(&self) -> Vec<NodeHandlers> {
         std::mem::take(&mut lock(&self.network).services)
             .into_values()
             .collect()
@@ -150,7 +150,7 @@ impl Kernel {
     }
 
     /// Removes the handlers of an ended incarnation and breaks its connections. Peers get a reset unless `is_silent`.
-    pub(crate) fn break_connections(self: &Arc<Self>, owner: Owner, is_silent: bool) {
+    pub(crate) fn break_connections(self: &Arc<Self>, owner: HostIncarnation, is_silent: bool) {
         let mut network = lock(&self.network);
         let service = network.services.remove(&owner.host);
         if is_silent {
@@ -172,7 +172,7 @@ impl Kernel {
     fn transmit(self: &Arc<Self>, from: Host, to: Host, packet: Packet) {
         let now = self.now();
         let mut network = lock(&self.network);
-        match network.rule(from, to, &packet) {
+        match network.apply_call_rule(from, to, &packet) {
             CallDecision::Hold => {
                 network.ruled.push((from, to, packet));
                 return;
@@ -180,7 +180,7 @@ impl Kernel {
             CallDecision::Refuse => {
                 drop(network);
                 if let Packet::Request { call, .. } = packet {
-                    self.after(0, move |kernel| {
+                    self.schedule_after(0, move |kernel| {
                         kernel.reject_before_delivery(call, "it is not its turn")
                     });
                 }
@@ -191,7 +191,7 @@ impl Kernel {
         let may_copy = matches!((from, to), (Host::Node(_), Host::Node(_))) && network.may_duplicate(&packet);
         let usual = network.usual;
         let link = network.link(from, to);
-        let fate = link.send(now, &usual, &packet, may_copy);
+        let fate = link.draw_delivery(now, &usual, &packet, may_copy);
         if matches!(fate, Delivery::Withheld) {
             link.counters.held += 1;
             self.trace(Kind::Send, from.number(), to.number(), packet.body());
@@ -199,7 +199,7 @@ impl Kernel {
             return;
         }
         if let (Packet::Request { call, .. }, Delivery::Arrives(_, Some(_))) = (&packet, &fate) {
-            network.add_copy(*call);
+            network.add_in_flight_copy(*call);
         }
         drop(network);
         match fate {
@@ -208,14 +208,14 @@ impl Kernel {
                 self.trace(Kind::Send, from.number(), to.number(), packet.body());
                 if let Some(at) = copy {
                     let packet = packet.clone();
-                    self.after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
+                    self.schedule_after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
                 }
-                self.after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
+                self.schedule_after(at - now, move |kernel| kernel.deliver_packet(from, to, packet));
             }
             Delivery::Lost => self.drop_packet(from, to, &packet),
             Delivery::Refused(at) => {
                 self.trace(Kind::Lose, from.number(), to.number(), packet.body());
-                self.after(at - now, move |kernel| match packet {
+                self.schedule_after(at - now, move |kernel| match packet {
                     Packet::Request { call, .. } => kernel.reject_before_delivery(call, "the link is cut"),
                     Packet::Open { stream, .. } => kernel.break_end(stream, 0, "the link is cut"),
                     _ => {}
@@ -227,7 +227,7 @@ impl Kernel {
     fn drop_packet(&self, from: Host, to: Host, packet: &Packet) {
         self.trace(Kind::Lose, from.number(), to.number(), packet.body());
         if let Packet::Request { call, .. } = packet {
-            lock(&self.network).drop_copy(*call);
+            lock(&self.network).drop_in_flight_copy(*call);
         }
     }
 
@@ -236,7 +236,7 @@ impl Kernel {
         let mut network = lock(&self.network);
         let link = network.link(from, to);
         if link.cut.is_some() {
-            link.stop(&packet);
+            link.record_blocked_packet(&packet);
             drop(network);
             self.drop_packet(from, to, &packet);
             return;
@@ -257,7 +257,7 @@ impl Kernel {
                 body,
             } => self.handle_request((from, to), call, member, method, body),
             Packet::Reply { call, answer } => self.handle_response(call, answer),
-            Packet::Open { stream, method } => self.open_pipe(from, to, stream, method),
+            Packet::Open { stream, method } => self.handle_open_request(from, to, stream, method),
             Packet::Accept { stream } => self.accept_pipe(stream),
             Packet::Data { stream, end, body } => self.deliver_stream_message(from, to, stream, end, body),
             Packet::Close { stream, end } => self.close_end(stream, end),

@@ -22,11 +22,11 @@ pub enum CallDecision {
     Refuse,
 }
 
-pub(super) type Rule = Arc<dyn Fn(Host, Host, Method) -> CallDecision + Send + Sync>;
+pub(super) type CallRule = Arc<dyn Fn(Host, Host, Method) -> CallDecision + Send + Sync>;
 
 impl Network {
     /// Returns the decision on a message; everything except calls passes.
-    pub(super) fn rule(&self, from: Host, to: Host, packet: &Packet) -> CallDecision {
+    pub(super) fn apply_call_rule(&self, from: Host, to: Host, packet: &Packet) -> CallDecision {
         match (&self.rule, packet) {
             (Some(rule), Packet::Request { method, .. }) => rule(from, to, method),
             _ => CallDecision::Pass,

@@ -14,24 +14,24 @@ use tribunal_env::{CallError, Method, PeerStream};
 use super::link::Packet;
 use super::{Network, StreamHandler};
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use crate::runtime::spawn_for;
+use crate::host::{Host, HostIncarnation};
+use crate::runtime::spawn_with_owner;
 
 /// Number of messages that may be in transit or unread before their sender has to wait.
 const WINDOW: usize = 64;
 
 /// The two ends of a stream; the first one opened it.
 pub(super) struct Pipe {
-    ends: [End; 2],
+    ends: [PipeEnd; 2],
     is_accepted: bool,
 }
 
-struct End {
+struct PipeEnd {
     host: Host,
     /// None until the stream is accepted.
-    owner: Option<Owner>,
+    owner: Option<HostIncarnation>,
     inbox: VecDeque<Bytes>,
-    state: State,
+    state: PipeEndState,
     /// Number of messages that it has sent and the other end has not read.
     unread: usize,
     /// True if its handle was dropped, or its incarnation has ended.
@@ -40,20 +40,20 @@ struct End {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum State {
+enum PipeEndState {
     Open,
     /// The other end sends no more messages.
     Closed,
     Broken(&'static str),
 }
 
-impl End {
-    fn new(host: Host, owner: Option<Owner>) -> Self {
+impl PipeEnd {
+    fn new(host: Host, owner: Option<HostIncarnation>) -> Self {
         Self {
             host,
             owner,
             inbox: VecDeque::new(),
-            state: State::Open,
+            state: PipeEndState::Open,
             unread: 0,
             is_gone: false,
             wakers: Vec::new(),
@@ -66,17 +66,17 @@ impl End {
         }
     }
 
-    fn wait(&mut self, waker: &Waker) {
+    fn register_waker(&mut self, waker: &Waker) {
         if !self.wakers.iter().any(|known| known.will_wake(waker)) {
             self.wakers.push(waker.clone());
         }
     }
 
-    fn set(&mut self, state: State) {
-        if !matches!(self.state, State::Broken(_)) {
+    fn set_state(&mut self, state: PipeEndState) {
+        if !matches!(self.state, PipeEndState::Broken(_)) {
             self.state = state;
         }
-        if matches!(self.state, State::Broken(_)) {
+        if matches!(self.state, PipeEndState::Broken(_)) {
             self.inbox.clear();
         }
         self.wake();
@@ -86,7 +86,7 @@ impl End {
 impl Network {
     /// Breaks the streams of an ended incarnation. Returns the resets that its operating system sends to the other
     /// ends.
-    pub(super) fn break_pipes(&mut self, owner: Owner) -> Vec<(Host, Packet)> {
+    pub(super) fn break_pipes(&mut self, owner: HostIncarnation) -> Vec<(Host, Packet)> {
         let mut broken = Vec::new();
         for (number, pipe) in &mut self.pipes {
             for end in 0..2 {
@@ -112,7 +112,7 @@ impl Network {
             return false;
         };
         for end in &mut pipe.ends {
-            end.set(State::Broken(why));
+            end.set_state(PipeEndState::Broken(why));
         }
         true
     }
@@ -121,19 +121,24 @@ impl Network {
         self.pipes.retain(|_, pipe| !pipe.ends.iter().all(|end| end.is_gone));
     }
 
-    fn end(&mut self, stream: u64, end: usize) -> Option<&mut End> {
+    fn pipe_end_mut(&mut self, stream: u64, end: usize) -> Option<&mut PipeEnd> {
         self.pipes.get_mut(&stream).map(|pipe| &mut pipe.ends[end])
     }
 }
 
 impl Kernel {
     /// Opens a stream and waits until it is accepted, without a time limit.
-    pub(super) async fn open(self: &Arc<Self>, owner: Owner, to: Host, method: Method) -> Result<SimStream, CallError> {
+    pub(super) async fn open_stream(
+        self: &Arc<Self>,
+        owner: HostIncarnation,
+        to: Host,
+        method: Method,
+    ) -> Result<SimStream, CallError> {
         let stream = {
             let mut network = lock(&self.network);
             network.pipes_made += 1;
             let stream = network.pipes_made;
-            let ends = [End::new(owner.host, Some(owner)), End::new(to, None)];
+            let ends = [PipeEnd::new(owner.host, Some(owner)), PipeEnd::new(to, None)];
             network.pipes.insert(
                 stream,
                 Pipe {
@@ -155,14 +160,14 @@ impl Kernel {
             let Some(pipe) = network.pipes.get_mut(&stream) else {
                 return Poll::Ready(Err(CallError::Refused("the stream is gone".to_owned())));
             };
-            if let State::Broken(why) = pipe.ends[0].state {
+            if let PipeEndState::Broken(why) = pipe.ends[0].state {
                 // The receiver has seen no message before it accepts the stream, so this counts as a refusal.
                 return Poll::Ready(Err(CallError::Refused(why.to_owned())));
             }
             if pipe.is_accepted {
                 return Poll::Ready(Ok(()));
             }
-            pipe.ends[0].wait(context.waker());
+            pipe.ends[0].register_waker(context.waker());
             Poll::Pending
         })
         .await?;
@@ -170,14 +175,14 @@ impl Kernel {
     }
 
     /// Handles a request to open a stream.
-    pub(super) fn open_pipe(self: &Arc<Self>, from: Host, to: Host, stream: u64, method: Method) {
+    pub(super) fn handle_open_request(self: &Arc<Self>, from: Host, to: Host, stream: u64, method: Method) {
         let alive = self.live_incarnation(to);
         let mut network = lock(&self.network);
         let is_silent = network.silent.contains(&to);
         let service = network.services.get(&to).filter(|service| Some(service.owner) == alive);
-        let handler: Option<(Owner, StreamHandler)> =
+        let handler: Option<(HostIncarnation, StreamHandler)> =
             service.and_then(|service| Some((service.owner, Arc::clone(service.streams.as_ref()?))));
-        let end = network.end(stream, 1);
+        let end = network.pipe_end_mut(stream, 1);
         match (handler, end) {
             (Some((owner, handler)), Some(end)) => {
                 end.owner = Some(owner);
@@ -189,11 +194,9 @@ impl Kernel {
                     end: 1,
                 };
                 self.transmit(to, from, Packet::Accept { stream });
-                drop(spawn_for(
-                    self,
-                    owner,
-                    async move { handler(from, method, handle).await },
-                ));
+                drop(spawn_with_owner(self, owner, async move {
+                    handler(from, method, handle).await
+                }));
             }
             (None, Some(end)) => {
                 end.is_gone = true;
@@ -219,11 +222,11 @@ impl Kernel {
     pub(super) fn deliver_stream_message(self: &Arc<Self>, from: Host, to: Host, stream: u64, end: usize, body: Bytes) {
         let mut network = lock(&self.network);
         let is_silent = network.silent.contains(&to);
-        let Some(there) = network.end(stream, end) else {
+        let Some(there) = network.pipe_end_mut(stream, end) else {
             return;
         };
         if !there.is_gone {
-            if there.state == State::Open {
+            if there.state == PipeEndState::Open {
                 there.inbox.push_back(body);
                 there.wake();
             }
@@ -238,14 +241,14 @@ impl Kernel {
     }
 
     pub(super) fn close_end(&self, stream: u64, end: usize) {
-        if let Some(end) = lock(&self.network).end(stream, end) {
-            end.set(State::Closed);
+        if let Some(end) = lock(&self.network).pipe_end_mut(stream, end) {
+            end.set_state(PipeEndState::Closed);
         }
     }
 
     pub(super) fn break_end(&self, stream: u64, end: usize, why: &'static str) {
-        if let Some(end) = lock(&self.network).end(stream, end) {
-            end.set(State::Broken(why));
+        if let Some(end) = lock(&self.network).pipe_end_mut(stream, end) {
+            end.set_state(PipeEndState::Broken(why));
         }
     }
 }
@@ -253,7 +256,7 @@ impl Kernel {
 /// One end of an ordered stream. Dropping it closes the stream properly; a crash breaks it.
 pub struct SimStream {
     kernel: Arc<Kernel>,
-    owner: Owner,
+    owner: HostIncarnation,
     stream: u64,
     end: usize,
 }
@@ -266,18 +269,18 @@ impl PeerStream for SimStream {
     async fn send(&mut self, body: Bytes) -> Result<(), CallError> {
         let to = poll_fn(|context| {
             let mut network = lock(&self.kernel.network);
-            let Some(end) = network.end(self.stream, self.end) else {
+            let Some(end) = network.pipe_end_mut(self.stream, self.end) else {
                 return Poll::Ready(Err(broken_stream_error("both ends are gone")));
             };
-            if let State::Broken(why) = end.state {
+            if let PipeEndState::Broken(why) = end.state {
                 return Poll::Ready(Err(broken_stream_error(why)));
             }
             if end.unread >= WINDOW {
-                end.wait(context.waker());
+                end.register_waker(context.waker());
                 return Poll::Pending;
             }
             end.unread += 1;
-            let other = network.end(self.stream, 1 - self.end);
+            let other = network.pipe_end_mut(self.stream, 1 - self.end);
             Poll::Ready(
                 other
                     .map(|end| end.host)
@@ -297,23 +300,23 @@ impl PeerStream for SimStream {
     async fn receive(&mut self) -> Result<Option<Bytes>, CallError> {
         poll_fn(|context| {
             let mut network = lock(&self.kernel.network);
-            let Some(end) = network.end(self.stream, self.end) else {
+            let Some(end) = network.pipe_end_mut(self.stream, self.end) else {
                 return Poll::Ready(Err(broken_stream_error("both ends are gone")));
             };
             if let Some(body) = end.inbox.pop_front() {
-                if let Some(other) = network.end(self.stream, 1 - self.end) {
+                if let Some(other) = network.pipe_end_mut(self.stream, 1 - self.end) {
                     other.unread = other.unread.saturating_sub(1);
                     other.wake();
                 }
                 return Poll::Ready(Ok(Some(body)));
             }
             match end.state {
-                State::Open => {
-                    end.wait(context.waker());
+                PipeEndState::Open => {
+                    end.register_waker(context.waker());
                     Poll::Pending
                 }
-                State::Closed => Poll::Ready(Ok(None)),
-                State::Broken(why) => Poll::Ready(Err(broken_stream_error(why))),
+                PipeEndState::Closed => Poll::Ready(Ok(None)),
+                PipeEndState::Broken(why) => Poll::Ready(Err(broken_stream_error(why))),
             }
         })
         .await
@@ -327,12 +330,12 @@ impl Drop for SimStream {
             return;
         }
         let mut network = lock(&self.kernel.network);
-        let Some(end) = network.end(self.stream, self.end) else {
+        let Some(end) = network.pipe_end_mut(self.stream, self.end) else {
             return;
         };
         end.is_gone = true;
-        let says_so = !matches!(end.state, State::Broken(_));
-        let other = network.end(self.stream, 1 - self.end).map(|end| {
+        let says_so = !matches!(end.state, PipeEndState::Broken(_));
+        let other = network.pipe_end_mut(self.stream, 1 - self.end).map(|end| {
             // An end that was not accepted yet never will be.
             end.is_gone |= end.owner.is_none();
             end.host

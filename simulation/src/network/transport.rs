@@ -9,8 +9,8 @@ use tribunal_history::MemberId;
 
 use super::stream::SimStream;
 use crate::executor::{Kernel, lock};
-use crate::host::{Host, Owner};
-use crate::runtime::timeout_for;
+use crate::host::{Host, HostIncarnation};
+use crate::runtime::timeout_on_host_clock;
 
 /// Time limit for accepting a stream: longer than any delay except that of a stuck link.
 const OPENING_MAX: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const OPENING_MAX: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub struct SimTransport {
     pub(crate) kernel: Arc<Kernel>,
-    pub(crate) owner: Owner,
+    pub(crate) owner: HostIncarnation,
 }
 
 impl SimTransport {
@@ -40,7 +40,7 @@ impl Transport for SimTransport {
     async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let host = self.route_to(to)?;
         let answer = self.kernel.call(self.owner.host, (host, to), method, body);
-        timeout_for(&self.kernel, self.owner.host, within, answer)
+        timeout_on_host_clock(&self.kernel, self.owner.host, within, answer)
             .await
             .unwrap_or_else(|_| Err(CallError::TimedOut(format!("timed out after {within:?}"))))
     }
@@ -51,8 +51,8 @@ impl Transport for SimTransport {
 
     async fn stream(&self, to: MemberId, method: Method) -> Result<SimStream, CallError> {
         let host = self.route_to(to)?;
-        let opening = self.kernel.open(self.owner, host, method);
-        timeout_for(&self.kernel, self.owner.host, OPENING_MAX, opening)
+        let opening = self.kernel.open_stream(self.owner, host, method);
+        timeout_on_host_clock(&self.kernel, self.owner.host, OPENING_MAX, opening)
             .await
             .unwrap_or_else(|_| Err(CallError::TimedOut(format!("not accepted within {OPENING_MAX:?}"))))
     }

@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Waker};
 
 use crate::executor::{Kernel, lock};
-use crate::host::Owner;
+use crate::host::HostIncarnation;
 
 /// Reason why a task has no result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -22,13 +22,13 @@ pub enum JoinError {
 
 /// A handle for the result of a task. Dropping it does not affect the task.
 pub struct JoinHandle<T> {
-    shared: Arc<Mutex<Shared<T>>>,
+    shared: Arc<Mutex<JoinState<T>>>,
 }
 
 impl<T> JoinHandle<T> {
     /// Creates the handle of a task that never ran.
     pub(crate) fn killed() -> Self {
-        let shared = Shared {
+        let shared = JoinState {
             result: Some(Err(JoinError::Killed)),
             waiting: None,
         };
@@ -38,7 +38,7 @@ impl<T> JoinHandle<T> {
     }
 }
 
-struct Shared<T> {
+struct JoinState<T> {
     result: Option<Result<T, JoinError>>,
     waiting: Option<Waker>,
 }
@@ -46,8 +46,8 @@ struct Shared<T> {
 /// Reports the result of a task in any case: if it is dropped without one, the task panicked or was killed.
 struct ResultGuard<T> {
     kernel: Arc<Kernel>,
-    owner: Owner,
-    shared: Arc<Mutex<Shared<T>>>,
+    owner: HostIncarnation,
+    shared: Arc<Mutex<JoinState<T>>>,
 }
 
 impl<T> ResultGuard<T> {
@@ -82,7 +82,7 @@ impl<T> Drop for ResultGuard<T> {
 
 pub(super) fn spawn<T>(
     kernel: &Arc<Kernel>,
-    owner: Owner,
+    owner: HostIncarnation,
     spawned: &'static Location<'static>,
     future: T,
 ) -> JoinHandle<T::Output>
@@ -90,7 +90,7 @@ where
     T: Future + Send + 'static,
     T::Output: Send + 'static,
 {
-    let shared = Arc::new(Mutex::new(Shared {
+    let shared = Arc::new(Mutex::new(JoinState {
         result: None,
         waiting: None,
     }));

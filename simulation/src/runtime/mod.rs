@@ -23,7 +23,7 @@ use tribunal_env::{Purpose, Stream, seeded};
 
 use crate::executor::timer::SimSleep;
 use crate::executor::{Kernel, Limits, current, with_current};
-use crate::host::{Host, Owner};
+use crate::host::{Host, HostIncarnation};
 use crate::random::nanos;
 
 pub use join::{JoinError, JoinHandle};
@@ -230,13 +230,13 @@ impl<F: Future> Future for Timeout<F> {
 pub struct Elapsed;
 
 /// Sleeps in true time, which does not depend on any node's clock; for the harness.
-pub(crate) fn sleep_true(kernel: &Arc<Kernel>, duration: Duration) -> SimSleep {
+pub(crate) fn sleep_in_true_time(kernel: &Arc<Kernel>, duration: Duration) -> SimSleep {
     let now = kernel.with_clock(Host::Harness, |host_clock, now| host_clock.monotonic(now));
     SimSleep::until(Arc::clone(kernel), Host::Harness, now.saturating_add(nanos(duration)))
 }
 
 /// Adds a time limit to a future, by the clock of a host.
-pub(crate) fn timeout_for<F>(kernel: &Arc<Kernel>, host: Host, duration: Duration, future: F) -> Timeout<F> {
+pub(crate) fn timeout_on_host_clock<F>(kernel: &Arc<Kernel>, host: Host, duration: Duration, future: F) -> Timeout<F> {
     let now = kernel.with_clock(host, |host_clock, now| host_clock.monotonic(now));
     Timeout {
         future: Box::pin(future),
@@ -246,7 +246,7 @@ pub(crate) fn timeout_for<F>(kernel: &Arc<Kernel>, host: Host, duration: Duratio
 
 /// Spawns a task for an owner other than the current one.
 #[track_caller]
-pub(crate) fn spawn_for<T>(kernel: &Arc<Kernel>, owner: Owner, future: T) -> JoinHandle<T::Output>
+pub(crate) fn spawn_with_owner<T>(kernel: &Arc<Kernel>, owner: HostIncarnation, future: T) -> JoinHandle<T::Output>
 where
     T: Future + Send + 'static,
     T::Output: Send + 'static,

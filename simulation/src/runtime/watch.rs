@@ -15,19 +15,19 @@ use crate::executor::lock;
 /// Creates watch channels.
 pub struct SimWatch;
 
-struct Shared<T> {
+struct WatchChannel<T> {
     value: RwLock<T>,
-    state: Mutex<State>,
+    state: Mutex<ChannelState>,
 }
 
-struct State {
+struct ChannelState {
     version: u64,
     senders: usize,
     receivers: usize,
     waiting: Vec<Waker>,
 }
 
-impl<T> Shared<T> {
+impl<T> WatchChannel<T> {
     fn read(&self) -> RwLockReadGuard<'_, T> {
         match self.value.try_read() {
             Ok(guard) => guard,
@@ -57,11 +57,11 @@ impl<T> Shared<T> {
 }
 
 /// The sending half of a watch channel.
-pub struct SimWatchSender<T>(Arc<Shared<T>>);
+pub struct SimWatchSender<T>(Arc<WatchChannel<T>>);
 
 /// The receiving half, which sees the last value sent.
 pub struct SimWatchReceiver<T> {
-    shared: Arc<Shared<T>>,
+    shared: Arc<WatchChannel<T>>,
     seen: u64,
 }
 
@@ -71,9 +71,9 @@ impl Watch for SimWatch {
     type Ref<'a, T: OptionalSend + 'a> = RwLockReadGuard<'a, T>;
 
     fn channel<T: OptionalSend + OptionalSync>(init: T) -> (Self::Sender<T>, Self::Receiver<T>) {
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(WatchChannel {
             value: RwLock::new(init),
-            state: Mutex::new(State {
+            state: Mutex::new(ChannelState {
                 version: 0,
                 senders: 1,
                 receivers: 1,

@@ -16,7 +16,7 @@ use tribunal_runner::settings::CoverageFlags;
 
 use crate::cli::console::results::VerdictArgs;
 use crate::cli::console::{output, terminal};
-use crate::cli::exit::{Exit, Fatal, usage};
+use crate::cli::exit::{CommandResult, FatalError, usage_error};
 
 /// Flags of `tribunal campaign` and `tribunal merge` for their results.
 #[derive(Clone, Debug, Args)]
@@ -57,7 +57,7 @@ impl ResultArgs {
         self.baseline.as_deref()
     }
 
-    pub fn out(&self) -> Option<&Path> {
+    pub fn out_dir(&self) -> Option<&Path> {
         self.out.as_deref()
     }
 }
@@ -71,18 +71,18 @@ impl FinishArgs {
         }
     }
 
-    pub fn out(&self) -> Option<&Path> {
-        self.results.out()
+    pub fn out_dir(&self) -> Option<&Path> {
+        self.results.out_dir()
     }
 
     /// Opens the directory for the results. `system` is the fingerprint of what is tested.
-    pub fn open(
+    pub fn open_results(
         &self,
         plan: CampaignPlan,
         system: Option<String>,
         reuse: Reuse,
         baseline: Option<&CampaignSummary>,
-    ) -> Result<(Results, Earlier), Fatal> {
+    ) -> Result<(Results, Earlier), FatalError> {
         let reuse = if self.results.resume { Reuse::Everything } else { reuse };
         let path = match &self.results.out {
             Some(out) => out.clone(),
@@ -93,7 +93,7 @@ impl FinishArgs {
         // A directory with other contents is a usage error, one that cannot be written is not.
         let (mut results, earlier) = Results::start(&path, plan, system, reuse).map_err(|error| match error {
             FolderError::System { .. } => error.into(),
-            _ => usage(error),
+            _ => usage_error(error),
         })?;
         match &earlier {
             Earlier::Finished => {
@@ -125,7 +125,7 @@ impl FinishArgs {
 
     /// Loads the campaign to compare with. The first campaign has none to compare with yet, which is printed and no
     /// error; a summary that cannot be read is an error.
-    pub fn baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
+    pub fn load_baseline(&self) -> anyhow::Result<Option<CampaignSummary>> {
         let Some(dir) = &self.results.baseline else {
             return Ok(None);
         };
@@ -148,12 +148,17 @@ impl FinishArgs {
     }
 
     /// Writes the reports beside the results, prints the summary, and returns the exit code.
-    pub fn finish(&self, results: &Results, baseline: Option<&CampaignSummary>, is_interrupted: bool) -> Exit {
+    pub fn report_results(
+        &self,
+        results: &Results,
+        baseline: Option<&CampaignSummary>,
+        is_interrupted: bool,
+    ) -> CommandResult {
         let comparison = Comparison {
             baseline,
             only_new: self.results.only_new,
             today: &today(),
-            policy: &self.results.verdict.policy(false),
+            policy: &self.results.verdict.exit_policy(false),
         };
         let (summary, notes) = results.summarize_with_notes(&comparison, is_interrupted)?;
         for warning in results.warnings(&summary) {
@@ -161,7 +166,7 @@ impl FinishArgs {
         }
         // Shards leave the annotations to the merge, so that they appear once.
         if results.plan().shard.of == 1 {
-            on_github(&summary, results.path());
+            publish_to_github_actions(&summary, results.path());
         }
         if self.results.out.is_none() {
             crate::cli::console::results::update_index(&self.runs_dir);
@@ -170,9 +175,9 @@ impl FinishArgs {
             .verdict
             .open_if_requested(&results.path().join("index.html"));
         if self.results.json {
-            output::record(&summary);
+            output::print_json_record(&summary);
         } else {
-            terminal::print_closing(&pages::last_lines_with_notes(
+            terminal::print_closing_lines(&pages::last_lines_with_notes(
                 &summary,
                 &results.path().display().to_string(),
                 &notes,
@@ -183,11 +188,11 @@ impl FinishArgs {
 }
 
 /// In a job of GitHub Actions, writes annotations and the summary of the step.
-fn on_github(summary: &CampaignSummary, dir: &Path) {
+fn publish_to_github_actions(summary: &CampaignSummary, dir: &Path) {
     if std::env::var_os("GITHUB_ACTIONS").is_none_or(|is_there| is_there != "true") {
         return;
     }
-    output::raw(&pages::annotations(summary));
+    output::print_raw(&pages::annotations(summary));
     let Some(path) = std::env::var_os("GITHUB_STEP_SUMMARY") else {
         return;
     };

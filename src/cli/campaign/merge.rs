@@ -6,7 +6,7 @@ use clap::Args;
 use tribunal_runner::campaigns::{Reuse, Shards};
 
 use super::FinishArgs;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal merge`.
 #[derive(Clone, Debug, Args)]
@@ -19,15 +19,15 @@ pub struct MergeArgs {
 }
 
 /// Runs `tribunal merge`.
-pub fn run(args: MergeArgs) -> Exit {
-    let shards = Shards::find(&args.directories).map_err(usage)?;
-    let baseline = args.finish.baseline()?;
+pub fn run(args: MergeArgs) -> CommandResult {
+    let shards = Shards::find(&args.directories).map_err(usage_error)?;
+    let baseline = args.finish.load_baseline()?;
 
     // The results of an earlier merge would hide new ones with the same seeds, unless they are an input themselves.
-    let out = args.finish.out().and_then(|out| out.canonicalize().ok());
+    let out = args.finish.out_dir().and_then(|out| out.canonicalize().ok());
     let is_input = out.is_some() && args.directories.iter().any(|dir| dir.canonicalize().ok() == out);
     let reuse = if is_input { Reuse::Everything } else { Reuse::Nothing };
-    let (mut results, _) = args.finish.open(shards.plan(), None, reuse, None)?;
+    let (mut results, _) = args.finish.open_results(shards.plan(), None, reuse, None)?;
     results.merge(shards)?;
-    args.finish.finish(&results, baseline.as_ref(), false)
+    args.finish.report_results(&results, baseline.as_ref(), false)
 }

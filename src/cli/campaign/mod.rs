@@ -19,8 +19,8 @@ use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
 
-use super::console::progress::ManyRuns;
-use super::exit::{Exit, usage};
+use super::console::progress::BatchProgressDisplay;
+use super::exit::{CommandResult, usage_error};
 use super::ignored;
 use super::process::interrupt;
 use super::values::positive_duration;
@@ -37,7 +37,7 @@ pub struct CampaignArgs {
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..=folder::BLOCKS_MAX))]
     block: u64,
     /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
-    #[arg(long, value_parser = shard, value_name = "I/N")]
+    #[arg(long, value_parser = parse_shard, value_name = "I/N")]
     shard: Option<Shard>,
     /// Total time limit; runs that would exceed it are skipped [default: as in the file, or none]
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
@@ -57,7 +57,7 @@ pub struct CampaignArgs {
 struct InvalidShard;
 
 /// Parses `I/N`.
-fn shard(text: &str) -> Result<Shard, InvalidShard> {
+fn parse_shard(text: &str) -> Result<Shard, InvalidShard> {
     let parts = text.split_once('/').and_then(|(number, of)| {
         let shard = Shard {
             number: number.parse().ok()?,
@@ -73,28 +73,28 @@ fn reuse_policy(shard: Option<Shard>) -> Reuse {
 }
 
 /// Runs `tribunal campaign`.
-pub fn run(args: CampaignArgs) -> Exit {
+pub fn run(args: CampaignArgs) -> CommandResult {
     let shard = args.shard.unwrap_or(Shard::WHOLE);
     let mut campaign =
-        Campaign::load_with_system(&args.file, args.block, shard, args.system.as_deref()).map_err(usage)?;
+        Campaign::load_with_system(&args.file, args.block, shard, args.system.as_deref()).map_err(usage_error)?;
     ignored::warn(campaign.ignored_settings());
     campaign.jobs = args.jobs.map_or(campaign.jobs, usize::from);
     campaign.budget = args.budget.or(campaign.budget);
-    let baseline = args.finish.baseline().map_err(usage)?;
+    let baseline = args.finish.load_baseline().map_err(usage_error)?;
     let plan = &campaign.plan;
     if args.list {
-        list(plan);
+        print_cases(plan);
         return Ok(0);
     }
 
-    let (mut results, earlier) = args.finish.open(
+    let (mut results, earlier) = args.finish.open_results(
         plan.clone(),
         Some(campaign.fingerprint()),
         reuse_policy(args.shard),
         baseline.as_ref(),
     )?;
     if earlier == Earlier::Finished {
-        return args.finish.finish(&results, baseline.as_ref(), false);
+        return args.finish.report_results(&results, baseline.as_ref(), false);
     }
 
     let pending = results.pending().len();
@@ -109,8 +109,8 @@ pub fn run(args: CampaignArgs) -> Exit {
         counted(plan.cases.len(), "case"),
         plan.block,
     );
-    let interrupted = interrupt::flag()?;
-    let shown = ManyRuns::new(Some(pending as u64), "run");
+    let interrupted = interrupt::install_flag()?;
+    let shown = BatchProgressDisplay::new(Some(pending as u64), "run");
     let began = Instant::now();
     let failing = AtomicU64::new(0);
     let counts = campaign.run(&mut results, &interrupted, &|run, counts| {
@@ -118,10 +118,10 @@ pub fn run(args: CampaignArgs) -> Exit {
             failing.fetch_add(1, Ordering::SeqCst);
             let case = &plan.cases[run.case];
             let seed = fixed_seed(case).unwrap_or(run.seed);
-            shown.failing(&format!("{}, seed {seed}: {}", case.name, visible(&run.headline)));
+            shown.show_failing_run(&format!("{}, seed {seed}: {}", case.name, visible(&run.headline)));
         }
         let text = format!("{} failing", failing.load(Ordering::SeqCst));
-        shown.counts(began.elapsed(), counts.finished + counts.skipped, &text);
+        shown.show_counts(began.elapsed(), counts.finished + counts.skipped, &text);
     })?;
     drop(shown);
     if counts.skipped > 0 {
@@ -135,10 +135,10 @@ pub fn run(args: CampaignArgs) -> Exit {
         let words = command_with_out_dir(redacted_command_line().skip(1), &path);
         say!("resume: {} {}", program(), words.join(" "));
     }
-    args.finish.finish(&results, baseline.as_ref(), is_interrupted)
+    args.finish.report_results(&results, baseline.as_ref(), is_interrupted)
 }
 
-fn list(plan: &CampaignPlan) {
+fn print_cases(plan: &CampaignPlan) {
     for case in &plan.cases {
         let flags: Vec<String> = case.flags.iter().map(|flag| shell_word(flag)).collect();
         let seeds = plural(case.seeds, fixed_seed(case).map_or("seed", |_| "run"));
@@ -176,9 +176,9 @@ mod tests {
 
     #[test]
     fn shards_are_counted_from_one() {
-        assert_eq!(shard("2/3"), Ok(Shard { number: 2, of: 3 }));
+        assert_eq!(parse_shard("2/3"), Ok(Shard { number: 2, of: 3 }));
         for wrong in ["0/3", "4/3", "3", "1/0", "/", "1/3/5", "-1/3"] {
-            assert!(shard(wrong).is_err(), "{wrong}");
+            assert!(parse_shard(wrong).is_err(), "{wrong}");
         }
     }
 }

@@ -15,9 +15,9 @@ use tribunal_runner::settings::secrets::redacted_command_line;
 use tribunal_runner::verdict::counted;
 
 use super::finish::{FinishArgs, ResultArgs};
-use super::{command_with_out_dir, reuse_policy, shard};
-use crate::cli::console::progress::ManyRuns;
-use crate::cli::exit::{Exit, usage};
+use super::{command_with_out_dir, parse_shard, reuse_policy};
+use crate::cli::console::progress::BatchProgressDisplay;
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::ignored;
 use crate::cli::process::interrupt;
 use crate::cli::values::positive_duration;
@@ -48,7 +48,7 @@ pub struct SearchArgs {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
     /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
-    #[arg(long, value_parser = shard, value_name = "I/N")]
+    #[arg(long, value_parser = parse_shard, value_name = "I/N")]
     shard: Option<Shard>,
     /// Print the first tests, but run nothing
     #[arg(long)]
@@ -60,13 +60,15 @@ pub struct SearchArgs {
 }
 
 /// Runs `tribunal search`.
-pub fn run(args: SearchArgs) -> Exit {
+pub fn run(args: SearchArgs) -> CommandResult {
     let shard = args.shard.unwrap_or(Shard::WHOLE);
-    let mut search = Search::new(&args.config, args.budget, shard, args.results.out()).map_err(usage)?;
+    let mut search = Search::new(&args.config, args.budget, shard, args.results.out_dir()).map_err(usage_error)?;
     if let Some(jobs) = args.jobs {
         search.set_jobs(jobs.into());
     }
-    let first = search.first_tests(if args.list { LISTED } else { 1 }).map_err(usage)?;
+    let first = search
+        .first_tests(if args.list { LISTED } else { 1 })
+        .map_err(usage_error)?;
     ignored::warn(&search.ignored_settings());
     if args.list {
         for (strategy, command) in first {
@@ -75,31 +77,31 @@ pub fn run(args: SearchArgs) -> Exit {
         return Ok(0);
     }
     if let Some(baseline) = args.results.baseline() {
-        search.continue_from(baseline).map_err(usage)?;
+        search.continue_from(baseline).map_err(usage_error)?;
     }
     let finish = FinishArgs::new(args.results, search.runs_dir().to_owned());
-    let baseline = finish.baseline().map_err(usage)?;
-    let (mut results, earlier) = finish.open(
+    let baseline = finish.load_baseline().map_err(usage_error)?;
+    let (mut results, earlier) = finish.open_results(
         search.plan().clone(),
         Some(search.fingerprint()),
         reuse_policy(args.shard),
         baseline.as_ref(),
     )?;
     if earlier == Earlier::Finished {
-        return finish.finish(&results, baseline.as_ref(), false);
+        return finish.report_results(&results, baseline.as_ref(), false);
     }
 
     let path = results.path().display().to_string();
     let budget = humantime::format_duration(args.budget);
     let seed = search.plan().block;
     status!("searching for {budget} with seed {seed}; results go to {path}");
-    let interrupted = interrupt::flag()?;
-    let shown = ManyRuns::within(args.budget, "test");
+    let interrupted = interrupt::install_flag()?;
+    let shown = BatchProgressDisplay::with_budget(args.budget, "test");
     let began = Instant::now();
     search.run(&mut results, &interrupted, &|event| match event {
         SearchEvent::NewFailure(failure) => {
             let seconds = began.elapsed().as_secs();
-            shown.failing(&format!("found after {seconds} s: {}", visible(&failure.sentence)));
+            shown.show_failing_run(&format!("found after {seconds} s: {}", visible(&failure.sentence)));
         }
         SearchEvent::Counts {
             tests,
@@ -110,9 +112,9 @@ pub fn run(args: SearchArgs) -> Exit {
             if follow_ups > 0 {
                 text += &format!(", {} to simplify them", counted(follow_ups as usize, "more test"));
             }
-            shown.counts(began.elapsed(), tests, &text);
+            shown.show_counts(began.elapsed(), tests, &text);
         }
-        SearchEvent::Running { time_left, test } => shown.time_left(time_left, &visible(test)),
+        SearchEvent::Running { time_left, test } => shown.show_time_left(time_left, &visible(test)),
         _ => {}
     })?;
     drop(shown);
@@ -124,5 +126,5 @@ pub fn run(args: SearchArgs) -> Exit {
             command_with_out_dir(redacted_command_line().skip(1), &path).join(" ")
         );
     }
-    finish.finish(&results, baseline.as_ref(), is_interrupted)
+    finish.report_results(&results, baseline.as_ref(), is_interrupted)
 }

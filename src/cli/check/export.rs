@@ -49,7 +49,7 @@ impl ExportArgs {
         if self.key.is_some() && format != ExportFormat::Edn {
             bail!("--key requires --export edn");
         }
-        let mut stream = super::open(from, options)?;
+        let mut stream = super::open_history(from, options)?;
         let to = self.out.as_deref().unwrap_or(Path::new("-"));
         let cannot_convert = || format!("cannot convert {} to {}", from.display(), to.display());
         if to == Path::new("-") {
@@ -68,7 +68,7 @@ impl ExportArgs {
                 .with_context(cannot_convert)?;
             output.commit().with_context(cannot_write)?;
         }
-        super::say_if_truncated(&stream, from);
+        super::warn_if_truncated(&stream, from);
         Ok(())
     }
 

@@ -21,7 +21,7 @@ use crate::cli::console::{output, terminal};
 
 /// Options for following a history.
 #[derive(Clone, Copy, Debug)]
-pub struct Follow<'a> {
+pub struct FollowOptions<'a> {
     /// The specification that was requested.
     pub specification: Option<&'a str>,
     /// True to print one JSON object per line instead of sentences.
@@ -32,7 +32,7 @@ pub struct Follow<'a> {
     pub coverage: &'a CoverageFlags,
 }
 
-impl Follow<'_> {
+impl FollowOptions<'_> {
     /// Follows the history in the file, or on standard input, to its end, and
     /// returns the exit code. Prints each violation as soon as it is certain.
     pub fn run(&self, path: &Path) -> anyhow::Result<u8> {
@@ -61,7 +61,7 @@ impl Follow<'_> {
                 .with_context(|| format!("{} cannot be checked", path.display()))?;
             if let Some(violation) = violation {
                 violations += 1;
-                self.print_status(&violation);
+                self.print_violation(&violation);
             }
             Ok(())
         };
@@ -74,10 +74,10 @@ impl Follow<'_> {
                 }
             }
         }
-        super::say_if_truncated(&stream, path);
+        super::warn_if_truncated(&stream, path);
         for violation in follow.finish() {
             violations += 1;
-            self.print_status(&violation);
+            self.print_violation(&violation);
         }
         let followed = follow.followed();
         let witnesses = if needs_observation(done, self.coverage) {
@@ -86,11 +86,11 @@ impl Follow<'_> {
             done
         };
         let outcome = of_counts(witnesses, violations, followed.given_up);
-        self.conclude(path, specification, outcome, violations, &followed);
+        self.print_summary(path, specification, outcome, violations, &followed);
         Ok(self.policy.code(outcome))
     }
 
-    fn print_status(&self, violation: &Violation) {
+    fn print_violation(&self, violation: &Violation) {
         if self.json {
             let declared = Declared {
                 seq: violation.seq,
@@ -99,13 +99,20 @@ impl Follow<'_> {
                 operation: violation.operation.clone(),
                 reason: violation.reason.sentence().to_owned(),
             };
-            output::record(&declared);
+            output::print_json_record(&declared);
         } else {
-            answer!("{}", sentence(violation));
+            answer!("{}", describe_violation(violation));
         }
     }
 
-    fn conclude(&self, path: &Path, specification: &str, outcome: RunOutcome, violations: usize, followed: &Followed) {
+    fn print_summary(
+        &self,
+        path: &Path,
+        specification: &str,
+        outcome: RunOutcome,
+        violations: usize,
+        followed: &Followed,
+    ) {
         if self.json {
             let summary = FollowedSummary {
                 specification: specification.to_owned(),
@@ -116,7 +123,7 @@ impl Follow<'_> {
                 given_up: followed.given_up as u64,
                 remembered_max: followed.remembered_max as u64,
             };
-            output::record(&summary);
+            output::print_json_record(&summary);
             return;
         }
         let mut lines = Vec::new();
@@ -144,12 +151,12 @@ impl Follow<'_> {
         lines.push(format!(
             "{verdict}  {result}: {operations} on {keys}, of which {reads} observed a value"
         ));
-        terminal::print_closing(&lines.join("\n"));
+        terminal::print_closing_lines(&lines.join("\n"));
     }
 }
 
 /// Describes a violation for people who watch it happen.
-pub fn sentence(violation: &Violation) -> String {
+pub fn describe_violation(violation: &Violation) -> String {
     format!(
         "VIOLATED at {}, event {}: {}: {}",
         moment(violation.time_ns),

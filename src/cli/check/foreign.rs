@@ -14,7 +14,7 @@ use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
 use tribunal_reports::shell_word;
 
 /// Returns the model to check against; `None` for the default of the specification.
-pub fn model(
+pub fn select_consistency_model(
     requested: Option<ConsistencyModel>,
     stream: &Stream,
     history: &Path,
@@ -49,7 +49,7 @@ pub fn model(
 
 /// Returns an error if a history violates `mutex` only because its values were not taken for the names of locks.
 /// `value_field` is the field with those values, if a mapping could state its role.
-pub fn require_one_lock(
+pub fn reject_conflated_locks(
     judgement: &HistoryVerdict,
     (events, options): (&[Event], &Options),
     history: &Path,
@@ -116,7 +116,7 @@ pub fn require_distinct_files(files: &[PathBuf]) -> anyhow::Result<()> {
 }
 
 /// Returns true if a model constrains the order of each client's operations, but not real time.
-fn is_about_sessions(model: ConsistencyModel) -> bool {
+fn is_session_order_model(model: ConsistencyModel) -> bool {
     model.nearest().is_weaker() || model == ConsistencyModel::Causal || model.name().starts_with("strong-session-")
 }
 
@@ -125,7 +125,7 @@ const LINES_MAX: usize = 12;
 
 /// The file that events came from, for messages in its own terms.
 #[derive(Clone)]
-pub struct Origin<'a> {
+pub struct HistorySource<'a> {
     history: &'a Path,
     positions: EventPositions,
     /// See [`Stream::origins`].
@@ -136,8 +136,8 @@ pub struct Origin<'a> {
     overlaps: usize,
 }
 
-impl<'a> Origin<'a> {
-    pub fn of(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
+impl<'a> HistorySource<'a> {
+    pub fn from_stream(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
         let positions = stream.positions();
         let clients = stream.origins();
         Self {
@@ -152,13 +152,13 @@ impl<'a> Origin<'a> {
     }
 
     /// Adds the file and the position to an error. `inserted` is the number of events that were put before the file's.
-    pub fn locate(&self, error: CheckError, inserted: u64) -> anyhow::Error {
+    pub fn add_location_to_error(&self, error: CheckError, inserted: u64) -> anyhow::Error {
         let seq = error.event().and_then(|seq| seq.0.checked_sub(inserted)).map(Seq);
-        anyhow!(error).context(format!("{}: cannot be checked", self.place(seq)))
+        anyhow!(error).context(format!("{}: cannot be checked", self.format_location(seq)))
     }
 
     /// Returns the file, with the line and the column of an event if they are known.
-    pub fn place(&self, seq: Option<Seq>) -> String {
+    pub fn format_location(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
             let of_row = self.positions.iter().find(|(other, _)| *other == seq);
             of_row.map(|(_, at)| at).or_else(|| import::position(self.history, seq))
@@ -170,7 +170,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Returns the positions of the rows that complete a finding's operations.
-    pub fn rows(&self, finding: &Finding, inserted: u64) -> Vec<Position> {
+    pub fn completion_positions(&self, finding: &Finding, inserted: u64) -> Vec<Position> {
         let ends: BTreeSet<u64> = finding
             .operations
             .iter()
@@ -185,9 +185,14 @@ impl<'a> Origin<'a> {
 
     /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
     /// its model untested.
-    pub fn qualify_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event], is_loaded: bool) -> bool {
+    pub fn limit_verdict_to_known_sessions(
+        &self,
+        verdict: &mut HistoryVerdict,
+        events: &[Event],
+        is_loaded: bool,
+    ) -> bool {
         let is_pass = verdict.outcome == Outcome::Pass;
-        if !is_about_sessions(verdict.model()) {
+        if !is_session_order_model(verdict.model()) {
             if is_pass && self.has_ties && !is_loaded && verdict.consistency == Consistency::Linearizable {
                 verdict.add_gap("the order of a client's operations with equal times");
             }
@@ -220,7 +225,7 @@ impl<'a> Origin<'a> {
     }
 
     /// Keeps a client the owner of its reentrant locks after it continued as another process.
-    pub fn name_owners(&self, specification: &str, events: &mut [Event]) {
+    pub fn assign_lock_owners(&self, specification: &str, events: &mut [Event]) {
         for event in events.iter_mut().filter(|_| specification == "reentrant-mutex") {
             if let Event::Invoke(call) = event
                 && let Some(client) = self.clients.get(&call.process)
@@ -234,21 +239,21 @@ impl<'a> Origin<'a> {
     }
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
-    pub fn annotate(&self, judgement: &mut HistoryVerdict, inserted: u64) {
+    pub fn annotate_findings(&self, judgement: &mut HistoryVerdict, inserted: u64) {
         for finding in &mut judgement.findings {
             for operation in &mut finding.operations {
                 operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);
             }
-            finding.sentence = renumbered(&finding.sentence, &self.clients);
-            if let Some(lines) = self.lines(finding, inserted) {
+            finding.sentence = restore_client_numbers(&finding.sentence, &self.clients);
+            if let Some(lines) = self.describe_source_lines(finding, inserted) {
                 finding.context = format!("{} {lines}", finding.context).trim_start().to_owned();
             }
         }
-        judgement.detail = renumbered(&judgement.detail, &self.clients);
+        judgement.detail = restore_client_numbers(&judgement.detail, &self.clients);
     }
 
     /// Returns a sentence with the lines on which a finding's operations start, unless it would add nothing.
-    fn lines(&self, finding: &Finding, inserted: u64) -> Option<String> {
+    fn describe_source_lines(&self, finding: &Finding, inserted: u64) -> Option<String> {
         let operations = finding.operations.iter();
         let starts: BTreeSet<u64> = operations
             .filter_map(|one| one.invoked.0.checked_sub(inserted))
@@ -268,7 +273,7 @@ impl<'a> Origin<'a> {
     }
 }
 
-fn renumbered(text: &str, origins: &BTreeMap<ProcessId, ProcessId>) -> String {
+fn restore_client_numbers(text: &str, origins: &BTreeMap<ProcessId, ProcessId>) -> String {
     // A sentence may begin with the word, so its first letter is not matched.
     let mut parts = text.split_inclusive("lient ");
     let mut renumbered = parts.next().unwrap_or_default().to_owned();

@@ -27,7 +27,7 @@ pub(super) fn models_of_run(
 }
 
 /// Returns the specification of a run that was checked for eventual consistency, unless a flag names another model.
-pub(super) fn eventual_of_run(args: &CheckArgs, history: &Path, manifest: &Manifest) -> Option<String> {
+pub(super) fn recorded_eventual_specification(args: &CheckArgs, history: &Path, manifest: &Manifest) -> Option<String> {
     let report = Report::load(&first_existing_file(history.parent()?, &["report.json"]).ok()??).ok()?;
     let is_eventual = report.properties.iter().any(|one| one.id == convergence::EVENTUAL);
     let own = recorded_specification(manifest).filter(|_| is_eventual && args.consistency.is_none())?;

@@ -8,13 +8,13 @@ use tribunal_history::text::listed;
 use tribunal_history::{Event, Invocation, Seq};
 use tribunal_runner::program::program;
 
-use super::foreign::Origin;
+use super::foreign::HistorySource;
 
 /// Most functions that are examined and named.
 const FUNCTIONS_MAX: usize = 12;
 
 /// Infers the specification from the operations.
-pub fn infer(guess: Guess, events: &[Event], origin: &Origin<'_>) -> anyhow::Result<String> {
+pub fn infer_specification(guess: Guess, events: &[Event], origin: &HistorySource<'_>) -> anyhow::Result<String> {
     let known: Vec<&str> = tribunal_checker::specifications()
         .iter()
         .map(|known| known.name)
@@ -36,17 +36,17 @@ pub fn infer(guess: Guess, events: &[Event], origin: &Origin<'_>) -> anyhow::Res
             bail!(
                 "{}: cannot infer the specification; {reason}. Pass --spec (see `{} list specifications`) or --model, \
                  or rename the functions with --mapping",
-                origin.place(event),
+                origin.format_location(event),
                 program()
             )
         }
         [one] => bail!(
             "{}: the specification may be {one}; if so, pass --spec {one}",
-            origin.place(None)
+            origin.format_location(None)
         ),
         [others @ .., last] => bail!(
             "{}: the specification may be {} or {last}; choose one with --spec",
-            origin.place(None),
+            origin.format_location(None),
             others.join(", ")
         ),
     }

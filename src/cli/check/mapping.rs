@@ -9,7 +9,7 @@ use tribunal_history::import::edn::Position;
 use tribunal_history::import::{Ambiguity, Interpretation, Mapping, ReadOptions, Stream};
 use tribunal_history::{Finding, Outcome};
 
-use super::open_quietly;
+use super::open_history_quietly;
 
 /// Largest mapping file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -53,15 +53,15 @@ fn add_entries(mapping: &mut Mapping, table: &str, prefix: &str, entries: &toml:
 }
 
 /// A file as it was read, which can be read again under other guesses.
-pub struct Reading<'a> {
+pub struct InterpretedHistory<'a> {
     pub history: &'a Path,
     pub options: &'a ReadOptions,
     pub interpretation: &'a Interpretation,
 }
 
-impl Reading<'_> {
+impl InterpretedHistory<'_> {
     /// Returns the options with more entries in the mapping.
-    pub fn options_with(&self, entries: &Mapping) -> ReadOptions {
+    pub fn options_with_mapping(&self, entries: &Mapping) -> ReadOptions {
         let mut options = self.options.clone();
         options.mapping.extend(entries);
         options
@@ -69,7 +69,7 @@ impl Reading<'_> {
 
     /// Returns an error if another reading of the file gets another verdict than `outcome`. `check` returns the
     /// outcome of a reading, or `None` if it makes no sense.
-    pub fn require_certain(
+    pub fn require_unambiguous_verdict(
         &self,
         outcome: Outcome,
         mut check: impl FnMut(Stream) -> Option<Outcome>,
@@ -84,9 +84,9 @@ impl Reading<'_> {
         for (count, (ambiguity, (meaning, entries))) in readings.enumerate() {
             // A pipe cannot be read twice.
             if count == READINGS_MAX || self.history == Path::new("-") || !self.history.is_file() {
-                return Err(self.reject(ambiguity, "The verdict may depend on it"));
+                return Err(self.ambiguity_error(ambiguity, "The verdict may depend on it"));
             }
-            let stream = open_quietly(self.history, &self.options_with(&entries)).ok();
+            let stream = open_history_quietly(self.history, &self.options_with_mapping(&entries)).ok();
             let other = stream.and_then(&mut check).unwrap_or(outcome);
             let is_different = match (outcome, other) {
                 (_, Outcome::Unknown | Outcome::Error) => false,
@@ -98,7 +98,7 @@ impl Reading<'_> {
                 let first = describe_outcome(outcome);
                 let second = describe_outcome(other);
                 let reason = format!("With \"{guess}\" the history {first}, and with \"{meaning}\" it {second}");
-                return Err(self.reject(ambiguity, &reason));
+                return Err(self.ambiguity_error(ambiguity, &reason));
             }
         }
         Ok(())
@@ -116,13 +116,13 @@ impl Reading<'_> {
             .iter()
             .map(|finding| self.interpretation.ignored_outcome(&rows(finding)));
         match questions.collect::<Option<Vec<_>>>().as_deref() {
-            Some([first, ..]) => Err(self.reject(first, "If it is not, the operation is part of a violation")),
+            Some([first, ..]) => Err(self.ambiguity_error(first, "If it is not, the operation is part of a violation")),
             _ => Ok(()),
         }
     }
 
     /// Returns the error that asks for a mapping.
-    pub fn reject(&self, ambiguity: &Ambiguity, reason: &str) -> anyhow::Error {
+    pub fn ambiguity_error(&self, ambiguity: &Ambiguity, reason: &str) -> anyhow::Error {
         let (history, at) = self.options.locate(self.history, ambiguity.position());
         let history = history.display();
         let problem = ambiguity.problem();

@@ -28,12 +28,12 @@ use tribunal_runner::{ExternalModel, run_dir};
 use tribunal_workload::{Workload, maelstrom};
 
 use self::export::ExportArgs;
-use self::follow::Follow;
+use self::follow::FollowOptions;
 use super::console::{results, terminal};
-use super::exit::{Exit, Fatal, usage};
-use super::process::limits::{Limit, LimitWatchdog, Limits};
-use super::say_if_slow;
+use super::exit::{CommandResult, FatalError, usage_error};
+use super::process::limits::{ExceededLimit, LimitWatchdog, Limits};
 use super::values::{positive_duration, size, value};
+use super::warn_if_debug_build;
 
 mod export;
 pub(super) mod follow;
@@ -41,14 +41,17 @@ mod foreign;
 mod guarantees;
 mod infer;
 mod initial;
+mod locate;
 pub(super) mod mapping;
 mod model;
 mod transactions;
 
-use foreign::Origin;
-use infer::infer;
-use initial::{put_first, write_function};
-use mapping::Reading;
+use foreign::HistorySource;
+use infer::infer_specification;
+use initial::{prepend_initial_value, write_function_name};
+pub(super) use locate::first_existing_file;
+use locate::{locate_history, recorded_specification, specification_for_finding, value_before_finding};
+use mapping::InterpretedHistory;
 use tribunal_history::import::Mapping;
 use tribunal_runner::outcome;
 use tribunal_runner::settings::CoverageFlags;
@@ -85,7 +88,7 @@ pub struct CheckArgs {
     #[arg(long, value_parser = value, value_name = "VALUE", conflicts_with_all = ["follow", "export"])]
     initial: Option<Value>,
     /// Consistency model to check; see `tribunal list consistency` [default: that of the run, or the strongest]
-    #[arg(long, value_parser = model, value_name = "MODEL")]
+    #[arg(long, value_parser = parse_consistency_model, value_name = "MODEL")]
     consistency: Option<ConsistencyModel>,
     /// Time limit, including reading; exceeding it makes the check inconclusive
     #[arg(long, alias = "budget", default_value = "60s", value_parser = positive_duration, value_name = "TIME")]
@@ -168,7 +171,7 @@ enum ModelNameError {
 }
 
 /// Parses the name of a consistency model.
-fn model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
+fn parse_consistency_model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
     if text == convergence::EVENTUAL {
         return Err(ModelNameError::Eventual);
     }
@@ -181,55 +184,55 @@ fn model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
 }
 
 /// Runs `tribunal check`, and returns the worst exit code of all files.
-pub fn run(mut args: CheckArgs) -> Exit {
+pub fn run(mut args: CheckArgs) -> CommandResult {
     if let Some(argument) = &args.mapping {
         let loaded = mapping::load(argument).with_context(|| format!("--mapping {}", shell_word(argument)));
-        args.mapping_entries = loaded.map_err(usage)?;
+        args.mapping_entries = loaded.map_err(usage_error)?;
     }
     args.spec
         .as_deref()
         .map_or(Ok(()), require_specification)
-        .map_err(usage)?;
+        .map_err(usage_error)?;
     if args.merge {
-        foreign::require_distinct_files(&args.files).map_err(usage)?;
+        foreign::require_distinct_files(&args.files).map_err(usage_error)?;
         args.merged_files = args.files.split_off(1);
     }
     if let Some(format) = args.export.format() {
-        let (history, _) = locate_single_history(&args, "--export").map_err(usage)?;
+        let (history, _) = locate_single_history(&args, "--export").map_err(usage_error)?;
         args.export
             .write(format, &history, &args.read_options())
-            .map_err(usage)?;
+            .map_err(usage_error)?;
         return Ok(0);
     }
-    let policy = args.verdict.policy(args.expect_fail);
+    let policy = args.verdict.exit_policy(args.expect_fail);
     if args.follow {
-        let (history, manifest) = locate_single_history(&args, "--follow").map_err(usage)?;
+        let (history, manifest) = locate_single_history(&args, "--follow").map_err(usage_error)?;
         let specification = args.spec.clone().or_else(|| recorded_specification(manifest.as_ref()?));
-        let follow = Follow {
+        let follow = FollowOptions {
             specification: specification.as_deref(),
             json: args.json,
             policy: &policy,
             coverage: &args.coverage,
         };
-        return follow.run(&history).map_err(usage);
+        return follow.run(&history).map_err(usage_error);
     }
     let own_model = args.model.as_deref().map(ExternalModel::parse).transpose();
-    let own_model = own_model.map_err(|error| usage(anyhow!("--model: {error}")))?;
+    let own_model = own_model.map_err(|error| usage_error(anyhow!("--model: {error}")))?;
     let (checked, mut worst) = args.after.unwrap_or_default();
     for (index, file) in args.files.iter().enumerate().skip(checked) {
-        let progress = Progress {
+        let progress = FileProgress {
             worst,
             checked: index + 1,
             left: args.files.len() - index - 1,
         };
         let checked = match &own_model {
-            Some(own_model) => model::check(&args, own_model, file, &policy, progress),
-            None => check(&args, file, &policy, progress),
+            Some(own_model) => model::check_with_external_model(&args, own_model, file, &policy, progress),
+            None => check_history_file(&args, file, &policy, progress),
         };
-        let (rank, code) = match checked.map_err(Fatal::report) {
-            Ok((outcome, code)) => (rank(outcome), code),
+        let (rank, code) = match checked.map_err(FatalError::report) {
+            Ok((outcome, code)) => (outcome_rank(outcome), code),
             Err(EXIT_USAGE) => (INVALID_INPUT, EXIT_USAGE),
-            Err(code) => (rank(RunOutcome::HarnessError), code),
+            Err(code) => (outcome_rank(RunOutcome::HarnessError), code),
         };
         worst = worse_result(worst, (rank, code));
     }
@@ -237,7 +240,7 @@ pub fn run(mut args: CheckArgs) -> Exit {
     if args.files.len() > 1 && !args.json {
         let count = args.files.len();
         let verdict = verdict_of_rank(worst.0);
-        terminal::print_closing(&format!("{verdict}  worst result of {count} histories"));
+        terminal::print_closing_lines(&format!("{verdict}  worst result of {count} histories"));
     }
     Ok(worst.1)
 }
@@ -266,7 +269,7 @@ fn worse_result(one: (u8, u8), other: (u8, u8)) -> (u8, u8) {
 
 /// The position of a history among those that are checked.
 #[derive(Clone, Copy, Debug)]
-struct Progress {
+struct FileProgress {
     /// The rank and the exit code of the worst history before it.
     worst: (u8, u8),
     /// Number of histories that are checked with this one.
@@ -278,20 +281,20 @@ struct Progress {
 /// Locates the history for a flag that takes only one.
 fn locate_single_history(args: &CheckArgs, flag: &str) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
     match args.files.as_slice() {
-        [file] => locate(file),
+        [file] => locate_history(file),
         _ => bail!("{flag} takes one history"),
     }
 }
 
 /// Opens the history at `path`, and says how it was read.
-pub(super) fn open(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
-    let stream = open_quietly(path, options)?;
-    say_how_read(&stream, path);
+pub(super) fn open_history(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
+    let stream = open_history_quietly(path, options)?;
+    print_import_summary(&stream, path);
     Ok(stream)
 }
 
 /// Opens the history at `path`: a file, standard input, or a directory with reports of etcd's robustness tests.
-fn open_quietly(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
+fn open_history_quietly(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
     let stream = if path == Path::new("-") {
         Stream::with_options(path, io::stdin(), options)?
     } else if path.is_dir() {
@@ -309,7 +312,7 @@ fn open_quietly(path: &Path, options: &ReadOptions) -> anyhow::Result<Stream> {
     Ok(stream)
 }
 
-fn say_how_read(stream: &Stream, path: &Path) {
+fn print_import_summary(stream: &Stream, path: &Path) {
     if let Some((first, details)) = stream.summary().split_first() {
         status!("{}: {first}", path.display());
         for line in details {
@@ -322,10 +325,10 @@ fn say_how_read(stream: &Stream, path: &Path) {
 }
 
 /// The rank of an input that cannot be read. Only a violation is worse.
-const INVALID_INPUT: u8 = rank(RunOutcome::Violation) - 1;
+const INVALID_INPUT: u8 = outcome_rank(RunOutcome::Violation) - 1;
 
 /// Returns the rank of an outcome, with room for [`INVALID_INPUT`], and for 0 before the first file.
-const fn rank(result: RunOutcome) -> u8 {
+const fn outcome_rank(result: RunOutcome) -> u8 {
     outcome::rank(result) * 2 + 1
 }
 
@@ -333,21 +336,26 @@ const fn rank(result: RunOutcome) -> u8 {
 fn verdict_of_rank(worst: u8) -> &'static str {
     use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
     let outcomes = [Pass, Inconclusive, InsufficientCoverage, HarnessError, Violation];
-    let outcome = outcomes.into_iter().find(|outcome| rank(*outcome) == worst);
+    let outcome = outcomes.into_iter().find(|outcome| outcome_rank(*outcome) == worst);
     outcome.map_or("INVALID INPUT", terminal::verdict)
 }
 
-fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress) -> Result<(RunOutcome, u8), Fatal> {
-    let (history, manifest) = locate(given).map_err(usage)?;
+fn check_history_file(
+    args: &CheckArgs,
+    given: &Path,
+    policy: &ExitPolicy,
+    progress: FileProgress,
+) -> Result<(RunOutcome, u8), FatalError> {
+    let (history, manifest) = locate_history(given).map_err(usage_error)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let args = &CheckArgs {
         spec: args
             .spec
             .clone()
-            .or_else(|| guarantees::eventual_of_run(args, &history, manifest.as_ref()?)),
+            .or_else(|| guarantees::recorded_eventual_specification(args, &history, manifest.as_ref()?)),
         ..args.clone()
     };
-    let models = guarantees::models_of_run(args, &history, manifest.as_ref()).map_err(usage)?;
+    let models = guarantees::models_of_run(args, &history, manifest.as_ref()).map_err(usage_error)?;
     let args = &CheckArgs {
         consistency: args
             .consistency
@@ -355,41 +363,43 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
         ..args.clone()
     };
     let limits = Limits::new(args.check_memory, args.check_time);
-    let watch = |hint| watch(limits, &history, hint, policy, progress);
+    let watch = |hint| start_limit_watchdog(limits, &history, hint, policy, progress);
     // Further models and the check for lost writes need the operations again.
     let needs_events = !models.is_empty();
     let (read, target, watched) =
-        read(args, &history, manifest.as_ref(), needs_events, &limits, &watch).map_err(usage)?;
+        load_or_stream_history(args, &history, manifest.as_ref(), needs_events, &limits, &watch)
+            .map_err(usage_error)?;
     let CheckTarget {
         specification,
         model,
         origin,
         interpretation,
     } = target;
-    let read_after = limits.taken();
+    let read_after = limits.elapsed();
     let mut initial = args.initial.clone();
-    let is_loaded = matches!(read, ReadHistory::Loaded(..));
+    let is_loaded = matches!(read, HistoryReadResult::Loaded(..));
     let mut sample = None;
     let mut inserted = 0;
     let (events, counted, mut judgement) = match read {
-        ReadHistory::Checked(streamed, first) => {
+        HistoryReadResult::Checked(streamed, first) => {
             sample = first;
             (streamed.marks, streamed.counted, streamed.judgement)
         }
-        ReadHistory::Loaded(mut events, of) => {
-            if initial.is_none() && write_function(&specification).is_some() {
-                initial = before_finding(&history);
+        HistoryReadResult::Loaded(mut events, of) => {
+            if initial.is_none() && write_function_name(&specification).is_some() {
+                initial = value_before_finding(&history);
             }
             if let Some(value) = &initial {
-                inserted = put_first(&mut events, &specification, value).map_err(usage)?;
+                inserted = prepend_initial_value(&mut events, &specification, value).map_err(usage_error)?;
             }
-            origin.name_owners(&specification, &mut events);
+            origin.assign_lock_owners(&specification, &mut events);
             let options = args.checker_options(&limits, model);
             let checked = check_events(&specification, model, &events, &options);
-            let mut judgement = checked.map_err(|error| usage(origin.locate(error, inserted)))?;
+            let mut judgement = checked.map_err(|error| usage_error(origin.add_location_to_error(error, inserted)))?;
             let value_field = interpretation.as_ref().and_then(Interpretation::inferred_value_field);
             if manifest.is_none() && (args.spec.is_none() || value_field.is_some()) {
-                foreign::require_one_lock(&judgement, (&events, &options), &history, value_field).map_err(usage)?;
+                foreign::reject_conflated_locks(&judgement, (&events, &options), &history, value_field)
+                    .map_err(usage_error)?;
             }
             let counted = match of {
                 None => Counted::of(&events),
@@ -407,32 +417,36 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
     if let Some(interpretation) = &interpretation {
         let history = history.as_path();
         let options = &args.read_options();
-        let check_other = |stream| outcome_of(args, stream, (&specification, model), &limits);
-        let reading = Reading {
+        let check_other = |stream| check_other_interpretation(args, stream, (&specification, model), &limits);
+        let reading = InterpretedHistory {
             history,
             options,
             interpretation,
         };
-        reading.require_certain(judgement.outcome, check_other).map_err(usage)?;
         reading
-            .require_known_outcomes(&judgement, |finding| origin.rows(finding, inserted))
-            .map_err(usage)?;
+            .require_unambiguous_verdict(judgement.outcome, check_other)
+            .map_err(usage_error)?;
+        reading
+            .require_known_outcomes(&judgement, |finding| origin.completion_positions(finding, inserted))
+            .map_err(usage_error)?;
     }
-    let lacks_sessions = origin.qualify_sessions(&mut judgement, &events, is_loaded);
+    let lacks_sessions = origin.limit_verdict_to_known_sessions(&mut judgement, &events, is_loaded);
     let is_one_of_several = manifest.is_none() && args.files.len() > 1;
     let is_single_client = is_one_of_several && foreign::has_single_client(sample.as_deref().unwrap_or(&events));
     if is_single_client && judgement.outcome == Outcome::Pass {
         judgement.add_gap("conflicts with the clients in the other files");
     }
-    origin.annotate(&mut judgement, inserted);
+    origin.annotate_findings(&mut judgement, inserted);
     let mut others = Vec::from_iter(check_watches(args, &history, &limits)?);
     for model in models.iter().skip(1) {
         let options = args.checker_options(&limits, Some(ConsistencyModel::from(*model)));
-        others.push(tribunal_checker::check(&specification, &events, &options).map_err(|error| usage(anyhow!(error)))?);
+        others.push(
+            tribunal_checker::check(&specification, &events, &options).map_err(|error| usage_error(anyhow!(error)))?,
+        );
     }
-    watched.mark_checked();
+    watched.lift_time_limit();
     // Each injected error takes as long to check as the history, or longer.
-    let check_time = limits.taken() - read_after;
+    let check_time = limits.elapsed() - read_after;
     let time_left = limits.time_left();
     let has_time = time_left > 8 * check_time;
     let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();
@@ -454,7 +468,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
         .findings
         .first()
         .is_some_and(|finding| finding.class == AnomalyClass::PhantomValue);
-    if manifest.is_none() && is_unwritten && initial.is_none() && write_function(&specification).is_some() {
+    if manifest.is_none() && is_unwritten && initial.is_none() && write_function_name(&specification).is_some() {
         status!(
             "hint: {} reads a value that it never writes; if that is the initial value, pass it to --initial",
             history.display()
@@ -464,7 +478,7 @@ fn check(args: &CheckArgs, given: &Path, policy: &ExitPolicy, progress: Progress
         status!("hint: if the files are parts of one history, such as one for each client, add --merge");
     }
     args.verdict.open_if_requested(&dir.join("report.html"));
-    results::print(&report, &dir, args.json);
+    results::print_report(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
@@ -481,7 +495,7 @@ fn check_events(
 }
 
 /// Returns the outcome of another reading of a history; `None` if that reading cannot be checked.
-fn outcome_of(
+fn check_other_interpretation(
     args: &CheckArgs,
     mut stream: Stream,
     (specification, model): (&str, Option<ConsistencyModel>),
@@ -491,7 +505,7 @@ fn outcome_of(
     let specification = inferred.unwrap_or(specification);
     let mut events = stream.read_all().ok()?;
     if let Some(value) = &args.initial {
-        put_first(&mut events, specification, value).ok()?;
+        prepend_initial_value(&mut events, specification, value).ok()?;
     }
     let options = tribunal_checker::Options {
         findings_max: 0,
@@ -502,21 +516,21 @@ fn outcome_of(
 
 /// Checks the watches in reports of etcd's robustness tests, in addition to the requests. None if there are no such
 /// reports, or if a specification or a model is requested.
-fn check_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<HistoryVerdict>, Fatal> {
+fn check_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Option<HistoryVerdict>, FatalError> {
     let has_watches = import::etcd::is_reports(history) || history.ends_with("watch.json");
     if !has_watches || args.spec.is_some() || args.consistency.is_some() {
         return Ok(None);
     }
-    let events = import::etcd::read_watches(history).map_err(usage)?;
+    let events = import::etcd::read_watches(history).map_err(usage_error)?;
     let options = args.checker_options(limits, None);
     let checked = tribunal_checker::check(watches::SPECIFICATION, &events, &options);
     checked
         .map(Some)
-        .map_err(|error| usage(anyhow!(error).context(format!("{}: cannot be checked", history.display()))))
+        .map_err(|error| usage_error(anyhow!(error).context(format!("{}: cannot be checked", history.display()))))
 }
 
 /// A history that was read.
-enum ReadHistory {
+enum HistoryReadResult {
     /// A long history that was checked while it was read, and its first events if errors can be injected into them.
     Checked(Box<Streamed>, Option<Vec<Event>>),
     /// A history that is still to be checked: the whole, or, if it is very long
@@ -528,7 +542,7 @@ enum ReadHistory {
 struct CheckTarget<'a> {
     specification: String,
     model: Option<ConsistencyModel>,
-    origin: Origin<'a>,
+    origin: HistorySource<'a>,
     interpretation: Option<Interpretation>,
 }
 
@@ -541,13 +555,22 @@ const WHOLE_OPERATIONS_MAX: u64 = 2_000_000;
 
 /// Watches the limits while a history is checked, and ends the
 /// command if one is exceeded. `hint` says what takes less memory.
-fn watch(limits: Limits, history: &Path, hint: String, policy: &ExitPolicy, progress: Progress) -> LimitWatchdog {
+fn start_limit_watchdog(
+    limits: Limits,
+    history: &Path,
+    hint: String,
+    policy: &ExitPolicy,
+    progress: FileProgress,
+) -> LimitWatchdog {
     let history = history.display().to_string();
-    let inconclusive = (rank(RunOutcome::Inconclusive), policy.code(RunOutcome::Inconclusive));
-    limits.watch(move |limit| {
+    let inconclusive = (
+        outcome_rank(RunOutcome::Inconclusive),
+        policy.code(RunOutcome::Inconclusive),
+    );
+    limits.start_watchdog(move |limit| {
         let (what, hint) = match limit {
-            Limit::Memory => ("memory", hint.as_str()),
-            Limit::Time => ("time", ""),
+            ExceededLimit::Memory => ("memory", hint.as_str()),
+            ExceededLimit::Time => ("time", ""),
         };
         let verdict = terminal::verdict(RunOutcome::Inconclusive);
         say!("{verdict}  {history}: the checker ran out of {what}; raise --check-{what}{hint}");
@@ -593,19 +616,19 @@ fn continue_in_new_process(checked: usize, (rank, code): (u8, u8)) -> io::Error 
 
 /// Reads a history, and checks it while it is read if it is long and valid. Also returns its specification, and the
 /// watch on its limits.
-fn read<'a>(
+fn load_or_stream_history<'a>(
     args: &CheckArgs,
     history: &'a Path,
     manifest: Option<&Manifest>,
     needs_events: bool,
     limits: &Limits,
     watch: &dyn Fn(String) -> LimitWatchdog,
-) -> anyhow::Result<(ReadHistory, CheckTarget<'a>, LimitWatchdog)> {
+) -> anyhow::Result<(HistoryReadResult, CheckTarget<'a>, LimitWatchdog)> {
     let mut watched = watch(String::new());
     let options = args.read_options();
-    let mut stream = open(history, &options)?;
-    let model = foreign::model(args.consistency, &stream, history)?;
-    let origin = Origin::of(&stream, history, &options);
+    let mut stream = open_history(history, &options)?;
+    let model = foreign::select_consistency_model(args.consistency, &stream, history)?;
+    let origin = HistorySource::from_stream(&stream, history, &options);
     let interpretation = stream.interpretation().cloned();
     let target = |specification| CheckTarget {
         specification,
@@ -617,7 +640,7 @@ fn read<'a>(
         .spec
         .clone()
         .or_else(|| recorded_specification(manifest?))
-        .or_else(|| of_finding(history));
+        .or_else(|| specification_for_finding(history));
     if stream.format().is_own() && named.as_deref().is_none_or(|name| online::follow(name).is_some()) {
         watched = watch(format!(
             ", or check it as a stream, which needs little memory: {} check --follow {}",
@@ -631,7 +654,7 @@ fn read<'a>(
         }
         let events = import::etcd::read_watches(history)?;
         return Ok((
-            ReadHistory::Loaded(events, None),
+            HistoryReadResult::Loaded(events, None),
             target(watches::SPECIFICATION.to_owned()),
             watched,
         ));
@@ -639,7 +662,11 @@ fn read<'a>(
     let is_etcd = |specification: &str| specification == "etcd-kv" && args.consistency.is_none();
     let mut can_stream = !needs_events && args.initial.is_none() && (!stream.format().is_own() || history.is_file());
     // A history from another tool was read to its end, and is not read again.
-    let again = |stream: &Stream| stream.again().map_or_else(|| open_quietly(history, &options), Ok);
+    let again = |stream: &Stream| {
+        stream
+            .again()
+            .map_or_else(|| open_history_quietly(history, &options), Ok)
+    };
     // A history that is known to be too long to hold is not loaded beyond the sample that errors are injected into.
     let is_long = stream.length().is_some_and(|length| length > EVENTS_HELD_MAX);
     let held_max = if is_long { SAMPLE_EVENTS } else { EVENTS_HELD_MAX };
@@ -647,7 +674,7 @@ fn read<'a>(
     while let Some(event) = stream.next_event()? {
         events.push(event);
         if events.len() as u64 == held_max + 1 {
-            say_if_slow("checking");
+            warn_if_debug_build("checking");
         }
         if can_stream && events.len() as u64 == held_max + 1 {
             let certain = || match stream.format().is_own() {
@@ -659,10 +686,12 @@ fn read<'a>(
             if let Some(mut long) = LongHistory::new(&specification, model) {
                 long.reserve(stream.length().unwrap_or(0) as usize);
                 let options = args.checker_options(limits, model);
-                if let Some(streamed) = transactions::check(long, &events, &mut stream, &options)?.map(Box::new) {
-                    say_if_truncated(&stream, history);
+                if let Some(streamed) =
+                    transactions::check_streaming(long, &events, &mut stream, &options)?.map(Box::new)
+                {
+                    warn_if_truncated(&stream, history);
                     return Ok((
-                        ReadHistory::Checked(streamed, Some(events)),
+                        HistoryReadResult::Checked(streamed, Some(events)),
                         target(specification),
                         watched,
                     ));
@@ -685,14 +714,18 @@ fn read<'a>(
             };
             match followed {
                 Followed::Holds(streamed) => {
-                    say_if_truncated(&whole, history);
-                    return Ok((ReadHistory::Checked(streamed, None), target(specification), watched));
+                    warn_if_truncated(&whole, history);
+                    return Ok((
+                        HistoryReadResult::Checked(streamed, None),
+                        target(specification),
+                        watched,
+                    ));
                 }
                 Followed::Violated(Some(key)) if !fits_in_memory => {
                     let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
                     if counted.operations() > WHOLE_OPERATIONS_MAX {
                         return Ok((
-                            ReadHistory::Loaded(on_key, Some((key, counted))),
+                            HistoryReadResult::Loaded(on_key, Some((key, counted))),
                             target(specification),
                             watched,
                         ));
@@ -705,82 +738,21 @@ fn read<'a>(
     if !events.is_sorted_by_key(Event::seq) {
         events.sort_by_key(Event::seq);
     }
-    say_if_truncated(&stream, history);
+    warn_if_truncated(&stream, history);
     let specification = match named {
         Some(named) => named,
-        None if stream.format().is_own() => infer(guess_own(&events), &events, &origin)?,
-        None => infer(stream.guess().clone(), &events, &origin)?,
+        None if stream.format().is_own() => infer_specification(guess_own(&events), &events, &origin)?,
+        None => infer_specification(stream.guess().clone(), &events, &origin)?,
     };
-    Ok((ReadHistory::Loaded(events, None), target(specification), watched))
+    Ok((HistoryReadResult::Loaded(events, None), target(specification), watched))
 }
 
 /// Warns if a history ends in the middle of an event.
-pub(super) fn say_if_truncated(stream: &Stream, history: &Path) {
+pub(super) fn warn_if_truncated(stream: &Stream, history: &Path) {
     if stream.truncated() {
         say!(
             "warning: {} ends in the middle of an event; ignoring that event",
             history.display()
         );
     }
-}
-
-/// Returns the specification of the run that recorded a history.
-fn recorded_specification(manifest: &Manifest) -> Option<String> {
-    Some(specification(manifest.config.get("workload")?))
-}
-
-/// If the history has the operations of a finding, in `findings/<n>/`, returns the specification of its report.
-fn of_finding(history: &Path) -> Option<String> {
-    let directory = history.parent()?;
-    if !directory.join("finding.json").is_file() {
-        return None;
-    }
-    let report = Report::load(&directory.join("../../report.json")).ok()?;
-    Some(specification(&report.run.workload))
-}
-
-/// If the history has the operations of a finding, returns the value that the object held before them.
-fn before_finding(history: &Path) -> Option<Value> {
-    let finding = Finding::load(&history.parent()?.join("finding.json")).ok()?;
-    Some(finding.state_before).filter(|state| *state != Value::Null)
-}
-
-/// Returns the specification that checks a workload. Reports of `tribunal check` name the specification itself.
-fn specification(workload: &str) -> String {
-    let known: Result<Workload, _> = workload.parse();
-    let of_maelstrom = maelstrom::Kind::ALL.into_iter().find(|kind| kind.name() == workload);
-    let known = known.ok().map(Workload::specification);
-    known
-        .or(of_maelstrom.map(maelstrom::Kind::specification))
-        .unwrap_or(workload)
-        .to_owned()
-}
-
-/// Finds the history that the argument means, and the manifest beside it if there is one.
-fn locate(given: &Path) -> anyhow::Result<(PathBuf, Option<Manifest>)> {
-    let (history, directory) = if import::etcd::is_reports(given) {
-        (given.to_owned(), given)
-    } else if given.is_dir() {
-        let names = ["history.jsonl.gz", "history.jsonl", "history.edn", "history.txt"];
-        let found = first_existing_file(given, &names)?;
-        let found =
-            found.with_context(|| format!("{} has no history (looked for {})", given.display(), names.join(", ")))?;
-        (found, given)
-    } else {
-        (given.to_owned(), given.parent().unwrap_or(Path::new(".")))
-    };
-    let manifest = first_existing_file(directory, &["run.json"])?;
-    let manifest = manifest.map(|path| Manifest::load(&path)).transpose()?;
-    Ok((history, manifest))
-}
-
-/// Returns the first of these files that exists in a run directory.
-pub(super) fn first_existing_file(dir: &Path, names: &[&str]) -> anyhow::Result<Option<PathBuf>> {
-    for name in names {
-        let found = file::within(dir, name);
-        if let Some(path) = found.with_context(|| format!("cannot read {}", dir.join(name).display()))? {
-            return Ok(Some(path));
-        }
-    }
-    Ok(None)
 }

@@ -12,40 +12,45 @@ use tribunal_runner::run_dir::{self, STAMP};
 use tribunal_runner::streamed::HistoryCounts;
 use tribunal_runner::{ExternalModel, ModelResult};
 
-use super::foreign::Origin;
-use super::mapping::Reading;
-use super::{CheckArgs, Progress, locate, open_quietly, say_how_read, say_if_truncated, watch};
+use super::foreign::HistorySource;
+use super::mapping::InterpretedHistory;
+use super::{
+    CheckArgs, FileProgress, locate_history, open_history_quietly, print_import_summary, start_limit_watchdog,
+    warn_if_truncated,
+};
 use crate::cli::console::results;
-use crate::cli::exit::{Fatal, usage};
+use crate::cli::exit::{FatalError, usage_error};
 use crate::cli::process::limits::Limits;
 
 /// Most other readings of a file that are offered to a model.
 const ATTEMPTS_MAX: usize = 12;
 
-pub(super) fn check(
+pub(super) fn check_with_external_model(
     args: &CheckArgs,
     model: &ExternalModel,
     given: &Path,
     policy: &ExitPolicy,
-    progress: Progress,
-) -> Result<(RunOutcome, u8), Fatal> {
-    let (history, manifest) = locate(given).map_err(usage)?;
+    progress: FileProgress,
+) -> Result<(RunOutcome, u8), FatalError> {
+    let (history, manifest) = locate_history(given).map_err(usage_error)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
-    let watched = watch(limits, &history, String::new(), policy, progress);
-    let first = LoadedHistory::read(&history, args.read_options()).map_err(usage)?;
+    let watched = start_limit_watchdog(limits, &history, String::new(), policy, progress);
+    let first = LoadedHistory::read(&history, args.read_options()).map_err(usage_error)?;
     // The model enforces the time limit, and reports whether it was slow or hung.
-    watched.mark_checked();
+    watched.lift_time_limit();
     let checker = ModelChecker {
         args,
         model,
         history: &history,
         limits,
     };
-    let (loaded, mut result) = checker.check_and_infer_mapping(first).map_err(usage)?;
-    say_how_read(&loaded.stream, &history);
-    checker.require_certain(&loaded, &result).map_err(usage)?;
-    Origin::of(&loaded.stream, &history, &loaded.options).annotate(&mut result.judgement, 0);
+    let (loaded, mut result) = checker.check_and_infer_mapping(first).map_err(usage_error)?;
+    print_import_summary(&loaded.stream, &history);
+    checker
+        .require_unambiguous_verdict(&loaded, &result)
+        .map_err(usage_error)?;
+    HistorySource::from_stream(&loaded.stream, &history, &loaded.options).annotate_findings(&mut result.judgement, 0);
     let source = Source {
         history: &history,
         specification: args.model.as_deref().unwrap_or_default(),
@@ -61,7 +66,7 @@ pub(super) fn check(
     let (report, dir) = again::write_with(&args.runs_dir, &source, events, results, extras, policy)?;
     drop(watched);
     args.verdict.open_if_requested(&dir.join("report.html"));
-    results::print(&report, &dir, args.json);
+    results::print_report(&report, &dir, args.json);
     Ok((report.verdict.outcome, report.verdict.exit_code))
 }
 
@@ -74,9 +79,9 @@ struct LoadedHistory {
 
 impl LoadedHistory {
     fn read(history: &Path, options: ReadOptions) -> anyhow::Result<Self> {
-        let mut stream = open_quietly(history, &options)?;
+        let mut stream = open_history_quietly(history, &options)?;
         let events = stream.read_all()?;
-        say_if_truncated(&stream, history);
+        warn_if_truncated(&stream, history);
         Ok(Self {
             options,
             stream,
@@ -84,10 +89,10 @@ impl LoadedHistory {
         })
     }
 
-    fn reading<'a>(&'a self, history: &'a Path) -> Option<Reading<'a>> {
+    fn interpretation<'a>(&'a self, history: &'a Path) -> Option<InterpretedHistory<'a>> {
         let options = &self.options;
         let interpretation = self.stream.interpretation()?;
-        Some(Reading {
+        Some(InterpretedHistory {
             history,
             options,
             interpretation,
@@ -111,7 +116,9 @@ impl ModelChecker<'_> {
         let result = self
             .model
             .judge(&loaded.events, &self.options(), !self.args.no_sensitivity);
-        result.map_err(|error| Origin::of(&loaded.stream, self.history, &loaded.options).locate(error, 0))
+        result.map_err(|error| {
+            HistorySource::from_stream(&loaded.stream, self.history, &loaded.options).add_location_to_error(error, 0)
+        })
     }
 
     /// Checks the history, and lets the model settle what its functions are called and which values they have. Only
@@ -121,7 +128,7 @@ impl ModelChecker<'_> {
         let mut attempts = 0..ATTEMPTS_MAX;
         'improved: while matches!(result.judgement.outcome, Outcome::Error | Outcome::Fail) && self.history.is_file() {
             let has_crashed = result.judgement.outcome == Outcome::Error;
-            for (options, _) in other_readings(&loaded, self.history, has_crashed)
+            for (options, _) in alternative_read_options(&loaded, self.history, has_crashed)
                 .into_iter()
                 .zip(&mut attempts)
             {
@@ -140,8 +147,8 @@ impl ModelChecker<'_> {
     }
 
     /// Returns an error if the result may be due to a wrong guess about the file.
-    fn require_certain(&self, loaded: &LoadedHistory, result: &ModelResult) -> anyhow::Result<()> {
-        let Some(reading) = loaded.reading(self.history) else {
+    fn require_unambiguous_verdict(&self, loaded: &LoadedHistory, result: &ModelResult) -> anyhow::Result<()> {
+        let Some(reading) = loaded.interpretation(self.history) else {
             return Ok(());
         };
         // The model may have crashed because an argument was taken for a result.
@@ -150,11 +157,11 @@ impl ModelChecker<'_> {
             && let Some(ambiguity) = ambiguities.find(|one| one.is_about_values() && one.guess() == "output")
         {
             let reason = format!("Taking it for the output failed: {}", result.judgement.detail);
-            return Err(reading.reject(ambiguity, reason.trim_end().trim_end_matches('.')));
+            return Err(reading.ambiguity_error(ambiguity, reason.trim_end().trim_end_matches('.')));
         }
-        let origin = Origin::of(&loaded.stream, self.history, &loaded.options);
-        reading.require_known_outcomes(&result.judgement, |finding| origin.rows(finding, 0))?;
-        reading.require_certain(result.judgement.outcome, |mut stream| {
+        let origin = HistorySource::from_stream(&loaded.stream, self.history, &loaded.options);
+        reading.require_known_outcomes(&result.judgement, |finding| origin.completion_positions(finding, 0))?;
+        reading.require_unambiguous_verdict(result.judgement.outcome, |mut stream| {
             let result = self.model.judge(&stream.read_all().ok()?, &self.options(), false);
             Some(result.ok()?.judgement.outcome)
         })
@@ -162,8 +169,8 @@ impl ModelChecker<'_> {
 }
 
 /// Returns the options for each other way to present the operations to a model.
-fn other_readings(loaded: &LoadedHistory, history: &Path, has_crashed: bool) -> Vec<ReadOptions> {
-    let Some(reading) = loaded.reading(history) else {
+fn alternative_read_options(loaded: &LoadedHistory, history: &Path, has_crashed: bool) -> Vec<ReadOptions> {
+    let Some(reading) = loaded.interpretation(history) else {
         return Vec::new();
     };
     let interpretation: &Interpretation = reading.interpretation;
@@ -179,5 +186,5 @@ fn other_readings(loaded: &LoadedHistory, history: &Path, has_crashed: bool) -> 
     });
     let all_values = all_values.filter(|_| values.len() > 1);
     let mappings = renamed.chain(values).chain(all_values);
-    mappings.map(|entries| reading.options_with(&entries)).collect()
+    mappings.map(|entries| reading.options_with_mapping(&entries)).collect()
 }

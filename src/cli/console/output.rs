@@ -25,7 +25,7 @@ use super::terminal;
 /// Prints a line to standard output.
 macro_rules! answer {
     ($($text:tt)*) => {
-        $crate::cli::console::output::to_stdout(format_args!($($text)*))
+        $crate::cli::console::output::print_to_stdout(format_args!($($text)*))
     };
 }
 
@@ -41,7 +41,7 @@ macro_rules! detail {
 /// Prints a line to standard error.
 macro_rules! say {
     ($($text:tt)*) => {
-        $crate::cli::console::output::to_stderr(format_args!($($text)*))
+        $crate::cli::console::output::print_to_stderr(format_args!($($text)*))
     };
 }
 
@@ -90,7 +90,7 @@ pub(crate) fn use_color(choice: ColorChoice) {
 }
 
 /// Returns the flags that give another process the same output.
-pub(crate) fn flags() -> Vec<String> {
+pub(crate) fn flags_for_child_process() -> Vec<String> {
     let args = ARGS.get().cloned().unwrap_or_default();
     let mut flags = vec!["-v".to_owned(); args.verbose.into()];
     flags.extend(args.quiet.then(|| "-q".to_owned()));
@@ -117,17 +117,17 @@ pub(crate) fn is_quiet() -> bool {
     verbosity() == Verbosity::Quiet
 }
 
-pub(crate) fn to_stdout(text: fmt::Arguments<'_>) {
+pub(crate) fn print_to_stdout(text: fmt::Arguments<'_>) {
     write(io::stdout().lock(), &(printed(&text.to_string()) + "\n"));
 }
 
-pub(crate) fn to_stderr(text: fmt::Arguments<'_>) {
+pub(crate) fn print_to_stderr(text: fmt::Arguments<'_>) {
     let text = terminal::colored_for_stderr(&printed(&text.to_string()));
     write(io::stderr().lock(), &(text + "\n"));
 }
 
 /// Prints our own text to standard output unchanged, with colors and commands to a CI service.
-pub(crate) fn raw(text: &str) {
+pub(crate) fn print_raw(text: &str) {
     write(io::stdout().lock(), text);
 }
 
@@ -137,7 +137,7 @@ fn write(mut to: impl Write, text: &str) {
 }
 
 /// Prints many lines to standard output, until its reader is gone.
-pub(crate) fn lines(lines: impl Iterator<Item = String>) {
+pub(crate) fn print_lines(lines: impl Iterator<Item = String>) {
     let mut out = BufWriter::new(io::stdout().lock());
     for line in lines {
         if writeln!(out, "{}", printed(&line)).is_err() {
@@ -148,7 +148,7 @@ pub(crate) fn lines(lines: impl Iterator<Item = String>) {
 }
 
 /// Prints a record to standard output, on one line.
-pub(crate) fn record(record: &impl Record) {
+pub(crate) fn print_json_record(record: &impl Record) {
     answer!("{}", json(&record.to_json_line()));
 }
 

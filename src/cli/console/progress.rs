@@ -10,7 +10,7 @@ use tribunal_checker::online::Violation;
 use tribunal_reports::printed;
 
 use super::output;
-use crate::cli::check::follow::sentence;
+use crate::cli::check::follow::describe_violation;
 use tribunal_runner::recorder::Counts;
 use tribunal_runner::threads::lock;
 use tribunal_runner::verdict::counted;
@@ -42,14 +42,14 @@ impl Throttle {
 }
 
 /// Creates a bar, if standard error is a terminal. It is cleared when it is dropped.
-fn bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
+fn new_progress_bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
     let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
     let bar = || ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(8)).with_style(style);
     (std::io::stderr().is_terminal() && !output::is_quiet()).then(bar)
 }
 
 /// Shows the progress of many runs on standard error, until it is dropped.
-pub struct ManyRuns {
+pub struct BatchProgressDisplay {
     bar: Option<ProgressBar>,
     lines: Throttle,
     total: Option<u64>,
@@ -59,11 +59,11 @@ pub struct ManyRuns {
     failing: AtomicUsize,
 }
 
-impl ManyRuns {
+impl BatchProgressDisplay {
     /// Creates a display for `total` runs, each of which is called a `noun`. Their number is none if it is unlimited.
     pub fn new(total: Option<u64>, noun: &'static str) -> Self {
         let of = total.map_or_else(|| format!(" {noun}s"), |total| format!(" of {total} {noun}s"));
-        let bar = bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
+        let bar = new_progress_bar(total, &format!("{{elapsed}} {{pos}}{of} {{wide_bar:.green}} {{msg}}"));
         Self {
             bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_secs(1))),
             lines: Throttle::default(),
@@ -75,9 +75,9 @@ impl ManyRuns {
     }
 
     /// Creates a display for as many runs as fit into a budget.
-    pub fn within(budget: Duration, noun: &'static str) -> Self {
+    pub fn with_budget(budget: Duration, noun: &'static str) -> Self {
         Self {
-            bar: bar(Some(budget.as_secs()), "{bar:10.green} {prefix} {wide_msg}"),
+            bar: new_progress_bar(Some(budget.as_secs()), "{bar:10.green} {prefix} {wide_msg}"),
             lines: Throttle::default(),
             total: None,
             noun,
@@ -87,7 +87,7 @@ impl ManyRuns {
     }
 
     /// Shows the rest of the budget, and the run that was started last.
-    pub fn time_left(&self, left: Duration, current: &str) {
+    pub fn show_time_left(&self, left: Duration, current: &str) {
         if let Some((bar, budget)) = self.bar.as_ref().zip(self.budget) {
             bar.set_position(budget.saturating_sub(left).as_secs());
             bar.set_prefix(format!(
@@ -99,14 +99,14 @@ impl ManyRuns {
     }
 
     /// Shows a run that did not pass.
-    pub fn failing(&self, line: &str) {
+    pub fn show_failing_run(&self, line: &str) {
         if self.failing.fetch_add(1, Ordering::Relaxed) < FAILING_MAX {
             output::print_above_bar(self.bar.as_ref(), line);
         }
     }
 
     /// Shows that `done` runs have ended, and their counts.
-    pub fn counts(&self, elapsed: Duration, done: u64, counts: &str) {
+    pub fn show_counts(&self, elapsed: Duration, done: u64, counts: &str) {
         if let Some(bar) = self.bar.as_ref().filter(|_| self.budget.is_some()) {
             bar.set_message(format!("· {}, {counts}", counted(done as usize, self.noun)));
         } else if let Some(bar) = &self.bar {
@@ -137,7 +137,7 @@ impl ProgressDisplay {
         // Text that does not fit into the terminal's width is cut off at the end.
         let template = "{prefix:<11.bold} {bar:10.green} {wide_msg}";
         Self {
-            bar: bar(Some(time_limit.as_millis() as u64), template),
+            bar: new_progress_bar(Some(time_limit.as_millis() as u64), template),
             lines: Throttle::default(),
             stage: Mutex::default(),
             time_limit,
@@ -173,7 +173,7 @@ impl Progress for ProgressDisplay {
 
     fn violated(&self, violation: &Violation) {
         match self.violations.fetch_add(1, Ordering::Relaxed) {
-            ..VIOLATIONS_MAX => output::print_above_bar(self.bar.as_ref(), &sentence(violation)),
+            ..VIOLATIONS_MAX => output::print_above_bar(self.bar.as_ref(), &describe_violation(violation)),
             VIOLATIONS_MAX => self.notice("there are more violations; the summary counts them"),
             _ => {}
         }

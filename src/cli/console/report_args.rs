@@ -34,13 +34,13 @@ impl ReportArgs {
     }
 
     /// Writes the report, prints it or its closing lines, and returns the exit code. `arguments` repeat the command.
-    pub fn finish(&self, mut report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
+    pub fn write_and_print_report(&self, mut report: ReportWithoutHistory, arguments: &str) -> anyhow::Result<u8> {
         report.allow_untested(&self.coverage);
         let command = format!("{} {arguments}", program());
-        let (report, dir) = report.write(&self.runs_dir, command, &self.verdict.policy(self.expect_fail))?;
+        let (report, dir) = report.write(&self.runs_dir, command, &self.verdict.exit_policy(self.expect_fail))?;
         results::update_index(&self.runs_dir);
         self.verdict.open_if_requested(&dir.join("report.html"));
-        results::print(&report, &dir, self.json);
+        results::print_report(&report, &dir, self.json);
         Ok(report.verdict.exit_code)
     }
 }

@@ -34,7 +34,7 @@ pub struct VerdictArgs {
 }
 
 impl VerdictArgs {
-    pub fn policy(&self, expect_fail: bool) -> ExitPolicy {
+    pub fn exit_policy(&self, expect_fail: bool) -> ExitPolicy {
         ExitPolicy {
             fail_on: self.fail_on.iter().copied().collect(),
             expect_fail,
@@ -43,7 +43,7 @@ impl VerdictArgs {
 
     pub fn open_if_requested(&self, page: &Path) {
         if self.open {
-            open(page);
+            open_in_browser(page);
         }
     }
 }
@@ -89,17 +89,17 @@ pub fn failing_runs(dir: &Path) -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Prints the report that was written to `dir`, as JSON or as its closing lines.
-pub fn print(report: &Report, dir: &Path, json: bool) {
+pub fn print_report(report: &Report, dir: &Path, json: bool) {
     if json {
-        return output::record(report);
+        return output::print_json_record(report);
     }
-    let repeat = rerun::command(dir, report);
+    let repeat = rerun::repeat_command(dir, report);
     let dir = dir.display().to_string();
-    terminal::print_closing(&closing_lines(report, &dir, output::verbosity(), &repeat));
+    terminal::print_closing_lines(&closing_lines(report, &dir, output::verbosity(), &repeat));
 }
 
 /// Returns the run or campaign that finished last.
-pub fn newest(runs_dir: &Path) -> anyhow::Result<index::Entry> {
+pub fn newest_run(runs_dir: &Path) -> anyhow::Result<index::Entry> {
     index::newest(runs_dir).with_context(|| {
         let dir = runs_dir.display();
         let program = program();
@@ -129,7 +129,7 @@ pub fn add_to_index(dir: &Path) {
 }
 
 /// Opens a page. A failure is only a warning, so that the exit code still reports the verdict.
-pub fn open(page: &Path) {
+pub fn open_in_browser(page: &Path) {
     if let Err(error) = browser::open(page) {
         say!("warning: {error:#}");
     }

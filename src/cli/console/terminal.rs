@@ -47,7 +47,7 @@ const VERDICTS: [(&str, Color); 17] = [
 pub use tribunal_reports::run_outcome as verdict;
 
 /// Prints the closing lines to standard output. With `--quiet`, only the paths of reports and the last line remain.
-pub fn print_closing(text: &str) {
+pub fn print_closing_lines(text: &str) {
     let term = Term::stdout();
     let width = match term.is_term() {
         true => usize::from(term.size().1).clamp(WIDTH_MIN, WIDTH_MAX),
@@ -58,17 +58,17 @@ pub fn print_closing(text: &str) {
     let verdict = lines.pop();
     lines.retain(|line| !output::is_quiet() || line.trim_start().starts_with("report: "));
     let lines = lines.into_iter().chain(verdict);
-    let lines = lines.map(|line| colored(&wrapped(line, width), Style::new()) + "\n");
-    output::raw(&lines.collect::<String>());
+    let lines = lines.map(|line| color_verdict(&wrap_line(line, width), Style::new()) + "\n");
+    output::print_raw(&lines.collect::<String>());
 }
 
 /// Colors the first word of a message for standard error, such as `error:`.
 pub fn colored_for_stderr(text: &str) -> String {
-    colored(text, Style::new().for_stderr())
+    color_verdict(text, Style::new().for_stderr())
 }
 
 /// Wraps a line, and indents the following lines to where its text begins.
-fn wrapped(line: &str, width: usize) -> String {
+fn wrap_line(line: &str, width: usize) -> String {
     if line.chars().count() <= width || WHOLE.iter().any(|begin| line.trim_start().starts_with(begin)) {
         return line.to_owned();
     }
@@ -95,7 +95,7 @@ fn wrapped(line: &str, width: usize) -> String {
 }
 
 /// Colors the verdict of a line, if it begins with one.
-fn colored(line: &str, style: Style) -> String {
+fn color_verdict(line: &str, style: Style) -> String {
     let (indent, rest) = line.split_at(line.len() - line.trim_start().len());
     let verdict = VERDICTS.iter().find_map(|(word, color)| {
         let after = rest.strip_prefix(word)?;
@@ -114,7 +114,7 @@ mod tests {
     #[test]
     fn long_lines_wrap_with_hanging_indent() {
         let line = "  holds         Linearizable: 5,432 operations on 10 keys, each key by itself";
-        let text = wrapped(line, 50);
+        let text = wrap_line(line, 50);
         assert!(text.lines().all(|line| line.chars().count() <= 50), "{text}");
         let second = text.lines().nth(1).expect("two lines");
         assert!(
@@ -130,8 +130,8 @@ mod tests {
     #[test]
     fn copyable_text_is_not_wrapped() {
         let command = format!("repeat: tribunal run --from {}", "x ".repeat(100));
-        assert_eq!(wrapped(&command, 80), command);
+        assert_eq!(wrap_line(&command, 80), command);
         let long = format!("FAIL  {}", "x".repeat(200));
-        assert_eq!(wrapped(&long, 80), long, "a word is not broken");
+        assert_eq!(wrap_line(&long, 80), long, "a word is not broken");
     }
 }

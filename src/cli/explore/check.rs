@@ -9,7 +9,7 @@ use clap::Args;
 use itertools::Itertools as _;
 use tribunal_exploration::{Layer, Progress, STATE_BYTES};
 
-use super::{Bounds, finish};
+use super::{Bounds, report_exploration};
 use crate::cli::console::report_args::ReportArgs;
 use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
@@ -65,7 +65,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         grouped(memory / STATE_BYTES),
         memory >> 20
     );
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let mut exploration = Exploration::new(args.bounds.defect);
     for (name, settings) in plan {
         status!("{name}: {settings}");
@@ -92,8 +92,8 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         [] => String::new(),
         layers => format!(" --layer {}", layers.iter().join(",")),
     };
-    let command = format!("explore check{layers}{}", args.bounds.words());
-    finish(&exploration, &args.report, &command)
+    let command = format!("explore check{layers}{}", args.bounds.to_arguments());
+    report_exploration(&exploration, &args.report, &command)
 }
 
 /// Formats the progress of a search in one line.
@@ -112,6 +112,6 @@ fn progress_text(progress: &Progress) -> String {
 fn memory_free() -> anyhow::Result<u64> {
     let path = "/proc/meminfo";
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}; pass --memory"))?;
-    limits::bytes_in(&text, "MemAvailable:")
+    limits::parse_proc_field_bytes(&text, "MemAvailable:")
         .with_context(|| format!("{path} does not show the free memory; pass --memory"))
 }

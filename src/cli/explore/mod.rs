@@ -10,8 +10,8 @@ use clap::{Args, Subcommand};
 use tribunal_exploration::{Defect, Layer, Settings, TraceStep};
 
 use super::console::report_args::ReportArgs;
-use super::exit::{Exit, usage_unless_unwritable};
-use super::say_if_slow;
+use super::exit::{CommandResult, usage_error_unless_unwritable};
+use super::warn_if_debug_build;
 use tribunal_runner::explore::Exploration;
 use tribunal_runner::run_dir;
 
@@ -88,7 +88,7 @@ impl Bounds {
     }
 
     /// Returns these flags as words of a command line.
-    fn words(&self) -> String {
+    fn to_arguments(&self) -> String {
         let mut words = String::new();
         let numbers = [("nodes", self.nodes), ("terms", self.terms), ("entries", self.entries)];
         for (flag, value) in numbers {
@@ -107,10 +107,10 @@ impl Bounds {
 }
 
 /// Runs `tribunal explore`.
-pub fn run(args: ExploreArgs) -> Exit {
+pub fn run(args: ExploreArgs) -> CommandResult {
     let begin = |report: &ReportArgs| {
         run_dir::writable(&report.runs_dir, "explore")?;
-        say_if_slow("exploring");
+        warn_if_debug_build("exploring");
         Ok(())
     };
     let ended = match args.how {
@@ -120,16 +120,16 @@ pub fn run(args: ExploreArgs) -> Exit {
         ExploreCommand::Validate(args) => begin(&args.report).and_then(|()| validate::run(&args)),
         ExploreCommand::Serve(args) => return serve::run(&args),
     };
-    ended.map_err(usage_unless_unwritable)
+    ended.map_err(usage_error_unless_unwritable)
 }
 
 /// Prints the trace of each violation and the report, and returns the exit code.
-fn finish(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
+fn report_exploration(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
     for (_, violation) in exploration.violations().into_iter().filter(|_| report.prints_text()) {
         answer!("trace that violates {}:", violation.invariant);
         print_steps(&violation.steps);
     }
-    report.finish(exploration.report(), command)
+    report.write_and_print_report(exploration.report(), command)
 }
 
 /// Prints the steps of a trace, one per line.
@@ -164,7 +164,7 @@ mod tests {
             .expect("within range");
         assert!(planted.has_reads && !planted.pre_vote && planted.founders == 4);
         assert_eq!(
-            bounds(Some(Defect::AckBeforeSync)).words(),
+            bounds(Some(Defect::AckBeforeSync)).to_arguments(),
             " --nodes 4 --entries 2 --no-pre-vote --defect ack-before-sync"
         );
     }

@@ -61,7 +61,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     ensure!(args.traces != Some(0), "--traces must be at least 1");
     replay.traces = args.traces.unwrap_or(all).min(all);
     replay.threads = args.threads.map_or(replay.threads, usize::from);
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let began = Instant::now();
     let lines = Throttle::default();
     let (report, trace) = replay.run(&interrupted, &|done| {
@@ -78,5 +78,5 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let entries = args.entries;
     let planted = planted.unwrap_or_default();
     let command = format!("explore replay --nodes {nodes} --terms {terms} --entries {entries}{planted}");
-    args.report.finish(report, &command)
+    args.report.write_and_print_report(report, &command)
 }

@@ -8,7 +8,7 @@ use clap::Args;
 use tribunal_exploration::{Layer, Search, browse, explore, page};
 
 use super::Bounds;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal explore serve`.
 #[derive(Clone, Debug, Args)]
@@ -24,8 +24,8 @@ pub struct ServeArgs {
 }
 
 /// Runs `tribunal explore serve` until it is interrupted.
-pub fn run(args: &ServeArgs) -> Exit {
-    let settings = args.bounds.settings(args.layer).map_err(usage)?;
+pub fn run(args: &ServeArgs) -> CommandResult {
+    let settings = args.bounds.settings(args.layer).map_err(usage_error)?;
     // Fail before the address is printed. The server binds it again.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     TcpListener::bind(address).with_context(|| format!("cannot listen on {address}; choose another --port"))?;
@@ -36,7 +36,7 @@ pub fn run(args: &ServeArgs) -> Exit {
             threads: NonZeroUsize::MIN,
             until: Some(defect.harm()),
         };
-        let explored = explore(&settings, search, |_| true).map_err(usage)?;
+        let explored = explore(&settings, search, |_| true).map_err(usage_error)?;
         let mut violations = explored.violations.into_iter();
         if let Some(harm) = violations.find(|violation| violation.invariant == defect.harm()) {
             status!(

@@ -35,7 +35,7 @@ pub struct ValidateArgs {
 
 /// Runs `tribunal explore validate`.
 pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     // The result of a single run is the verdict, and is printed only once.
     let is_single = args
         .seeds
@@ -48,7 +48,7 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     let validation = Validation::new(&interrupted, &print);
     let arguments = if let Some(Seeds { first, last }) = args.seeds {
         // The seeds report invalid flags themselves.
-        ignored::warn(&crate::cli::simulate::check(&args.settings).unwrap_or_default());
+        ignored::warn(&crate::cli::simulate::validate_flags(&args.settings).unwrap_or_default());
         let threads = args.threads.map_or_else(cores, usize::from);
         validation.seeds(&args.settings, first..=last, threads)?;
         [vec![format!("--seeds {first}..{last}")], args.settings.words()]
@@ -61,5 +61,6 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
         args.runs.iter().map(|dir| shell_word(&dir.to_string_lossy())).join(" ")
     };
     let report = validation.report(args.settings.defect().as_deref());
-    args.report.finish(report, &format!("explore validate {arguments}"))
+    args.report
+        .write_and_print_report(report, &format!("explore validate {arguments}"))
 }

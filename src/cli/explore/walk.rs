@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tribunal_exploration::{Layer, Settings};
 
-use super::{Bounds, finish};
+use super::{Bounds, report_exploration};
 use crate::cli::console::report_args::ReportArgs;
 use crate::cli::process::interrupt;
 use crate::cli::run::draw_seed;
@@ -47,13 +47,13 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
     let command = format!(
         "explore walk{layer}{} --steps {} --seed {seed}",
-        args.bounds.words(),
+        args.bounds.to_arguments(),
         args.steps
     );
     status!("{} {command}\n{settings}", program());
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let mut exploration = Exploration::new(args.bounds.defect);
     let (traces, steps) = exploration.walk(settings, seed, args.steps, args.time_limit, &interrupted)?;
     status!("{traces} traces, {steps} steps");
-    finish(&exploration, &args.report, &command)
+    report_exploration(&exploration, &args.report, &command)
 }

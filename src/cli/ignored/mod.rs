@@ -39,7 +39,7 @@ fn rules(command: &str) -> &'static [CommandRule] {
 
 const DOCTOR: &[CommandRule] = &[IgnoreRule {
     settings: "op-timeout",
-    when: |flags| !flags.has("file") && !flags.has("system"),
+    when: |flags| !flags.has_flag("file") && !flags.has_flag("system"),
     reason: "it applies to the client of a system file, and you named none",
 }];
 
@@ -52,7 +52,7 @@ const RUN: &[CommandRule] = &[IgnoreRule {
 const SEARCH: &[CommandRule] = &[
     IgnoreRule {
         settings: "json open",
-        when: |flags| flags.has("list"),
+        when: |flags| flags.has_flag("list"),
         reason: "--list prints only text",
     },
     IgnoreRule {
@@ -69,24 +69,24 @@ const SEARCH: &[CommandRule] = &[
 
 const CAMPAIGN: &[CommandRule] = &[IgnoreRule {
     settings: "json open",
-    when: |flags| flags.has("list"),
+    when: |flags| flags.has_flag("list"),
     reason: "--list prints only text",
 }];
 
 const CHECK: &[CommandRule] = &[
     IgnoreRule {
         settings: "spec consistency check-time check-memory check-steps expect-fail fail-on open json",
-        when: |flags| flags.has("export"),
+        when: |flags| flags.has_flag("export"),
         reason: "--export converts the history without checking it",
     },
     IgnoreRule {
         settings: "consistency",
-        when: |flags| flags.has("follow") && flags.value("consistency") != "linearizable",
+        when: |flags| flags.has_flag("follow") && flags.value("consistency") != "linearizable",
         reason: "--follow always checks linearizability; remove it to check another model",
     },
     IgnoreRule {
         settings: "check-time check-memory check-steps open",
-        when: |flags| flags.has("follow"),
+        when: |flags| flags.has_flag("follow"),
         reason: "--follow runs until the history ends",
     },
 ];
@@ -99,7 +99,7 @@ const MAELSTROM_TEST: &[CommandRule] = &[
     },
     IgnoreRule {
         settings: "nemesis-interval",
-        when: |flags| !flags.has("nemesis"),
+        when: |flags| !flags.has_flag("nemesis"),
         reason: "the test injects no faults; add --nemesis",
     },
     IgnoreRule {
@@ -151,14 +151,16 @@ const SIMULATE: &[CommandRule] = &[IgnoreRule {
     settings: "time-limit nodes workload keys value-bytes concurrency rate nemesis nemesis-interval \
             heartbeat-interval election-timeout",
     when: |flags| {
-        flags.has("old-copies") || flags.has("slow-links") || TimingDefect::named(flags.value("defect")).is_some()
+        flags.has_flag("old-copies")
+            || flags.has_flag("slow-links")
+            || TimingDefect::named(flags.value("defect")).is_some()
     },
     reason: "--old-copies and --slow-links have their own cluster, workload and faults",
 }];
 
 const EXPLORE_VALIDATE: &[CommandRule] = &[IgnoreRule {
     settings: "threads",
-    when: |flags| !flags.has("seeds"),
+    when: |flags| !flags.has_flag("seeds"),
     reason: "only the simulations of --seeds run in parallel",
 }];
 
@@ -170,7 +172,7 @@ const NODE: &[CommandRule] = &[
     },
     IgnoreRule {
         settings: "logger",
-        when: |flags| flags.has("log-format"),
+        when: |flags| flags.has_flag("log-format"),
         reason: "--log-format replaces it",
     },
     IgnoreRule {
@@ -187,7 +189,7 @@ const NODE: &[CommandRule] = &[
 
 const QUORUM: &[CommandRule] = &[IgnoreRule {
     settings: "silence",
-    when: |flags| flags.has("recall"),
+    when: |flags| flags.has_flag("recall"),
     reason: "--recall does not try writes on a minority",
 }];
 
@@ -218,7 +220,7 @@ pub(super) fn warn(settings: &[IgnoredSetting]) {
 }
 
 /// Returns the flags of a parsed command line that have no effect.
-pub(super) fn find(mut command: &Command, mut matches: &ArgMatches) -> Vec<IgnoredSetting> {
+pub(super) fn find_ignored_flags(mut command: &Command, mut matches: &ArgMatches) -> Vec<IgnoredSetting> {
     let mut path = Vec::new();
     while let Some((name, inner)) = matches.subcommand()
         && let Some(subcommand) = command.find_subcommand(name)
@@ -263,7 +265,7 @@ impl ParsedFlags {
         flags
     }
 
-    fn has(&self, flag: &str) -> bool {
+    fn has_flag(&self, flag: &str) -> bool {
         self.given.contains(flag)
     }
 
@@ -292,5 +294,5 @@ fn waits_for_recovery(flags: &ParsedFlags) -> bool {
 }
 
 fn injects_faults(flags: &ParsedFlags) -> bool {
-    flags.has("nemesis") && flags.value("nemesis") != "none"
+    flags.has_flag("nemesis") && flags.value("nemesis") != "none"
 }

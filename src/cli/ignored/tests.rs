@@ -132,7 +132,7 @@ fn flags_of(command: &Command) -> BTreeSet<&str> {
 }
 
 #[test]
-fn every_flag_has_a_rule_or_is_always_applied() {
+fn every_flag_has_ignore_rule_or_always_applies() {
     let run = RunConfig::augment_args(Command::new("run"));
     for (name, command) in commands(&help::command(), "") {
         let applied = ALWAYS_APPLIED.iter().filter(|(other, _)| *other == name);
@@ -160,7 +160,7 @@ fn each_rule_warns_only_where_the_flag_is_ignored() {
     let mut warnings = |line: &str| {
         let words = std::iter::once("tribunal").chain(line.split(' '));
         let matches = command.try_get_matches_from_mut(words).expect(line);
-        find(&command, &matches).iter().join("\n")
+        find_ignored_flags(&command, &matches).iter().join("\n")
     };
 
     let mut seen = String::new();

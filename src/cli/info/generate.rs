@@ -7,7 +7,7 @@ use clap_mangen::roff::{Roff, bold, roman};
 
 use super::help;
 use crate::cli::console::output;
-use crate::cli::exit::Exit;
+use crate::cli::exit::CommandResult;
 
 /// Flags of `tribunal completions`.
 #[derive(Clone, Debug, Args)]
@@ -32,17 +32,17 @@ enum FileKind {
 }
 
 /// Runs `tribunal schema`.
-pub fn schema(args: &SchemaArgs) -> Exit {
+pub fn print_schema(args: &SchemaArgs) -> CommandResult {
     let schema = match args.file {
         FileKind::System => tribunal_runner::schema::system(),
         FileKind::Campaign => tribunal_runner::schema::campaign(),
     };
-    output::raw(&format!("{schema:#}\n"));
+    output::print_raw(&format!("{schema:#}\n"));
     Ok(0)
 }
 
 /// Runs `tribunal completions`.
-pub fn completions(args: &CompletionsArgs) -> Exit {
+pub fn print_completions(args: &CompletionsArgs) -> CommandResult {
     // The generators would also offer the internal commands, whose names break the script for Bash.
     let all = help::command();
     let mut command = Command::new("tribunal")
@@ -51,12 +51,12 @@ pub fn completions(args: &CompletionsArgs) -> Exit {
         .subcommands(help::subcommands(&all).cloned());
     let mut script = Vec::new();
     clap_complete::generate(args.shell, &mut command, "tribunal", &mut script);
-    output::raw(&String::from_utf8(script)?);
+    output::print_raw(&String::from_utf8(script)?);
     Ok(0)
 }
 
 /// Runs `tribunal man`, which prints a single page for all commands.
-pub fn man() -> Exit {
+pub fn print_man_page() -> CommandResult {
     let mut root = help::command();
     root.build();
     let mut page = Vec::new();
@@ -67,16 +67,16 @@ pub fn man() -> Exit {
     man.render_description_section(&mut page)?;
     man.render_options_section(&mut page)?;
     let mut page = String::from_utf8(page)?;
-    for (heading, commands) in help::groups(&root) {
+    for (heading, commands) in help::command_groups(&root) {
         page += &Roff::new().control("SH", [heading.to_uppercase().as_str()]).render();
         let mut found = Vec::new();
         for command in commands {
-            help::walk(command, command.get_name(), &mut |path, command| {
+            help::for_each_command(command, command.get_name(), &mut |path, command| {
                 found.push((path.to_owned(), command))
             });
         }
         for (path, command) in found {
-            page += &section(&path, command)?;
+            page += &man_page_section(&path, command)?;
         }
     }
     let mut roff = Roff::new();
@@ -90,12 +90,12 @@ pub fn man() -> Exit {
     for (name, meaning) in help::ENVIRONMENT {
         roff.control("TP", []).text([bold(name)]).text([roman(meaning)]);
     }
-    output::raw(&(page + &roff.render()));
+    output::print_raw(&(page + &roff.render()));
     Ok(0)
 }
 
 /// Returns the part of the manual page about one command.
-fn section(path: &str, command: &Command) -> anyhow::Result<String> {
+fn man_page_section(path: &str, command: &Command) -> anyhow::Result<String> {
     let about = command.get_long_about().or(command.get_about()).unwrap_or_default();
     let mut roff = Roff::new();
     roff.control("SS", [format!("tribunal {path}").as_str()]);

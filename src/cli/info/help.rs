@@ -294,7 +294,7 @@ pub fn command() -> Command {
     let header = STYLES.get_header();
     let literal = STYLES.get_literal();
     let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
-    for (heading, commands) in groups(&command) {
+    for (heading, commands) in command_groups(&command) {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
         for command in commands {
             let about = command.get_about().unwrap_or_default();
@@ -316,7 +316,7 @@ pub fn command() -> Command {
 }
 
 /// Returns the visible commands under their headings.
-pub fn groups(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
+pub fn command_groups(root: &Command) -> Vec<(&'static str, Vec<&Command>)> {
     let find = |names: &[&str]| names.iter().filter_map(|name| root.find_subcommand(name)).collect();
     let is_grouped = |name| GROUPS.iter().any(|(_, names)| names.contains(&name));
     let others = subcommands(root).filter(|command| !is_grouped(command.get_name()));
@@ -347,17 +347,17 @@ pub fn usage(command: &Command) -> String {
 }
 
 /// Calls `visit` for a command and all commands below it, with their names, such as `explore check`.
-pub fn walk<'a>(command: &'a Command, path: &str, visit: &mut dyn FnMut(&str, &'a Command)) {
+pub fn for_each_command<'a>(command: &'a Command, path: &str, visit: &mut dyn FnMut(&str, &'a Command)) {
     visit(path, command);
     for subcommand in subcommands(command) {
-        walk(subcommand, &format!("{path} {}", subcommand.get_name()), visit);
+        for_each_command(subcommand, &format!("{path} {}", subcommand.get_name()), visit);
     }
 }
 
 /// Returns the examples of a command as lines of a shell script.
 pub fn examples(path: &str) -> Option<String> {
     let (_, examples) = EXAMPLES.iter().find(|(command, _)| *command == path)?;
-    Some(script(examples, ""))
+    Some(format_examples(examples, ""))
 }
 
 /// Returns the arguments of a command's first example.
@@ -366,7 +366,7 @@ pub fn first_example(path: &str) -> Option<&'static str> {
     examples.first().map(|(_, line)| *line)
 }
 
-fn script(examples: &[(&str, &str)], indent: &str) -> String {
+fn format_examples(examples: &[(&str, &str)], indent: &str) -> String {
     let example = |(about, line): &(&str, &str)| format!("{indent}# {about}\n{indent}tribunal {line}");
     examples.iter().map(example).collect::<Vec<_>>().join("\n\n")
 }
@@ -374,7 +374,10 @@ fn script(examples: &[(&str, &str)], indent: &str) -> String {
 fn with_examples(command: Command, path: &[&str], examples: &[(&str, &str)]) -> Command {
     let header = STYLES.get_header();
     match path {
-        [] => command.after_help(format!("{header}Examples:{header:#}\n{}", script(examples, "  "))),
+        [] => command.after_help(format!(
+            "{header}Examples:{header:#}\n{}",
+            format_examples(examples, "  ")
+        )),
         [name, rest @ ..] => command.mut_subcommand(name, |command| with_examples(command, rest, examples)),
     }
 }
@@ -400,7 +403,7 @@ mod tests {
     fn every_help_fits_80_columns() {
         let mut root = command().term_width(PLAIN_WIDTH);
         root.build();
-        walk(&root, "tribunal", &mut |path, command| {
+        for_each_command(&root, "tribunal", &mut |path, command| {
             let mut command = command.clone();
             let help = format!("{}{}", command.render_help(), command.render_long_help());
             for line in help.lines().filter(|line| !line.starts_with("Usage:")) {

@@ -79,12 +79,12 @@ fn row(name: &str, summary: &str) -> Row {
     }
 }
 
-fn old_name(old: &str, new: &str) -> Row {
+fn renamed_row(old: &str, new: &str) -> Row {
     row(old, &format!("now {new}")).in_group(OLD_NAMES)
 }
 
 /// Returns the bundled store, etcd, and the versions of etcd that are installed.
-fn systems() -> Vec<Row> {
+fn system_rows() -> Vec<Row> {
     let mut rows = vec![
         row("builtin", "the bundled store"),
         row(
@@ -118,11 +118,11 @@ fn run_rows(runs_dir: &Path) -> Vec<Row> {
 }
 
 /// Returns the faults of a world, or of all worlds.
-fn faults(world: Option<&str>) -> Vec<Row> {
+fn fault_rows(world: Option<&str>) -> Vec<Row> {
     let is_listed = |worlds: &[&str]| world.is_none_or(|world| worlds.contains(&world));
     let kinds = tribunal_nemesis::catalogue().into_iter();
     let kinds = kinds.filter(|entry| is_listed(entry.worlds)).map(|entry| {
-        let summary = format!("{}{}", entry.does, availability(entry.kind));
+        let summary = format!("{}{}", entry.does, availability_note(entry.kind));
         row(entry.kind.name(), &summary).in_group(entry.kind.listed_group())
     });
     let registry = Registry::default();
@@ -132,12 +132,12 @@ fn faults(world: Option<&str>) -> Vec<Row> {
     let sequences = Script::ALL.map(|script| row(script.name(), script.does()).in_group("sequence"));
     let renamed = FaultKind::ALL.into_iter();
     let renamed = renamed.filter(|kind| world.is_none() && kind.name() != kind.stored_name());
-    let renamed = renamed.map(|kind| old_name(kind.stored_name(), kind.name()));
+    let renamed = renamed.map(|kind| renamed_row(kind.stored_name(), kind.name()));
     kinds.chain(custom).chain(sequences).chain(renamed).collect()
 }
 
 /// Returns a note for a fault that not every run can have, with a space before it.
-pub fn availability(kind: FaultKind) -> &'static str {
+pub fn availability_note(kind: FaultKind) -> &'static str {
     match kind.declaration().worlds {
         _ if PRIVATE_FAULTS.contains(&kind) && kind.group() == "link" => " (simulation or private network)",
         ["simulation"] => " (simulation only)",
@@ -147,7 +147,7 @@ pub fn availability(kind: FaultKind) -> &'static str {
 }
 
 /// Returns the defects that show in a world, or in any world.
-fn defects(world: Option<&str>) -> Vec<Row> {
+fn defect_rows(world: Option<&str>) -> Vec<Row> {
     let defects = Defect::ALL.into_iter();
     let defects = defects.filter(|defect| world.is_none_or(|world| defect.worlds().contains(&world)));
     let rows = defects.clone().map(|defect| {
@@ -157,7 +157,7 @@ fn defects(world: Option<&str>) -> Vec<Row> {
         };
         row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
     });
-    let renamed = defects.filter_map(|defect| Some(old_name(defect.old_name()?, defect.name())));
+    let renamed = defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name())));
     let timing = TimingDefect::ALL.map(|defect| row(defect.name(), defect.summary()).in_group("register"));
     rows.chain(timing).chain(renamed.filter(|_| world.is_none())).collect()
 }
@@ -168,14 +168,14 @@ pub fn run(args: ListArgs) -> u8 {
         WorldName::Simulation => "simulation",
         _ => "process",
     });
-    print(&match args.what {
+    print_rows(&match args.what {
         ListTopic::Workloads => Registry::default()
             .workloads()
             .iter()
             .map(|known| row(known.name(), known.about()))
             .collect(),
-        ListTopic::Faults => faults(world),
-        ListTopic::Defects => defects(world),
+        ListTopic::Faults => fault_rows(world),
+        ListTopic::Defects => defect_rows(world),
         ListTopic::Points => tribunal_store::points::ALL
             .iter()
             .map(|point| {
@@ -191,19 +191,19 @@ pub fn run(args: ListArgs) -> u8 {
             .map(|model| row(model.name(), model.summary()))
             .chain([row(convergence::EVENTUAL, convergence::SUMMARY)])
             .collect(),
-        ListTopic::Systems => systems(),
+        ListTopic::Systems => system_rows(),
         ListTopic::Runs => run_rows(&args.runs_dir),
     });
     0
 }
 
-fn print(rows: &[Row]) {
+fn print_rows(rows: &[Row]) {
     let width = rows.iter().map(|row| row.name.len()).max().unwrap_or(0);
     let has_headings = Term::stdout().is_term();
     for (index, group) in rows.iter().map(|row| row.group).unique().enumerate() {
         if let Some(group) = group.filter(|_| has_headings) {
             let gap = if index > 0 { "\n" } else { "" };
-            output::raw(&format!("{gap}{}\n", style(format!("{group}:")).green().bold()));
+            output::print_raw(&format!("{gap}{}\n", style(format!("{group}:")).green().bold()));
         }
         for Row { name, summary, .. } in rows.iter().filter(|row| row.group == group) {
             match group {

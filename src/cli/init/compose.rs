@@ -18,8 +18,8 @@ use tribunal_world_process::compose::ResolvedProject;
 use tribunal_world_process::helper;
 use tribunal_world_process::system::shipped::Shipped;
 
-use self::client::Client;
-use self::roles::{Choices, Role};
+use self::client::ClientConfig;
+use self::roles::{NodeRole, UserChoices};
 use self::service::Service;
 
 /// The flags that overrule what `init` finds in a Compose file.
@@ -36,7 +36,7 @@ pub(super) struct ComposeArgs {
 
 /// Writes the system file and a client into `directory`, by default that of the Compose file, and prints what it chose.
 /// Returns their paths, the system file first.
-pub(super) fn write(
+pub(super) fn write_system_files(
     compose: &Path,
     directory: Option<&Path>,
     client: Option<Shipped>,
@@ -53,7 +53,7 @@ pub(super) fn write(
         .to_str()
         .context("the path of the Compose file is not valid UTF-8")?;
     if let Some(reason) = &project.unresolved {
-        say(&format!(
+        print_sanitized(&format!(
             "warning: variables and `extends` are not resolved, because {reason}"
         ));
     }
@@ -62,21 +62,21 @@ pub(super) fn write(
         .iter()
         .map(|(name, settings)| Service::read(name, settings, beside));
     let all = all.collect_vec();
-    let choices = Choices {
+    let choices = UserChoices {
         services: &args.services,
         port: args.port,
     };
-    let roles = roles::choose(&all, &choices, &|image| project.exposed_ports(image))?;
+    let roles = roles::choose_roles(&all, &choices, &|image| project.exposed_ports(image))?;
     let client = match api {
-        Some(api) => Client {
+        Some(api) => ClientConfig {
             text: api.client_table().to_owned(),
             files: Vec::new(),
             notes: vec!["client: an example; adapt the requests in [client] to your store".to_owned()],
         },
-        None => Client::choose(&roles[0].group, &all, client)?,
+        None => ClientConfig::choose(&roles[0].group, &all, client)?,
     };
-    let mut text = system_file(reference, &roles, &client);
-    let schema = super::schema_for(&mut text);
+    let mut text = generate_system_file(reference, &roles, &client);
+    let schema = super::attach_schema(&mut text);
     let files = [
         vec![("store.toml", text)],
         client.files,
@@ -92,29 +92,29 @@ pub(super) fn write(
     for (path, (_, text)) in paths.iter().zip(files) {
         fs::write(path, text).with_context(|| format!("cannot write {}", path.display()))?;
     }
-    explain(&roles, &all, &choices)
+    explain_choices(&roles, &all, &choices)
         .iter()
         .chain(&client.notes)
-        .for_each(|line| say(line));
+        .for_each(|line| print_sanitized(line));
     Ok(paths)
 }
 
 /// Prints a line that may contain text from the Compose file.
-fn say(line: &str) {
+fn print_sanitized(line: &str) {
     say!("{}", line.replace(char::is_control, " "));
 }
 
 /// Returns sentences about the nodes and ports that were chosen, with the reasons.
-fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<String> {
+fn explain_choices(roles: &[NodeRole<'_>], all: &[Service], choices: &UserChoices<'_>) -> Vec<String> {
     let mut lines = Vec::new();
-    for (index, Role { group, ports }) in roles.iter().enumerate() {
+    for (index, NodeRole { group, ports }) in roles.iter().enumerate() {
         let reason = match group.product {
             Some(product) if index > 0 => format!("they run {}, and get faults but no clients", product.name),
             _ if !choices.services.is_empty() => "--services".to_owned(),
             Some(product) => format!("they run {}", product.name),
             None => "they have the same image".to_owned(),
         };
-        lines.push(format!("nodes: {} ({reason})", group.names(", ")));
+        lines.push(format!("nodes: {} ({reason})", group.join_service_names(", ")));
         let numbers = ports.iter().map(|(port, _)| port).dedup().join(", ");
         let sources = ports.iter().map(|(_, source)| source).unique().join(", ");
         lines.push(format!("port: {numbers} ({sources})"));
@@ -126,7 +126,7 @@ fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<St
     if main
         .services
         .iter()
-        .any(|service| service.mentions(&["--shardsvr", "--configsvr", "mongos"]))
+        .any(|service| service.mentions_any(&["--shardsvr", "--configsvr", "mongos"]))
     {
         lines.push("warning: the client tests one replica set, and does not support sharding or mongos".to_owned());
     }
@@ -149,8 +149,8 @@ fn explain(roles: &[Role<'_>], all: &[Service], choices: &Choices<'_>) -> Vec<St
     lines
 }
 
-fn system_file(reference: &str, roles: &[Role<'_>], client: &Client) -> String {
-    let names = |role: &Role<'_>| Value::from(role.group.services.iter().map(|it| it.name.as_str()).collect_vec());
+fn generate_system_file(reference: &str, roles: &[NodeRole<'_>], client: &ClientConfig) -> String {
+    let names = |role: &NodeRole<'_>| Value::from(role.group.services.iter().map(|it| it.name.as_str()).collect_vec());
     let ports = roles
         .iter()
         .flat_map(|role| role.group.services.iter().zip(&role.ports));

@@ -23,7 +23,7 @@ impl Api {
     }
 
     /// Returns the names and contents of the files, the system file first.
-    pub(super) fn files(self, name: &str) -> Vec<(String, String)> {
+    pub(super) fn template_files(self, name: &str) -> Vec<(String, String)> {
         let protocol = self.to_possible_value().expect("no variant is skipped");
         let nodes = include_str!("declared/store.toml")
             .replace("PROTOCOL", protocol.get_name())

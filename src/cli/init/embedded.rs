@@ -3,7 +3,7 @@
 use super::{Language, NAME};
 
 /// Returns the names and contents of the files, the system file first.
-pub(super) fn files(language: Language, name: &str) -> Vec<(String, String)> {
+pub(super) fn template_files(language: Language, name: &str) -> Vec<(String, String)> {
     let (build, command, sources): (_, _, &[_]) = match language {
         Language::Python => (
             "",

@@ -8,7 +8,7 @@ use clap::Args;
 use tribunal_runner::bench::{Benchmark, Comparison, Cost, Operation};
 use tribunal_world_process::System;
 
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::{nodes, positive_duration};
 
@@ -47,19 +47,19 @@ pub struct BenchArgs {
 }
 
 /// Runs `tribunal bench`.
-pub fn run(args: BenchArgs) -> Exit {
-    let first = System::parse(&args.system, "real", &[]).map_err(usage)?;
+pub fn run(args: BenchArgs) -> CommandResult {
+    let first = System::parse(&args.system, "real", &[]).map_err(usage_error)?;
     let second = args.vs.map(|name| match name.contains('/') && !name.contains(':') {
         true => first.other_version(&name),
         false => System::parse(&name, "real", &[]),
     });
     let nodes = args.nodes.unwrap_or(first.default_size());
     let mut benchmark = Benchmark::new(vec![first]);
-    benchmark.systems.extend(second.transpose().map_err(usage)?);
+    benchmark.systems.extend(second.transpose().map_err(usage_error)?);
     for system in &benchmark.systems {
         let fits = system.require_etcd_api().and_then(|()| system.require_size(nodes));
         fits.with_context(|| format!("cannot measure {}", system.name()))
-            .map_err(usage)?;
+            .map_err(usage_error)?;
     }
 
     benchmark.nodes = nodes;
@@ -68,24 +68,24 @@ pub fn run(args: BenchArgs) -> Exit {
     benchmark.time = args.time;
     benchmark.rounds = args.rounds;
     benchmark.runs_dir = args.runs_dir;
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let mut is_first = true;
     benchmark.run(&interrupted, &mut |comparison| {
         if std::mem::take(&mut is_first) {
             let figures = ["ops/s", "p50 µs", "p99 µs", "server CPU µs/op"];
-            row(["operation", "outstanding", "system"], figures.map(str::to_owned));
+            print_row(["operation", "outstanding", "system"], figures.map(str::to_owned));
         }
-        print(&comparison);
+        print_comparison(&comparison);
     })?;
     Ok(0)
 }
 
-fn row([operation, outstanding, system]: [&str; 3], [rate, median, p99, cpu]: [String; 4]) {
+fn print_row([operation, outstanding, system]: [&str; 3], [rate, median, p99, cpu]: [String; 4]) {
     answer!("{operation:<17}  {outstanding:>11}  {system:<16}  {rate:>9}  {median:>9}  {p99:>9}  {cpu:>24}");
 }
 
 /// Prints a line with the medians of each system, and their ratio.
-fn print(comparison: &Comparison) {
+fn print_comparison(comparison: &Comparison) {
     let operation = comparison.operation.to_string();
     let outstanding = comparison.outstanding.to_string();
     let mut medians = Vec::new();
@@ -99,11 +99,11 @@ fn print(comparison: &Comparison) {
         let median = sorted.each_ref().map(|values| values[values.len() / 2]);
         let mut figures = median.map(|value| format!("{value:.0}"));
         figures[3] += &format!(" ({:.0} to {:.0})", sorted[3][0], sorted[3][costs.len() - 1]);
-        row([&operation, &outstanding, system], figures);
+        print_row([&operation, &outstanding, system], figures);
         medians.push(median);
     }
     if let [first, second] = medians[..] {
         let ratios = [0, 1, 2, 3].map(|column| format!("{:.2}×", first[column] / second[column]));
-        row(["", "", "first / second"], ratios);
+        print_row(["", "", "first / second"], ratios);
     }
 }

@@ -5,7 +5,7 @@ use tribunal_runner::Registry;
 use tribunal_runner::settings::CrashTestFlags;
 
 use crate::cli::console::results;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::{ignored, run};
 
 /// Flags of `tribunal crash-test`. They are the most useful ones of `tribunal run --crash-test`.
@@ -28,12 +28,12 @@ pub struct CrashTestArgs {
 }
 
 /// Runs `tribunal crash-test`.
-pub fn run(args: &CrashTestArgs) -> Exit {
+pub fn run(args: &CrashTestArgs) -> CommandResult {
     let settings = args.settings.with_jobs(args.jobs.map(usize::from));
-    let test = settings.test(&Registry::default()).map_err(usage)?;
+    let test = settings.test(&Registry::default()).map_err(usage_error)?;
     ignored::warn(&settings.ignored_by(&test));
-    let (report, dir) = run::announce_and_run(test, &args.verdict.policy(args.expect_fail), None)?;
+    let (report, dir) = run::announce_and_run(test, &args.verdict.exit_policy(args.expect_fail), None)?;
     args.verdict.open_if_requested(&dir.join("report.html"));
-    results::print(&report, &dir, args.json);
+    results::print_report(&report, &dir, args.json);
     Ok(report.verdict.exit_code)
 }

@@ -11,7 +11,7 @@ use tribunal_runner::program::program;
 use tribunal_runner::{Registry, RunConfig};
 
 use crate::cli::console::results;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::run::announce_and_run;
 
 /// Flags of `tribunal demo`.
@@ -29,9 +29,9 @@ pub struct DemoArgs {
 }
 
 /// Runs `tribunal demo`. Returns 0 if the bug was caught, and 1 if it was not.
-pub fn run(args: DemoArgs) -> Exit {
+pub fn run(args: DemoArgs) -> CommandResult {
     let [usual, slow] = demo::runs(&args.defect, &args.runs_dir);
-    let test = |config: &RunConfig| config.test(&Registry::default()).map_err(usage);
+    let test = |config: &RunConfig| config.test(&Registry::default()).map_err(usage_error);
     let runs_dir = match args.runs_dir.to_string_lossy().as_ref() {
         "runs" => String::new(),
         other => format!(" --runs-dir {}", shell_word(other)),
@@ -57,8 +57,8 @@ pub fn run(args: DemoArgs) -> Exit {
         _ => {}
     }
     if args.open {
-        results::open(&dir.join("report.html"));
+        results::open_in_browser(&dir.join("report.html"));
     }
-    results::print(&report, &dir, false);
+    results::print_report(&report, &dir, false);
     Ok(report.verdict.exit_code)
 }

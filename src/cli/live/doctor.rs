@@ -14,10 +14,10 @@ use tribunal_world_process::compose::{EngineKind, remove_leftovers};
 use tribunal_world_process::helper;
 use tribunal_world_process::system::Shipped;
 
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::ignored;
 use crate::cli::process::interrupt;
-use crate::cli::run::Terminal;
+use crate::cli::run::TerminalTestRunner;
 
 /// Flags of `tribunal doctor`.
 #[derive(Clone, Debug, Args)]
@@ -37,7 +37,7 @@ pub struct DoctorArgs {
 }
 
 /// Runs `tribunal doctor`.
-pub fn run(args: &DoctorArgs) -> Exit {
+pub fn run(args: &DoctorArgs) -> CommandResult {
     for &engine in EngineKind::ALL {
         let name = engine.program();
         match remove_leftovers(engine, &helper::path()) {
@@ -48,19 +48,21 @@ pub fn run(args: &DoctorArgs) -> Exit {
         }
     }
     let Some(path) = args.file.as_ref().or(args.system.as_ref()) else {
-        return host(&args.runs_dir);
+        return diagnose_host(&args.runs_dir);
     };
-    reject_system_name(path).map_err(usage)?;
-    let file = load_system(path).map_err(usage)?;
-    ignored::warn(&FileKeys::load(&file).map_err(usage)?.ignored());
+    reject_system_name(path).map_err(usage_error)?;
+    let file = load_system(path).map_err(usage_error)?;
+    ignored::warn(&FileKeys::load(&file).map_err(usage_error)?.ignored());
     let print = |status, text: &str| match status {
         Status::Ok => answer!("ok     {text}"),
         Status::Wrong => answer!("wrong  {text}"),
         Status::Unavailable => answer!("no     {text}"),
         _ => answer!("       {text}"),
     };
-    let interrupted = interrupt::flag()?;
-    let op_timeout = args.op_timeout.or(file.details().map_err(usage)?.timeouts.operation);
+    let interrupted = interrupt::install_flag()?;
+    let op_timeout = args
+        .op_timeout
+        .or(file.details().map_err(usage_error)?.timeouts.operation);
     let op_timeout = op_timeout.unwrap_or(tribunal_runner::RunConfig::DEFAULT_OP_TIMEOUT);
     let is_single = file.count() == Some(1);
     let Some(diagnosis) = check_system(file, op_timeout, &args.runs_dir, &interrupted, &print)? else {
@@ -106,14 +108,14 @@ fn reject_system_name(path: &Path) -> anyhow::Result<()> {
 }
 
 /// Prints a line for each kind of fault. Exits 0 if each fault that this machine allows took effect.
-fn host(runs_dir: &Path) -> Exit {
+fn diagnose_host(runs_dir: &Path) -> CommandResult {
     for step in check_network() {
         match step.error {
             None => answer!("ok     private network    {}", step.step),
             Some(error) => answer!("no     private network    {error}"),
         }
     }
-    let Some(diagnosis) = check_host(runs_dir, &mut Terminal)? else {
+    let Some(diagnosis) = check_host(runs_dir, &mut TerminalTestRunner)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };
     let mut broken = 0;

@@ -9,8 +9,8 @@ use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{example, journal};
 
 use crate::cli::console::{output, results};
-use crate::cli::exit::{Exit, Fatal, usage};
-use crate::cli::run::with_progress;
+use crate::cli::exit::{CommandResult, FatalError, usage_error};
+use crate::cli::run::run_with_progress;
 
 /// Flags of `tribunal maelstrom`.
 #[derive(Clone, Debug, Args)]
@@ -50,7 +50,7 @@ struct TestArgs {
 }
 
 /// Runs `tribunal maelstrom`.
-pub fn run(args: &MaelstromArgs) -> Exit {
+pub fn run(args: &MaelstromArgs) -> CommandResult {
     let args = match &args.verb {
         MaelstromCommand::Test(args) => args,
         MaelstromCommand::Node { workload, wrong } => {
@@ -59,20 +59,20 @@ pub fn run(args: &MaelstromArgs) -> Exit {
         }
     };
     let totals = in_turn(1..=args.test_count, StopRule::UnlessPassed, |&round, _| {
-        let test = args.settings.test(|line| say!("{line}")).map_err(usage)?;
+        let test = args.settings.test(|line| say!("{line}")).map_err(usage_error)?;
         if args.test_count > 1 {
             status!("test {round} of {}", args.test_count);
         }
         status!("seed {}", test.seed());
-        let (report, dir) = with_progress(test, &ExitPolicy::default(), None)?;
+        let (report, dir) = run_with_progress(test, &ExitPolicy::default(), None)?;
         if !args.json && !output::is_quiet() {
             answer!("messages: {}", dir.join(journal::DRAWING).display());
         }
         if args.open && (report.verdict.outcome != RunOutcome::Pass || round == args.test_count) {
-            results::open(&dir.join("report.html"));
+            results::open_in_browser(&dir.join("report.html"));
         }
-        results::print(&report, &dir, args.json);
-        Ok::<_, Fatal>(report.verdict.outcome)
+        results::print_report(&report, &dir, args.json);
+        Ok::<_, FatalError>(report.verdict.outcome)
     })?;
     Ok(exit_code(totals.outcome()))
 }

@@ -11,7 +11,7 @@ use tribunal_store::defect::Defect;
 use tribunal_world_process::System;
 
 use crate::cli::console::report_args::ReportArgs;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::{Seeds, positive_duration, sizes};
 
@@ -42,35 +42,35 @@ pub struct QuorumArgs {
 const NODES_MAX: u64 = 7;
 
 /// Runs `tribunal quorum`.
-pub fn run(args: &QuorumArgs) -> Exit {
+pub fn run(args: &QuorumArgs) -> CommandResult {
     for name in &args.defect {
-        name.parse::<Defect>().map_err(usage)?;
+        name.parse::<Defect>().map_err(usage_error)?;
     }
-    let system = System::parse(&args.system, "volatile", &args.defect).map_err(usage)?;
+    let system = System::parse(&args.system, "volatile", &args.defect).map_err(usage_error)?;
     let Seeds { first, last } = args.nodes;
     if first == 0 || last > NODES_MAX {
-        return Err(usage(anyhow!("--nodes must be from 1 to {NODES_MAX}")));
+        return Err(usage_error(anyhow!("--nodes must be from 1 to {NODES_MAX}")));
     }
     let name = system.name();
     let has_api = system.require_etcd_api();
     has_api
         .with_context(|| format!("cannot count the quorum of {name}"))
-        .map_err(usage)?;
+        .map_err(usage_error)?;
     for nodes in first..=last {
         let fits = system.require_size(nodes.try_into()?);
         fits.with_context(|| format!("{name} cannot have a cluster of {nodes}, so set --nodes"))
-            .map_err(usage)?;
+            .map_err(usage_error)?;
     }
     run_dir::writable(&args.report.runs_dir, "quorum")?;
     let mut quorum = Quorum::new(system, first.try_into()?..=last.try_into()?);
     quorum.silence = args.silence;
     quorum.recall = args.recall;
     quorum.runs_dir = args.report.runs_dir.clone();
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let report = quorum.run(&interrupted, &|result| status!("{}: {}", result.title, result.detail))?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let system = shell_word(&args.system);
     let recall = if args.recall { " --recall" } else { "" };
     let command = format!("quorum --nodes {first}..{last} --system {system}{planted}{recall}");
-    Ok(args.report.finish(report, &command)?)
+    Ok(args.report.write_and_print_report(report, &command)?)
 }

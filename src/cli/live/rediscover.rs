@@ -12,8 +12,8 @@ use tribunal_runner::outcome::{exit_code, of_counts};
 use tribunal_runner::rediscover::{Case, Search};
 use tribunal_runner::settings::CoverageFlags;
 
-use crate::cli::exit::{Exit, usage};
-use crate::cli::run::Terminal;
+use crate::cli::exit::{CommandResult, usage_error};
+use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
 
 /// Flags of `tribunal rediscover`.
@@ -65,7 +65,7 @@ enum Release {
 
 impl RediscoverArgs {
     /// Returns the bugs among `all` that were requested, as the flags change them.
-    fn choose(&self, all: &[Case]) -> anyhow::Result<Vec<Case>> {
+    fn select_cases(&self, all: &[Case]) -> anyhow::Result<Vec<Case>> {
         if let Some(unknown) = self
             .bugs
             .iter()
@@ -100,12 +100,12 @@ impl RediscoverArgs {
 }
 
 /// Runs `tribunal rediscover`. Exits 0 if each bug was found in the affected release only.
-pub fn run(args: &RediscoverArgs) -> Exit {
+pub fn run(args: &RediscoverArgs) -> CommandResult {
     let all = match &args.file {
-        Some(path) => Case::load(path).map_err(usage)?,
+        Some(path) => Case::load(path).map_err(usage_error)?,
         None => Case::built_in(),
     };
-    let cases = args.choose(&all).map_err(usage)?;
+    let cases = args.select_cases(&all).map_err(usage_error)?;
     if args.list {
         for case in &cases {
             let note = if case.is_on_request { " (on request)" } else { "" };
@@ -123,7 +123,7 @@ pub fn run(args: &RediscoverArgs) -> Exit {
     answer!("|---|---|---|---|---|");
     let mut surprises = 0;
     for case in &cases {
-        let Some(result) = search.check(case, &all, &mut Terminal)? else {
+        let Some(result) = search.check(case, &all, &mut TerminalTestRunner)? else {
             return Ok(exit_code(RunOutcome::Interrupted));
         };
         let found = match (&case.affected, result.found_after) {

@@ -6,7 +6,7 @@ use anyhow::Context as _;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, FromArgMatches as _};
 
-use super::{Mistake, Snippet, assert_caught, assert_manual_passes};
+use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes};
 use crate::cli::Cli;
 use crate::cli::check::mapping;
 use crate::cli::info::help;
@@ -20,15 +20,17 @@ const BEFORE_COMMAND: [&str; 9] = ["$", "-", "run:", "exec", "sudo", "time", "&&
 /// The ways to start Tribunal from a clone.
 const CARGO_COMMANDS: [&str; 2] = ["cargo run -- ", "cargo run --release -- "];
 
-fn check(snippets: &[Snippet]) -> Vec<Result<(), Mistake>> {
+fn check_command_lines(snippets: &[Snippet]) -> Vec<Result<(), ExampleError>> {
     let mut results = Vec::new();
     for snippet in snippets {
         for (line, text) in logical_lines(snippet) {
             for arguments in invocations(&text) {
-                results.push(parse(&arguments, snippet.language.is_none()).map_err(|error| Mistake {
-                    line,
-                    message: format!("tribunal {arguments}: {error:#}"),
-                }));
+                results.push(
+                    parse(&arguments, snippet.language.is_none()).map_err(|error| ExampleError {
+                        line,
+                        message: format!("tribunal {arguments}: {error:#}"),
+                    }),
+                );
             }
         }
     }
@@ -94,7 +96,7 @@ fn parse(arguments: &str, is_inline: bool) -> anyhow::Result<()> {
 
     if words.first().is_some_and(|command| command == "node") {
         let flags = words.split_off(1);
-        words.extend(node::translator().translate(&flags, &[].into())?.arguments);
+        words.extend(node::etcd_flag_translator().translate(&flags, &[].into())?.arguments);
     }
     for pair in words.windows(2) {
         if pair[0] == "--mapping" && pair[1].contains('=') {
@@ -127,11 +129,11 @@ fn is_incomplete(error: &clap::Error) -> bool {
 
 #[test]
 fn every_command_line_parses() {
-    assert_manual_passes(check, 200);
+    assert_manual_passes(check_command_lines, 200);
 }
 
 #[test]
-fn wrong_command_line_is_reported_with_its_line() {
+fn invalid_command_is_reported_with_line_number() {
     for (page, line, word) in [
         (
             "```sh\ntribunal run\ntribunal run --nodez 3 # five\n```",
@@ -164,6 +166,6 @@ fn wrong_command_line_is_reported_with_its_line() {
         ),
         ("| `tribunal init --lang cobol` |", 1, "'cobol'"),
     ] {
-        assert_caught(check, page, line, word);
+        assert_error_reported(check_command_lines, page, line, word);
     }
 }

@@ -10,7 +10,7 @@ use tribunal_runner::campaigns::cases::{cases, combinations};
 use tribunal_runner::campaigns::file::CampaignFile;
 use tribunal_runner::doctor::validate_system;
 
-use super::{Mistake, Snippet, assert_caught, assert_manual_passes, root};
+use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes, repository_root};
 use crate::cli::check::mapping;
 
 /// The nodes with which a fragment of a system file may be completed: its own, or those of each kind of host.
@@ -31,7 +31,7 @@ const FILES: [(&str, &str); 3] = [
     ("bin/server", ""),
 ];
 
-fn check(snippets: &[Snippet]) -> Vec<Result<(), Mistake>> {
+fn check_toml_examples(snippets: &[Snippet]) -> Vec<Result<(), ExampleError>> {
     let directory = tempfile::tempdir().expect("a directory");
     for (name, text) in FILES {
         let path = directory.path().join(name);
@@ -44,13 +44,13 @@ fn check(snippets: &[Snippet]) -> Vec<Result<(), Mistake>> {
     snippets
         .iter()
         .filter(|snippet| snippet.language.as_deref() == Some("toml"))
-        .map(|example| load(example, &path, &mut workloads))
+        .map(|example| load_example(example, &path, &mut workloads))
         .collect()
 }
 
 /// Loads one example at `path`. It may refer to the `workloads` of earlier examples on its page, and adds its own.
-fn load(example: &Snippet, path: &Path, workloads: &mut Table) -> Result<(), Mistake> {
-    let at_start = |error: anyhow::Error| Mistake {
+fn load_example(example: &Snippet, path: &Path, workloads: &mut Table) -> Result<(), ExampleError> {
+    let at_start = |error: anyhow::Error| ExampleError {
         line: example.line,
         message: format!("{error:#}"),
     };
@@ -73,7 +73,7 @@ fn load(example: &Snippet, path: &Path, workloads: &mut Table) -> Result<(), Mis
 }
 
 /// Loads a system file, or a fragment that is valid with one of the [`NODES`].
-fn load_system(example: &Snippet, table: &Table, path: &Path, workloads: &Table) -> Result<(), Mistake> {
+fn load_system(example: &Snippet, table: &Table, path: &Path, workloads: &Table) -> Result<(), ExampleError> {
     let mut mistakes = Vec::new();
     for nodes in NODES {
         let mut missing: Table = format!("{nodes}\n{CLIENT}").parse().expect("TOML");
@@ -97,7 +97,7 @@ fn load_system(example: &Snippet, table: &Table, path: &Path, workloads: &Table)
     // Prefer a mistake in the example's own lines to one that the completion caused.
     let best = mistakes.into_iter().min_by_key(|(offset, _)| offset.is_none());
     let (offset, message) = best.expect("an attempt");
-    Err(Mistake {
+    Err(ExampleError {
         line: example.line + offset.unwrap_or(0),
         message,
     })
@@ -119,7 +119,7 @@ fn check_dependencies(dependencies: &Table) -> anyhow::Result<()> {
         let path = path.and_then(|path| path.strip_prefix("../tribunal/"));
         let path = path.with_context(|| format!("{name} needs a path in ../tribunal"))?;
 
-        let manifest: Table = fs::read_to_string(root().join(path).join("Cargo.toml"))?.parse()?;
+        let manifest: Table = fs::read_to_string(repository_root().join(path).join("Cargo.toml"))?.parse()?;
         ensure!(
             manifest["package"]["name"].as_str() == Some(name),
             "{path} is not {name}"
@@ -130,11 +130,11 @@ fn check_dependencies(dependencies: &Table) -> anyhow::Result<()> {
 
 #[test]
 fn every_toml_example_loads() {
-    assert_manual_passes(check, 30);
+    assert_manual_passes(check_toml_examples, 30);
 }
 
 #[test]
-fn wrong_toml_example_is_reported_with_its_line() {
+fn invalid_toml_example_is_reported_with_line_number() {
     for (example, line, word) in [
         ("[node]\ncommand = 'x'\ncuont = 3", 4, "cuont"),
         ("name = 'x'\nready = 'probe {clinet}'", 3, "clinet"),
@@ -153,6 +153,6 @@ fn wrong_toml_example_is_reported_with_its_line() {
         ),
         ("name = ", 2, "invalid TOML"),
     ] {
-        assert_caught(check, &format!("```toml\n{example}\n```"), line, word);
+        assert_error_reported(check_toml_examples, &format!("```toml\n{example}\n```"), line, word);
     }
 }

@@ -20,20 +20,20 @@ struct Snippet {
 }
 
 /// An example that a parser rejects.
-struct Mistake {
+struct ExampleError {
     line: usize,
     message: String,
 }
 
 /// Returns a result for each example of one kind in the snippets of a page.
-type Checker = fn(&[Snippet]) -> Vec<Result<(), Mistake>>;
+type SnippetChecker = fn(&[Snippet]) -> Vec<Result<(), ExampleError>>;
 
-fn root() -> &'static Path {
+fn repository_root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
 /// Returns the code of a Markdown page.
-fn snippets(page: &str) -> Vec<Snippet> {
+fn extract_snippets(page: &str) -> Vec<Snippet> {
     let is_fence = |line: &str| line.trim_start().starts_with("```");
     let mut snippets = Vec::new();
     let mut lines = (1..).zip(page.lines()).peekable();
@@ -68,7 +68,7 @@ fn snippets(page: &str) -> Vec<Snippet> {
 }
 
 /// Checks the files at or below `path`. Each error starts with `FILE:LINE`.
-fn check_path(path: &Path, checker: Checker) -> Vec<Result<(), String>> {
+fn check_path(path: &Path, checker: SnippetChecker) -> Vec<Result<(), String>> {
     if path.is_dir() {
         let entries = fs::read_dir(path).expect("a directory");
         return entries
@@ -78,7 +78,7 @@ fn check_path(path: &Path, checker: Checker) -> Vec<Result<(), String>> {
 
     let read = || fs::read_to_string(path).expect("a text file");
     let snippets = match path.extension().and_then(|extension| extension.to_str()) {
-        Some("md") => snippets(&read()),
+        Some("md") => extract_snippets(&read()),
         Some("yml" | "yaml") => vec![Snippet {
             line: 1,
             language: Some("yaml".to_owned()),
@@ -87,8 +87,8 @@ fn check_path(path: &Path, checker: Checker) -> Vec<Result<(), String>> {
         _ => return Vec::new(),
     };
 
-    let name = path.strip_prefix(root()).unwrap_or(path).display();
-    let locate = |Mistake { line, message }| format!("{name}:{line}: {message}");
+    let name = path.strip_prefix(repository_root()).unwrap_or(path).display();
+    let locate = |ExampleError { line, message }| format!("{name}:{line}: {message}");
     checker(&snippets)
         .into_iter()
         .map(|result| result.map_err(locate))
@@ -96,10 +96,10 @@ fn check_path(path: &Path, checker: Checker) -> Vec<Result<(), String>> {
 }
 
 /// Checks the whole manual. The minimum guards against a change that hides the examples from the checker.
-fn assert_manual_passes(checker: Checker, examples_min: usize) {
+fn assert_manual_passes(checker: SnippetChecker, examples_min: usize) {
     let results: Vec<_> = SOURCES
         .iter()
-        .flat_map(|source| check_path(&root().join(source), checker))
+        .flat_map(|source| check_path(&repository_root().join(source), checker))
         .collect();
     let count = results.len();
     let errors: Vec<String> = results.into_iter().filter_map(Result::err).collect();
@@ -114,7 +114,7 @@ fn assert_manual_passes(checker: Checker, examples_min: usize) {
 }
 
 /// Checks that a page has one mistake, in this line, and that the message has this word.
-fn assert_caught(checker: Checker, page: &str, line: usize, word: &str) {
+fn assert_error_reported(checker: SnippetChecker, page: &str, line: usize, word: &str) {
     let directory = tempfile::tempdir().expect("a directory");
     fs::write(directory.path().join("page.md"), page).expect("written");
     let results = check_path(directory.path(), checker);

@@ -8,12 +8,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 pub use tribunal_runner::block_on;
 
 /// Completes on Ctrl-C or a request to terminate.
-pub async fn interrupted() {
-    listen().await;
+pub async fn wait_for_interrupt() {
+    listen_for_interrupt().await;
 }
 
-/// Like [`interrupted`], but catches the signals from the call on, not from the first poll. Needs a runtime.
-fn listen() -> impl Future<Output = ()> + Send + 'static {
+/// Like [`wait_for_interrupt`], but catches the signals from the call on, not from the first poll. Needs a runtime.
+fn listen_for_interrupt() -> impl Future<Output = ()> + Send + 'static {
     let received = async |signal: std::io::Result<Signal>| match signal {
         Ok(mut signal) => signal.recv().await,
         Err(_) => std::future::pending().await,
@@ -26,14 +26,14 @@ fn listen() -> impl Future<Output = ()> + Send + 'static {
 }
 
 /// Returns a flag that is set by Ctrl-C or a request to terminate. The command has to check it regularly.
-pub fn flag() -> anyhow::Result<Arc<AtomicBool>> {
+pub fn install_flag() -> anyhow::Result<Arc<AtomicBool>> {
     let flag = Arc::new(AtomicBool::new(false));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot install the signal handlers")?;
     // Before this returns: the thread may begin late, and until then a signal would end the process.
     let interrupted = {
         let _entered = runtime.enter();
-        listen()
+        listen_for_interrupt()
     };
     std::thread::spawn({
         let flag = Arc::clone(&flag);

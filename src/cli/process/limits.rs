@@ -35,24 +35,24 @@ impl Limits {
 
     /// Returns the memory that is left.
     pub fn memory_left(&self) -> u64 {
-        self.memory_bytes.saturating_sub(resident())
+        self.memory_bytes.saturating_sub(resident_bytes())
     }
 
     /// Returns the time that was taken.
-    pub fn taken(&self) -> Duration {
+    pub fn elapsed(&self) -> Duration {
         self.begun.elapsed()
     }
 
     /// Returns the time that is left for a search, with a reserve to report its result.
     pub fn time_left(&self) -> Duration {
-        (self.time - self.time / 20).saturating_sub(self.taken())
+        (self.time - self.time / 20).saturating_sub(self.elapsed())
     }
 
     /// Exits with the code that `end` returns for a limit, as soon as one is reached. The memory is watched as long as
     /// the returned value is held, the time until the history is checked.
-    pub fn watch(self, end: impl FnOnce(Limit) -> u8 + Send + 'static) -> LimitWatchdog {
+    pub fn start_watchdog(self, end: impl FnOnce(ExceededLimit) -> u8 + Send + 'static) -> LimitWatchdog {
         let (judged, is_judged) = mpsc::channel();
-        let address_space = address_space();
+        let address_space = address_space_limit();
         std::thread::spawn(move || {
             let mut time_max = Some(self.time + (self.time / 20).max(LAST_WORDS));
             loop {
@@ -61,13 +61,13 @@ impl Limits {
                     Ok(()) => time_max = None,
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
-                let [size, resident] = memory();
+                let [size, resident] = virtual_and_resident_bytes();
                 // A growing collection is copied to a place twice as large.
                 let fits = address_space.is_none_or(|most| size.saturating_add(resident) < most || resident < most / 4);
                 let limit = if resident > self.memory_bytes || !fits {
-                    Limit::Memory
-                } else if time_max.is_some_and(|time| self.taken() >= time) {
-                    Limit::Time
+                    ExceededLimit::Memory
+                } else if time_max.is_some_and(|time| self.elapsed() >= time) {
+                    ExceededLimit::Time
                 } else {
                     continue;
                 };
@@ -80,7 +80,7 @@ impl Limits {
 
 /// The limit that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Limit {
+pub enum ExceededLimit {
     /// The memory.
     Memory,
     /// The time.
@@ -94,31 +94,31 @@ pub struct LimitWatchdog {
 
 impl LimitWatchdog {
     /// Lifts the time limit when the verdict is known, however long it takes to report it.
-    pub fn mark_checked(&self) {
+    pub fn lift_time_limit(&self) {
         // The watching thread ends only after this value.
         let _ = self.judged.send(());
     }
 }
 
 /// Returns the resident memory of the process, in bytes; 0 if the system does not say.
-fn resident() -> u64 {
-    memory()[1]
+fn resident_bytes() -> u64 {
+    virtual_and_resident_bytes()[1]
 }
 
 /// Returns the address space and the resident memory, in bytes.
-fn memory() -> [u64; 2] {
+fn virtual_and_resident_bytes() -> [u64; 2] {
     let text = fs::read_to_string("/proc/self/status").unwrap_or_default();
-    ["VmSize:", "VmRSS:"].map(|name| bytes_in(&text, name).unwrap_or(0))
+    ["VmSize:", "VmRSS:"].map(|name| parse_proc_field_bytes(&text, name).unwrap_or(0))
 }
 
 /// Returns the size in bytes that a file of `/proc` gives in the line with this name.
-pub fn bytes_in(text: &str, name: &str) -> Option<u64> {
+pub fn parse_proc_field_bytes(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     Some(line.split_whitespace().next()?.parse::<u64>().ok()? * 1024)
 }
 
 /// Returns the system's limit of the address space; none if there is no limit.
-fn address_space() -> Option<u64> {
+fn address_space_limit() -> Option<u64> {
     let limits = fs::read_to_string("/proc/self/limits").ok()?;
     let line = limits.lines().find_map(|line| line.strip_prefix("Max address space"))?;
     line.split_whitespace().next()?.parse().ok()
@@ -130,7 +130,7 @@ mod tests {
 
     #[test]
     fn reads_process_memory_usage() {
-        let [size, resident] = memory();
+        let [size, resident] = virtual_and_resident_bytes();
         assert!(size >= resident && resident > 1 << 18, "{size}, {resident}");
     }
 }

@@ -14,7 +14,7 @@ use super::reseed;
 use crate::cli::EXIT_HARNESS;
 use crate::cli::check::first_existing_file;
 use crate::cli::console::{output, terminal};
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::positive_duration;
 use tribunal_runner::outcome::ExitPolicy;
@@ -43,14 +43,14 @@ pub struct ReplayArgs {
 }
 
 /// Runs `tribunal replay`.
-pub fn run(args: ReplayArgs) -> Exit {
+pub fn run(args: ReplayArgs) -> CommandResult {
     let test = record::load_test(&args.dir).with_context(|| format!("cannot replay {}", args.dir.display()));
-    Ok(replay(&args, &test.map_err(usage)?)?)
+    Ok(replay(&args, &test.map_err(usage_error)?)?)
 }
 
 fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
     let policy = ExitPolicy::new(args.expect_fail);
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     if args.reseed {
         return reseed::run(test, args.budget, &interrupted, format_event);
     }
@@ -62,10 +62,10 @@ fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
         tribunal_history::output::write(path, &[&args.dir], trace).map_err(RunError::write(path))?;
     }
     if output::verbose_count() > 1 {
-        output::lines(tribunal_simulation::trace::lines(trace).map(|line| line.to_string()));
+        output::print_lines(tribunal_simulation::trace::lines(trace).map(|line| line.to_string()));
     }
     if output::verbose_count() > 0 {
-        output::lines(replayed.events.iter().map(format_event));
+        output::print_lines(replayed.events.iter().map(format_event));
     }
     let verdict = &replayed.report.verdict;
     let recorded = Report::load_within(&args.dir, "report.json");
@@ -74,16 +74,16 @@ fn replay(args: &ReplayArgs, test: &Test) -> anyhow::Result<u8> {
         status!("the replay was interrupted, so it is not compared with the recorded run");
     } else if recorded.is_ok_and(|recorded| was_interrupted(&recorded, &replayed.report)) {
         status!("the recorded run was interrupted; this replay ran it to its end");
-    } else if !compare(&args.dir, &replayed)? {
+    } else if !compare_with_recorded_run(&args.dir, &replayed)? {
         let word = terminal::verdict(RunOutcome::HarnessError);
         let reason = "another build of Tribunal made the run, or its files were changed";
-        terminal::print_closing(&format!(
+        terminal::print_closing_lines(&format!(
             "result of the replay: {}\n{word}  the replay differs: {reason}",
             verdict.headline
         ));
         return Ok(EXIT_HARNESS);
     }
-    terminal::print_closing(&format!(
+    terminal::print_closing_lines(&format!(
         "{}  {}",
         tribunal_reports::verdict(&replayed.report),
         verdict.headline
@@ -104,7 +104,7 @@ fn was_interrupted(recorded: &Report, replayed: &Report) -> bool {
 }
 
 /// Prints and returns whether this run is identical to the recorded one.
-fn compare(dir: &Path, replayed: &InMemoryRun) -> anyhow::Result<bool> {
+fn compare_with_recorded_run(dir: &Path, replayed: &InMemoryRun) -> anyhow::Result<bool> {
     let again = encode_history(&replayed.events)?;
     let recorded = first_existing_file(dir, &["history.jsonl.gz", "history.jsonl"])?;
     let history = match recorded {
@@ -156,8 +156,12 @@ fn format_event(event: &Event) -> String {
             invoked.process, invoked.node, invoked.function, invoked.input
         ),
         Event::Ok(completion) => format!("client {} ok: {}", completion.process, completion.output),
-        Event::Fail(completion) => format!("client {} failed: {}", completion.process, cause(completion)),
-        Event::Info(completion) => format!("client {} indeterminate: {}", completion.process, cause(completion)),
+        Event::Fail(completion) => format!("client {} failed: {}", completion.process, error_text(completion)),
+        Event::Info(completion) => format!(
+            "client {} indeterminate: {}",
+            completion.process,
+            error_text(completion)
+        ),
         Event::Nemesis(nemesis) => {
             let action = format!("{:?}", nemesis.action).to_lowercase();
             format!("nemesis {action} {} {}", nemesis.fault, nemesis.detail)
@@ -172,6 +176,6 @@ fn format_event(event: &Event) -> String {
     format!("{:>12.6}  {}", event.time_ns() as f64 / 1e9, what.trim_end())
 }
 
-fn cause(completion: &tribunal_history::Completion) -> &str {
+fn error_text(completion: &tribunal_history::Completion) -> &str {
     completion.cause.as_ref().map_or("", |cause| cause.text.as_str())
 }

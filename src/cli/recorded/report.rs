@@ -8,7 +8,7 @@ use tribunal_history::{CampaignSummary, Record as _, Report};
 use tribunal_reports::{campaign, index};
 
 use crate::cli::console::{results, terminal};
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal report`.
 #[derive(Clone, Debug, Args)]
@@ -27,30 +27,30 @@ pub struct ReportArgs {
 }
 
 /// Runs `tribunal report`. The exit code does not depend on the verdict of the run.
-pub fn run(args: ReportArgs) -> Exit {
+pub fn run(args: ReportArgs) -> CommandResult {
     let page = match &args.dir {
-        Some(dir) => existing_or_regenerated(dir, args.open).map_err(usage)?,
+        Some(dir) => find_or_regenerate_page(dir, args.open).map_err(usage_error)?,
         None => {
-            let newest = results::newest(&args.runs_dir).map_err(usage)?;
+            let newest = results::newest_run(&args.runs_dir).map_err(usage_error)?;
             if args.all {
                 let page = index::update(&args.runs_dir).context("cannot write the list of runs")?;
                 answer!("{}", page.display());
                 page
             } else {
                 let dir = args.runs_dir.join(&newest.path);
-                print(&dir, newest.is_campaign).map_err(usage)?;
+                print_closing_lines(&dir, newest.is_campaign).map_err(usage_error)?;
                 dir.join(newest.page())
             }
         }
     };
     if args.open {
-        results::open(&page);
+        results::open_in_browser(&page);
     }
     Ok(0)
 }
 
 /// Returns the page in `dir`. It is regenerated, unless it is only to be opened, or is that of a search or a campaign.
-fn existing_or_regenerated(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
+fn find_or_regenerate_page(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
     let mut pages = ["report.html", "index.html"].into_iter().map(|name| dir.join(name));
     if let Some(page) = pages.find(|page| (open || page.ends_with("index.html")) && page.is_file()) {
         answer!("{}", page.display());
@@ -70,12 +70,12 @@ fn existing_or_regenerated(dir: &Path, open: bool) -> anyhow::Result<PathBuf> {
 }
 
 /// Prints the closing lines of a finished run or campaign again.
-fn print(dir: &Path, is_campaign: bool) -> anyhow::Result<()> {
+fn print_closing_lines(dir: &Path, is_campaign: bool) -> anyhow::Result<()> {
     if is_campaign {
         let summary = CampaignSummary::load_within(dir, campaign::SUMMARY_FILE)?;
-        terminal::print_closing(&campaign::last_lines(&summary, &dir.display().to_string()));
+        terminal::print_closing_lines(&campaign::last_lines(&summary, &dir.display().to_string()));
     } else {
-        results::print(&Report::load_within(dir, "report.json")?, dir, false);
+        results::print_report(&Report::load_within(dir, "report.json")?, dir, false);
     }
     Ok(())
 }

@@ -22,11 +22,11 @@ use tribunal_runner::settings::secrets::redact_argument;
 use tribunal_world_process::System;
 
 use crate::cli::console::{output, results};
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 
 /// The flags of `tribunal rerun` and `tribunal shrink` that choose a run.
 #[derive(Clone, Debug, Args)]
-pub struct RunChoice {
+pub struct RunSelectionArgs {
     /// Directory of a run, a search or a campaign [default: the newest]
     dir: Option<PathBuf>,
     /// Allow starting the programs that the run names, such as those of a system file
@@ -43,25 +43,25 @@ pub struct RunChoice {
     pub(in crate::cli) open: bool,
 }
 
-impl RunChoice {
+impl RunSelectionArgs {
     /// Returns the directory that holds the runs.
     pub fn runs_dir(&self) -> &Path {
         self.runs_dir.as_deref().unwrap_or(Path::new("runs"))
     }
 
     /// Returns the chosen run, or a run for each failure of the chosen search or campaign. There is at least one.
-    fn dirs(&self) -> anyhow::Result<Vec<PathBuf>> {
+    fn selected_run_dirs(&self) -> anyhow::Result<Vec<PathBuf>> {
         if let Some(dir) = &self.dir {
             return results::failing_runs(dir);
         }
-        let dir = self.runs_dir().join(results::newest(self.runs_dir())?.path);
+        let dir = self.runs_dir().join(results::newest_run(self.runs_dir())?.path);
         status!("using the newest run, {}", dir.display());
         results::failing_runs(&dir)
     }
 
-    /// Returns the first of [`RunChoice::dirs`], and names the others.
-    pub fn dir(&self) -> anyhow::Result<PathBuf> {
-        let mut dirs = self.dirs()?;
+    /// Returns the first of [`RunSelectionArgs::selected_run_dirs`], and names the others.
+    pub fn first_selected_run_dir(&self) -> anyhow::Result<PathBuf> {
+        let mut dirs = self.selected_run_dirs()?;
         let first = dirs.remove(0);
         if !dirs.is_empty() {
             status!("using the first of {} failures; the next ones are in:", dirs.len() + 1);
@@ -93,7 +93,7 @@ impl RunChoice {
 #[derive(Clone, Debug, Args)]
 pub struct RerunArgs {
     #[command(flatten)]
-    run: RunChoice,
+    run: RunSelectionArgs,
     /// Repeat the run this many times; only runs on real processes vary
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
     repeat: Option<u32>,
@@ -165,7 +165,7 @@ impl RerunCommand {
         if dir.join("run.json").exists() {
             let manifest = Manifest::load_within(dir, "run.json")?;
             if !manifest.config.contains_key("seed")
-                && let Some(words) = starting_at(&manifest.argv, &["maelstrom"])
+                && let Some(words) = arguments_from_subcommand(&manifest.argv, &["maelstrom"])
             {
                 let words = without_flags(words, &["--runs-dir", "--test-count"]);
                 return recipe(RunKind::Maelstrom, words, vec![format!("--bin={}", manifest.system)]);
@@ -189,12 +189,13 @@ impl RerunCommand {
             bail!("it is not a run directory; `{} list runs` shows yours", program());
         };
         let words = shlex::split(command).unwrap_or_default();
-        let words = starting_at(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
+        let words =
+            arguments_from_subcommand(&words, &RECORDED).with_context(|| format!("unknown command: {command}"))?;
         recipe(RunKind::Recorded, words.to_vec(), untrusted_flags(words))
     }
 
     /// Removes the recorded system if `--system` names another one.
-    fn replace_system(&mut self, choice: &RunChoice) -> anyhow::Result<()> {
+    fn replace_system(&mut self, choice: &RunSelectionArgs) -> anyhow::Result<()> {
         if choice.system.is_none() {
             return Ok(());
         }
@@ -220,7 +221,7 @@ impl RerunCommand {
     }
 
     /// Applies the flags of `tribunal rerun`. The new run goes into `runs_dir`, under `name` if that is known.
-    fn apply(&mut self, args: &RerunArgs, runs_dir: &Path, name: Option<&str>) -> anyhow::Result<()> {
+    fn apply_rerun_flags(&mut self, args: &RerunArgs, runs_dir: &Path, name: Option<&str>) -> anyhow::Result<()> {
         self.replace_system(&args.run)?;
         self.require_trust(args.run.trust || args.dry_run)?;
         let mut flags = Vec::from_iter(args.run.system.iter().map(|system| format!("--system={system}")));
@@ -241,7 +242,11 @@ impl RerunCommand {
             RunKind::Simulation if args.run.open => say!("warning: --open has no effect: a replay writes no report"),
             _ => flags.extend(args.run.open.then(|| "--open".to_owned())),
         }
-        flags.extend(output::flags().into_iter().chain(args.flags.iter().cloned()));
+        flags.extend(
+            output::flags_for_child_process()
+                .into_iter()
+                .chain(args.flags.iter().cloned()),
+        );
         let end = self
             .words
             .iter()
@@ -267,14 +272,14 @@ impl RerunCommand {
 }
 
 /// Runs `tribunal rerun`.
-pub fn run(args: &RerunArgs) -> Exit {
+pub fn run(args: &RerunArgs) -> CommandResult {
     if let Some(campaign) = &args.save {
-        return save(args, campaign).map_err(usage);
+        return save_regressions(args, campaign).map_err(usage_error);
     }
 
-    let dir = args.run.dir().map_err(usage)?;
-    let prepared = prepare(args, &dir).with_context(|| format!("cannot repeat {}", dir.display()));
-    let (words, working_directory) = prepared.map_err(usage)?;
+    let dir = args.run.first_selected_run_dir().map_err(usage_error)?;
+    let prepared = build_rerun_arguments(args, &dir).with_context(|| format!("cannot repeat {}", dir.display()));
+    let (words, working_directory) = prepared.map_err(usage_error)?;
     let shown = words.iter().map(|word| shell_word(&redact_argument(word))).join(" ");
     let mut line = format!("{} {shown}", program());
     let mut command = Command::new(std::env::current_exe().context("cannot find this program")?);
@@ -292,9 +297,9 @@ pub fn run(args: &RerunArgs) -> Exit {
 }
 
 /// Adds each of the chosen failures to a campaign file.
-fn save(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
+fn save_regressions(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
     let file = shell_word(&campaign.to_string_lossy());
-    for mut dir in args.run.dirs()? {
+    for mut dir in args.run.selected_run_dirs()? {
         // A fixed store writes other files, so the whole crash test is kept in place of one state.
         if dir.join(CRASH_STATE_FILE).exists() {
             dir.push("../..");
@@ -309,7 +314,10 @@ fn save(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
             continue;
         }
 
-        let measured = regression.measure(args.repeat.unwrap_or(MEASURING_RUNS), &mut crate::cli::run::Terminal);
+        let measured = regression.measure(
+            args.repeat.unwrap_or(MEASURING_RUNS),
+            &mut crate::cli::run::TerminalTestRunner,
+        );
         let Some(rate) = measured.with_context(context)? else {
             return Ok(exit_code(RunOutcome::Interrupted));
         };
@@ -332,7 +340,7 @@ fn save(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
 }
 
 /// Returns the arguments that repeat the run, and the directory to start in if it is not the current one.
-fn prepare(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
+fn build_rerun_arguments(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<PathBuf>)> {
     let mut absolute = dir.canonicalize()?;
     let finding = absolute.join(CRASH_STATE_FILE).exists().then(|| absolute.clone());
     if finding.is_some() {
@@ -363,35 +371,37 @@ fn prepare(args: &RerunArgs, dir: &Path) -> anyhow::Result<(Vec<String>, Option<
     };
     let mut recipe = RerunCommand::load(&absolute, &relative(&absolute), report.as_ref())?;
     // Another version of the system would write other files, so it gets the whole test.
-    let first_finding = || first_cluster_state(&absolute).filter(|_| args.run.system.is_none());
+    let first_finding = || first_cluster_crash_state(&absolute).filter(|_| args.run.system.is_none());
     if let Some(finding) = finding.or_else(first_finding) {
         let flag = format!("--crash-state={}", relative(&finding).display());
         recipe.words.push(flag.clone());
         recipe.untrusted.push(flag);
     }
     let name = own_runs_dir.and_then(|_| absolute.parent()?.file_name()?.to_str());
-    recipe.apply(args, &runs_dir, name)?;
+    recipe.apply_rerun_flags(args, &runs_dir, name)?;
     Ok((recipe.words, elsewhere.map(Path::to_owned)))
 }
 
 /// Returns the first finding of a cluster's crash test. Another tour might take minutes to reach such a state again.
-fn first_cluster_state(dir: &Path) -> Option<PathBuf> {
+fn first_cluster_crash_state(dir: &Path) -> Option<PathBuf> {
     let finding = dir.join("findings/1");
     (finding.join(CRASH_STATE_FILE).exists() && finding.join("n1").exists()).then_some(finding)
 }
 
 /// Returns the command that repeats the run in `dir`, for the closing lines.
-pub fn command(dir: &Path, report: &Report) -> String {
+pub fn repeat_command(dir: &Path, report: &Report) -> String {
     let command = format!("{} rerun {}", program(), shell_word(&dir.display().to_string()));
     match (RerunCommand::load(dir, dir, Some(report)), report.commands.first()) {
-        (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_state(dir).is_some() => command + " --trust",
+        (Ok(recipe), _) if !recipe.untrusted.is_empty() || first_cluster_crash_state(dir).is_some() => {
+            command + " --trust"
+        }
         (Err(_), Some(recorded)) => recorded.clone(),
         _ => command,
     }
 }
 
 /// Returns the words from the first of these commands on. What comes before is the program and its global flags.
-fn starting_at<'a>(words: &'a [String], commands: &[&str]) -> Option<&'a [String]> {
+fn arguments_from_subcommand<'a>(words: &'a [String], commands: &[&str]) -> Option<&'a [String]> {
     let start = words.iter().position(|word| commands.contains(&word.as_str()))?;
     Some(&words[start..])
 }
@@ -435,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn only_harmless_flags_need_no_trust() {
+    fn unsafe_recorded_flags_require_trust() {
         for (line, expected) in [
             ("check --spec register --initial -1 h.jsonl", ""),
             ("explore validate --seeds 1..3 --time-limit=5s", ""),
@@ -450,7 +460,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_of_the_tested_program_are_kept() {
+    fn flag_removal_keeps_arguments_after_double_dash() {
         let kept = without_flags(
             &words("test --runs-dir a --rate 5 --runs-dir=b -- --runs-dir c"),
             &["--runs-dir"],

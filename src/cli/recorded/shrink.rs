@@ -11,11 +11,11 @@ use tribunal_history::{Fault, Manifest, Record as _, Report, SimulatedPlan, Step
 
 use super::rerun;
 use crate::cli::console::{results, terminal};
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
-use crate::cli::run::Terminal;
-use crate::cli::say_if_slow;
+use crate::cli::run::TerminalTestRunner;
 use crate::cli::values::positive_duration;
+use crate::cli::warn_if_debug_build;
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy, exit_code};
 use tribunal_runner::shrink::{RunSize, TrialRun, chosen, failure_modes, processes, shrink};
 use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
@@ -26,7 +26,7 @@ use tribunal_runner::{Quiet, Test, record, run_dir, simulated};
 #[derive(Clone, Debug, Args)]
 pub struct ShrinkArgs {
     #[command(flatten)]
-    run: rerun::RunChoice,
+    run: rerun::RunSelectionArgs,
     /// Time limit [default: 60s for a simulated run, 15m for real processes]
     #[arg(long, value_parser = positive_duration, value_name = "TIME")]
     budget: Option<Duration>,
@@ -36,9 +36,9 @@ impl ShrinkArgs {
     fn print_closing_lines(&self, dir: &Path, repeat: &str, verdict: &str) {
         let page = dir.join("report.html");
         if self.run.open {
-            results::open(&page);
+            results::open_in_browser(&page);
         }
-        terminal::print_closing(&format!("report: {}\nrepeat: {repeat}\n{verdict}", page.display()));
+        terminal::print_closing_lines(&format!("report: {}\nrepeat: {repeat}\n{verdict}", page.display()));
     }
 }
 
@@ -51,9 +51,9 @@ const FOLDER: &str = "shrink";
 const NEEDS_NO_FAULTS: &str = "the failure occurs without any injected fault";
 
 /// Runs `tribunal shrink`. Returns 0 even if no run is smaller.
-pub fn run(args: ShrinkArgs) -> Exit {
-    let dir = args.run.dir().map_err(usage)?;
-    let rejected = |error: anyhow::Error| usage(error.context(format!("cannot shrink {}", dir.display())));
+pub fn run(args: ShrinkArgs) -> CommandResult {
+    let dir = args.run.first_selected_run_dir().map_err(usage_error)?;
+    let rejected = |error: anyhow::Error| usage_error(error.context(format!("cannot shrink {}", dir.display())));
     if !processes::is_process_run(&dir) {
         return Ok(shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?)?);
     }
@@ -61,11 +61,11 @@ pub fn run(args: ShrinkArgs) -> Exit {
         .config
         .contains_key("crash-test")
     {
-        let report = Report::load_within(&dir, "report.json").map_err(usage)?;
+        let report = Report::load_within(&dir, "report.json").map_err(usage_error)?;
         answer!("nothing to shrink: a crash test has already reduced each finding to its simplest state");
         args.print_closing_lines(
             &dir,
-            &rerun::command(&dir, &report),
+            &rerun::repeat_command(&dir, &report),
             &format!("{}  {}", tribunal_reports::verdict(&report), report.verdict.headline),
         );
         return Ok(0);
@@ -73,7 +73,7 @@ pub fn run(args: ShrinkArgs) -> Exit {
 
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let settings = args.run.settings(&dir).map_err(rejected)?;
-    let shrunk = processes::shrink_with(&dir, &settings, budget, &mut Terminal);
+    let shrunk = processes::shrink_with(&dir, &settings, budget, &mut TerminalTestRunner);
     let Some(shrunk) = shrunk.map_err(rejected)? else {
         return Ok(exit_code(RunOutcome::Interrupted));
     };
@@ -116,9 +116,9 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     if args.run.system.is_some() {
         say!("warning: --system has no effect: a simulation always runs the bundled store");
     }
-    say_if_slow("shrinking");
+    warn_if_debug_build("shrinking");
     let policy = ExitPolicy::default();
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     let deadline = Instant::now() + args.budget.unwrap_or(BUDGETS[0]);
     let tried = |run: InMemoryRun| TrialRun {
         report: run.report,
@@ -171,7 +171,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     results::update_index(args.run.runs_dir());
     args.print_closing_lines(
         &dir,
-        &rerun::command(&dir, &report),
+        &rerun::repeat_command(&dir, &report),
         &format!("FAIL  {}", report.verdict.headline),
     );
     Ok(0)

@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use clap::{Arg, Command};
 use itertools::Itertools as _;
 
-use super::{code, prose, sentence, table};
+use super::{format_code_list, help_to_markdown, markdown_table, to_sentence};
 use crate::cli::info::help;
 
 /// Number of commands from which a flag counts as common.
@@ -20,55 +20,59 @@ const HEADINGS_MIN: usize = 20;
 const REQUIRED: &str = "required";
 
 /// The names of a flag, its default and its meaning.
-type Row = [String; 3];
+type FlagRow = [String; 3];
 
 /// Where a flag is described: under the command with this path, or among the common flags.
-type Place<'a> = Option<&'a str>;
+type FlagLocation<'a> = Option<&'a str>;
 
-pub(super) fn page() -> String {
+pub(super) fn render_page() -> String {
     let mut root = help::command();
     root.build();
     let mut page = "\n".to_owned();
     let mut commands = Vec::new();
-    for (heading, group) in help::groups(&root) {
-        let mut links = group.iter().map(|command| link(command.get_name()));
+    for (heading, group) in help::command_groups(&root) {
+        let mut links = group.iter().map(|command| command_link(command.get_name()));
         page += &format!("- {heading}: {}\n", links.join(", "));
         for command in group {
-            help::walk(command, command.get_name(), &mut |path, command| {
+            help::for_each_command(command, command.get_name(), &mut |path, command| {
                 commands.push((path.to_owned(), command));
             });
         }
     }
-    let reference = Reference::new(&commands);
+    let reference = CommandReference::new(&commands);
     page += "\n## Global options\n";
-    page += &flags(root.get_arguments().filter(|arg| arg.is_global_set()).map(row));
+    page += &render_flag_list(root.get_arguments().filter(|arg| arg.is_global_set()).map(flag_row));
     page += "\nMany commands also share these flags:\n";
-    page += &flags(reference.rows_at(None).map(row));
+    page += &render_flag_list(reference.flags_documented_at(None).map(flag_row));
     let aliases = commands
         .iter()
-        .flat_map(|(_, command)| arguments(command))
+        .flat_map(|(_, command)| documented_arguments(command))
         .flat_map(|arg| {
             let aliases = arg.get_all_aliases().unwrap_or_default().into_iter();
             aliases.filter_map(|alias| Some(format!("`--{alias}` for `--{}`", arg.get_long()?)))
         });
     page += &format!("\nThese aliases also work: {}.\n", aliases.unique().join(", "));
     page += "\n## Environment variables\n";
-    let variables = help::ENVIRONMENT.map(|(names, meaning)| [code(names.split(", ")), meaning.to_owned()]);
-    page += &table(["Variable", "Effect"], variables);
-    page.extend(commands.iter().map(|(path, command)| reference.section(path, command)));
+    let variables = help::ENVIRONMENT.map(|(names, meaning)| [format_code_list(names.split(", ")), meaning.to_owned()]);
+    page += &markdown_table(["Variable", "Effect"], variables);
+    page.extend(
+        commands
+            .iter()
+            .map(|(path, command)| reference.render_section(path, command)),
+    );
     page
 }
 
-struct Reference<'a> {
+struct CommandReference<'a> {
     commands: &'a [(String, &'a Command)],
-    places: BTreeMap<Row, Place<'a>>,
+    places: BTreeMap<FlagRow, FlagLocation<'a>>,
 }
 
-impl<'a> Reference<'a> {
+impl<'a> CommandReference<'a> {
     fn new(commands: &'a [(String, &'a Command)]) -> Self {
-        let mut users: BTreeMap<Row, Vec<&str>> = BTreeMap::new();
+        let mut users: BTreeMap<FlagRow, Vec<&str>> = BTreeMap::new();
         for (path, command) in commands {
-            arguments(command).for_each(|arg| users.entry(row(arg)).or_default().push(path));
+            documented_arguments(command).for_each(|arg| users.entry(flag_row(arg)).or_default().push(path));
         }
         let places = users.into_iter().map(|(row, paths)| {
             let verbs: BTreeSet<_> = paths.iter().map(|path| path.split(' ').next()).collect();
@@ -78,33 +82,47 @@ impl<'a> Reference<'a> {
         Self { commands, places }
     }
 
-    fn place(&self, arg: &Arg) -> Place<'a> {
-        self.places[&row(arg)]
+    fn flag_location(&self, arg: &Arg) -> FlagLocation<'a> {
+        self.places[&flag_row(arg)]
     }
 
     /// Returns the flags that are described in a place.
-    fn rows_at(&self, place: Place<'_>) -> impl Iterator<Item = &'a Arg> {
-        let all = self.commands.iter().flat_map(|(_, command)| arguments(command));
-        all.filter(move |arg| self.place(arg) == place)
-            .unique_by(|arg| row(arg))
+    fn flags_documented_at(&self, place: FlagLocation<'_>) -> impl Iterator<Item = &'a Arg> {
+        let all = self
+            .commands
+            .iter()
+            .flat_map(|(_, command)| documented_arguments(command));
+        all.filter(move |arg| self.flag_location(arg) == place)
+            .unique_by(|arg| flag_row(arg))
     }
 
-    fn section(&self, path: &str, command: &Command) -> String {
+    fn render_section(&self, path: &str, command: &Command) -> String {
         let level = if path.contains(' ') { "###" } else { "##" };
         let mut text = format!("\n{level} tribunal {path}\n");
         let about = command.get_long_about().or(command.get_about()).unwrap_or_default();
         let about = about.to_string();
-        text += &format!("\n{}\n", about.split("\n\n").map(|one| sentence(&prose(one))).join(" "));
+        text += &format!(
+            "\n{}\n",
+            about
+                .split("\n\n")
+                .map(|one| to_sentence(&help_to_markdown(one)))
+                .join(" ")
+        );
         text.extend(help::first_example(path).map(|line| format!("\n```sh\ntribunal {line}\n```\n")));
-        let shared = arguments(command).map(|arg| self.place(arg)).unique().sorted();
+        let shared = documented_arguments(command)
+            .map(|arg| self.flag_location(arg))
+            .unique()
+            .sorted();
         let shared = shared.filter(|place| *place != Some(path));
-        let shared = shared.map(|place| self.shared_flags(command, place)).join("; ");
-        let own = || arguments(command).filter(|arg| self.place(arg) == Some(path));
+        let shared = shared
+            .map(|place| self.describe_shared_flags(command, place))
+            .join("; ");
+        let own = || documented_arguments(command).filter(|arg| self.flag_location(arg) == Some(path));
         let heading_of = |arg| Arg::get_help_heading(arg).filter(|_| own().count() >= HEADINGS_MIN);
         let headings = own().map(heading_of).unique();
         for heading in headings.sorted_by_key(Option::is_some) {
             text.extend(heading.map(|heading| format!("\n**{heading}**\n")));
-            text += &flags(own().filter(|arg| heading_of(arg) == heading).map(row));
+            text += &render_flag_list(own().filter(|arg| heading_of(arg) == heading).map(flag_row));
         }
         if !shared.is_empty() {
             text += &format!("\nAlso: {shared}.\n");
@@ -113,73 +131,89 @@ impl<'a> Reference<'a> {
     }
 
     /// Names the flags of a command that are described in another place, or the few of that place that it lacks.
-    fn shared_flags(&self, command: &Command, place: Place<'_>) -> String {
-        let taken = arguments(command)
-            .filter(|arg| self.place(arg) == place)
-            .map(name)
+    fn describe_shared_flags(&self, command: &Command, place: FlagLocation<'_>) -> String {
+        let taken = documented_arguments(command)
+            .filter(|arg| self.flag_location(arg) == place)
+            .map(argument_name)
             .collect_vec();
-        let Some(other) = place else { return code(taken) };
-        let lacks = |arg: &&Arg| arguments(command).all(|own| name(own) != name(arg));
-        let missing = self.rows_at(place).filter(lacks).map(name).collect_vec();
+        let Some(other) = place else {
+            return format_code_list(taken);
+        };
+        let lacks = |arg: &&Arg| documented_arguments(command).all(|own| argument_name(own) != argument_name(arg));
+        let missing = self
+            .flags_documented_at(place)
+            .filter(lacks)
+            .map(argument_name)
+            .collect_vec();
         match missing.len() {
-            count if taken.len() <= count + 5 => format!("{}'s {}", link(other), code(taken)),
-            0 => format!("the other flags of {}", link(other)),
-            _ => format!("the other flags of {}, except {}", link(other), code(missing)),
+            count if taken.len() <= count + 5 => format!("{}'s {}", command_link(other), format_code_list(taken)),
+            0 => format!("the other flags of {}", command_link(other)),
+            _ => format!(
+                "the other flags of {}, except {}",
+                command_link(other),
+                format_code_list(missing)
+            ),
         }
     }
 }
 
-fn arguments(command: &Command) -> impl Iterator<Item = &Arg> {
+fn documented_arguments(command: &Command) -> impl Iterator<Item = &Arg> {
     command.get_arguments().filter(|arg| help::is_documented(arg))
 }
 
-fn link(path: &str) -> String {
+fn command_link(path: &str) -> String {
     format!("[`{path}`](#tribunal-{})", path.replace(' ', "-"))
 }
 
 /// Returns a list of flags after a blank line, or nothing if there are none.
-fn flags(rows: impl Iterator<Item = Row>) -> String {
+fn render_flag_list(rows: impl Iterator<Item = FlagRow>) -> String {
     let items = rows.map(|[names, default, meaning]| match default.as_str() {
-        "" => format!("\n- {names}: {}", prose(&meaning)),
-        REQUIRED => format!("\n- {names} ({REQUIRED}): {}", prose(&meaning)),
-        _ => format!("\n- {names}: {} Default: {}.", prose(&meaning), prose(&default)),
+        "" => format!("\n- {names}: {}", help_to_markdown(&meaning)),
+        REQUIRED => format!("\n- {names} ({REQUIRED}): {}", help_to_markdown(&meaning)),
+        _ => format!(
+            "\n- {names}: {} Default: {}.",
+            help_to_markdown(&meaning),
+            help_to_markdown(&default)
+        ),
     });
     let items: String = items.collect();
     if items.is_empty() { items } else { items + "\n" }
 }
 
 /// Returns the long name of a flag, or the placeholder of a positional argument.
-fn name(arg: &Arg) -> String {
+fn argument_name(arg: &Arg) -> String {
     let placeholder = || arg.get_value_names().into_iter().flatten().join(" ");
     arg.get_long().map_or_else(placeholder, |long| format!("--{long}"))
 }
 
-fn row(arg: &Arg) -> Row {
+fn flag_row(arg: &Arg) -> FlagRow {
     let takes_value = arg.get_action().takes_values();
     let value = arg.get_value_names().and_then(<[_]>::first).filter(|_| takes_value);
     let long = match (arg.get_long(), value) {
         (Some(long), Some(value)) if arg.is_require_equals_set() => format!("--{long}[={value}]"),
         (Some(long), Some(value)) => format!("--{long} {value}"),
-        _ if arg.is_last_set() => format!("-- {}...", name(arg)),
-        (None, _) if arg.get_num_args().is_some_and(|count| count.max_values() > 1) => name(arg) + "...",
-        _ => name(arg),
+        _ if arg.is_last_set() => format!("-- {}...", argument_name(arg)),
+        (None, _) if arg.get_num_args().is_some_and(|count| count.max_values() > 1) => argument_name(arg) + "...",
+        _ => argument_name(arg),
     };
     let short = arg.get_short().map(|short| format!("-{short}"));
     let (mut meaning, default) = tribunal_runner::schema::describe_flag(arg);
     let mut values = arg.get_possible_values();
     values.retain(|value| takes_value && !value.is_hide_set() && !["true", "false"].contains(&value.get_name()));
     // The help of the flag may already name the values, or another command that has them.
-    let is_named = values.iter().all(|value| meaning.contains(&code([value.get_name()])));
+    let is_named = values
+        .iter()
+        .all(|value| meaning.contains(&format_code_list([value.get_name()])));
     if !is_named && !meaning.contains("`tribunal ") {
         let mut values = values.iter().map(|value| match value.get_help() {
             Some(help) => format!("`{}` ({help})", value.get_name()),
-            None => code([value.get_name()]),
+            None => format_code_list([value.get_name()]),
         });
         meaning += &format!(" One of: {}.", values.join(", "));
     }
     let default = default.or(arg.is_required_set().then(|| REQUIRED.to_owned()));
     [
-        code(short.into_iter().chain([long])),
+        format_code_list(short.into_iter().chain([long])),
         default.unwrap_or_default(),
         meaning,
     ]
@@ -191,12 +225,12 @@ mod tests {
 
     #[test]
     fn every_flag_is_described_and_the_page_stays_short() {
-        let page = page();
+        let page = render_page();
         let mut root = help::command();
         root.build();
-        help::walk(&root, "tribunal", &mut |path, command| {
-            for arg in arguments(command).filter(|arg| path != "tribunal" && arg.get_long().is_some()) {
-                let item = flags([row(arg)].into_iter());
+        help::for_each_command(&root, "tribunal", &mut |path, command| {
+            for arg in documented_arguments(command).filter(|arg| path != "tribunal" && arg.get_long().is_some()) {
+                let item = render_flag_list([flag_row(arg)].into_iter());
                 assert!(page.contains(item.trim()), "{path} {arg}");
             }
         });

@@ -7,10 +7,10 @@ use itertools::Itertools as _;
 use serde_json::Value;
 use tribunal_runner::RunConfig;
 
-use super::{code, prose, table};
+use super::{format_code_list, help_to_markdown, markdown_table};
 
 /// A TOML table with fixed keys.
-struct Section<'a> {
+struct TableSection<'a> {
     /// Its dotted path, such as `fault.NAME`.
     path: String,
     /// True if it is an element of a list.
@@ -19,7 +19,7 @@ struct Section<'a> {
     description: &'a str,
 }
 
-impl Section<'_> {
+impl TableSection<'_> {
     fn header(&self) -> String {
         match self.is_repeated {
             true => format!("[[{}]]", self.path),
@@ -33,7 +33,7 @@ impl Section<'_> {
 }
 
 /// Removes the keys of `[[runs]]` that are flags of `tribunal run`, which the reference of the commands describes.
-pub(super) fn without_flags(mut campaign: Value) -> Value {
+pub(super) fn without_run_flags(mut campaign: Value) -> Value {
     let command = RunConfig::augment_args(clap::Command::new("run"));
     let runs = &mut campaign["properties"]["runs"];
     let mut names = Vec::new();
@@ -46,19 +46,19 @@ pub(super) fn without_flags(mut campaign: Value) -> Value {
     }
     let about = runs["description"].as_str().unwrap_or_default();
     let flags = "These [flags of `tribunal run`](commands.md#tribunal-run) are also keys";
-    runs["description"] = format!("{about} {flags}: {}.", code(names)).into();
+    runs["description"] = format!("{about} {flags}: {}.", format_code_list(names)).into();
     campaign
 }
 
-pub(super) fn page(schema: &Value) -> String {
+pub(super) fn render_page(schema: &Value) -> String {
     let mut queue = VecDeque::new();
-    let mut page = "\n## Top-level keys\n".to_owned() + &keys("", schema, &mut queue);
-    let mut done: Vec<Section<'_>> = Vec::new();
+    let mut page = "\n## Top-level keys\n".to_owned() + &render_key_table("", schema, &mut queue);
+    let mut done: Vec<TableSection<'_>> = Vec::new();
     while let Some(section) = queue.pop_front() {
         page += &format!(
             "\n## `{}`\n\n{}\n",
             section.header(),
-            prose(split_default(section.description).0)
+            help_to_markdown(split_default(section.description).0)
         );
         let properties = &section.schema["properties"];
         match done.iter().find(|other| other.schema["properties"] == *properties) {
@@ -66,7 +66,7 @@ pub(super) fn page(schema: &Value) -> String {
             None => {
                 // Nested tables follow their parent.
                 let mut nested = VecDeque::new();
-                page += &keys(&format!("{}.", section.path), section.schema, &mut nested);
+                page += &render_key_table(&format!("{}.", section.path), section.schema, &mut nested);
                 nested.append(&mut queue);
                 queue = nested;
             }
@@ -77,8 +77,12 @@ pub(super) fn page(schema: &Value) -> String {
 }
 
 /// Returns the table of an object's keys, and adds the tables below it to `sections`.
-fn keys<'a>(prefix: &str, object: &'a Value, sections: &mut VecDeque<Section<'a>>) -> String {
-    let is_required = |key: &str| list(&object["required"]).iter().any(|required| required == key);
+fn render_key_table<'a>(prefix: &str, object: &'a Value, sections: &mut VecDeque<TableSection<'a>>) -> String {
+    let is_required = |key: &str| {
+        array_or_empty(&object["required"])
+            .iter()
+            .any(|required| required == key)
+    };
     let rows = object["properties"]
         .as_object()
         .into_iter()
@@ -86,7 +90,7 @@ fn keys<'a>(prefix: &str, object: &'a Value, sections: &mut VecDeque<Section<'a>
         .map(|(key, schema)| {
             let description = schema["description"].as_str().unwrap_or_default();
             let (meaning, default) = split_default(description);
-            let (kind, meaning) = match section(format!("{prefix}{key}"), schema, description) {
+            let (kind, meaning) = match section_for_key(format!("{prefix}{key}"), schema, description) {
                 Some(section) => {
                     let link = section.link();
                     sections.push_back(section);
@@ -95,16 +99,19 @@ fn keys<'a>(prefix: &str, object: &'a Value, sections: &mut VecDeque<Section<'a>
                         meaning.split_inclusive(". ").next().unwrap_or_default().to_owned(),
                     )
                 }
-                None => (kind(schema), meaning.to_owned() + &choices(schema)),
+                None => (
+                    describe_type(schema),
+                    meaning.to_owned() + &describe_allowed_values(schema),
+                ),
             };
             let default = if is_required(key) { "required" } else { default };
-            [code([key]), kind, default.to_owned(), meaning]
+            [format_code_list([key]), kind, default.to_owned(), meaning]
         });
-    table(["Key", "Type", "Default", "Meaning"], rows)
+    markdown_table(["Key", "Type", "Default", "Meaning"], rows)
 }
 
 /// Returns the section for a key whose value is a table, a list of tables, or named tables.
-fn section<'a>(path: String, schema: &'a Value, description: &'a str) -> Option<Section<'a>> {
+fn section_for_key<'a>(path: String, schema: &'a Value, description: &'a str) -> Option<TableSection<'a>> {
     let forms = [
         (path.clone(), false, schema),
         (path.clone(), true, &schema["items"]),
@@ -113,7 +120,7 @@ fn section<'a>(path: String, schema: &'a Value, description: &'a str) -> Option<
     let (path, is_repeated, schema) = forms
         .into_iter()
         .find(|(_, _, schema)| schema["properties"].is_object())?;
-    Some(Section {
+    Some(TableSection {
         path,
         is_repeated,
         schema,
@@ -132,25 +139,29 @@ fn split_default(description: &str) -> (&str, &str) {
     })
 }
 
-fn list(value: &Value) -> &[Value] {
+fn array_or_empty(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
-    list(&schema["anyOf"]).iter().chain(list(&schema["oneOf"]))
+fn schema_alternatives(schema: &Value) -> impl Iterator<Item = &Value> {
+    array_or_empty(&schema["anyOf"])
+        .iter()
+        .chain(array_or_empty(&schema["oneOf"]))
 }
 
 /// Describes the type of a value.
-fn kind(schema: &Value) -> String {
-    let plural = |schema: &Value| match kind(schema) {
+fn describe_type(schema: &Value) -> String {
+    let plural = |schema: &Value| match describe_type(schema) {
         kind if kind.contains(' ') => format!("({kind})"),
         kind => kind + "s",
     };
-    let constants = list(&schema["enum"]).iter().chain(schema.get("const"));
+    let constants = array_or_empty(&schema["enum"]).iter().chain(schema.get("const"));
     match (schema["title"].as_str(), schema["type"].as_str()) {
         (Some(title), _) => title.to_owned(),
-        _ if constants.clone().next().is_some() => code(constants),
-        _ if alternatives(schema).next().is_some() => alternatives(schema).map(kind).unique().join(" or "),
+        _ if constants.clone().next().is_some() => format_code_list(constants),
+        _ if schema_alternatives(schema).next().is_some() => {
+            schema_alternatives(schema).map(describe_type).unique().join(" or ")
+        }
         (_, Some("array")) => format!("list of {}", plural(&schema["items"])),
         (_, Some("object")) if schema["additionalProperties"].is_object() => {
             format!("table of {}", plural(&schema["additionalProperties"]))
@@ -162,10 +173,10 @@ fn kind(schema: &Value) -> String {
 }
 
 /// Describes the documented constants that a key accepts, unless its own description does.
-fn choices(schema: &Value) -> String {
+fn describe_allowed_values(schema: &Value) -> String {
     let description = schema["description"].as_str().unwrap_or_default();
     let choices =
-        alternatives(schema).filter_map(|choice| Some((choice.get("const")?, choice["description"].as_str()?)));
+        schema_alternatives(schema).filter_map(|choice| Some((choice.get("const")?, choice["description"].as_str()?)));
     let choices: Vec<_> = choices.collect();
     if choices
         .iter()

@@ -13,7 +13,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tribunal_runner::schema;
 
-use super::exit::{Exit, usage};
+use super::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal __reference`.
 #[derive(Clone, Debug, Args)]
@@ -29,15 +29,21 @@ pub struct ReferenceArgs {
 const MARKER: &str = "<!-- The rest of this page is generated from the code by `cargo run -- __reference`. -->\n";
 
 /// Runs `tribunal __reference`.
-pub fn run(args: &ReferenceArgs) -> Exit {
+pub fn run(args: &ReferenceArgs) -> CommandResult {
     let system = schema::system();
     let campaign = schema::campaign();
     let files = [
-        ("commands.md", commands::page()),
-        ("faults.md", names::faults()),
-        ("workloads.md", names::workloads()),
-        ("system-file.md", keys::page(&system) + &names::placeholders()),
-        ("campaign-file.md", keys::page(&keys::without_flags(campaign.clone()))),
+        ("commands.md", commands::render_page()),
+        ("faults.md", names::render_faults()),
+        ("workloads.md", names::render_workloads()),
+        (
+            "system-file.md",
+            keys::render_page(&system) + &names::render_placeholders(),
+        ),
+        (
+            "campaign-file.md",
+            keys::render_page(&keys::without_run_flags(campaign.clone())),
+        ),
         ("schemas/system.schema.json", format!("{system:#}\n")),
         ("schemas/campaign.schema.json", format!("{campaign:#}\n")),
     ];
@@ -45,12 +51,12 @@ pub fn run(args: &ReferenceArgs) -> Exit {
     for (name, mut text) in files {
         let path = args.dir.join(name);
         let old = fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()));
-        let old = old.map_err(usage)?;
+        let old = old.map_err(usage_error)?;
         if name.ends_with(".md") {
             let parts = old
                 .split_once(MARKER)
                 .with_context(|| format!("{name} lacks the line {MARKER}"));
-            text = format!("{}{MARKER}{text}", parts.map_err(usage)?.0);
+            text = format!("{}{MARKER}{text}", parts.map_err(usage_error)?.0);
         }
         if text != old {
             stale.push(name);
@@ -71,11 +77,13 @@ pub fn run(args: &ReferenceArgs) -> Exit {
 }
 
 /// Returns a Markdown table after a blank line, or nothing if there are no rows.
-fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
+fn markdown_table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String; N]>) -> String {
     let line = |cells: [String; N]| {
         format!(
             "| {} |\n",
-            cells.map(|cell| prose(&cell).replace('|', "\\|")).join(" | ")
+            cells
+                .map(|cell| help_to_markdown(&cell).replace('|', "\\|"))
+                .join(" | ")
         )
     };
     let rows: String = rows.into_iter().map(line).collect();
@@ -86,7 +94,7 @@ fn table<const N: usize>(head: [&str; N], rows: impl IntoIterator<Item = [String
 }
 
 /// Converts help text to one line of Markdown. Outside code spans, flags become code and markup is escaped.
-fn prose(text: &str) -> String {
+fn help_to_markdown(text: &str) -> String {
     let plain = |word: &str| {
         let name = word.trim_end_matches([',', '.', ';', ':', ')']);
         match name.starts_with("--") && name.len() > 2 {
@@ -103,7 +111,7 @@ fn prose(text: &str) -> String {
 }
 
 /// Returns the text as a sentence: with a capital letter and a period.
-fn sentence(text: &str) -> String {
+fn to_sentence(text: &str) -> String {
     let mut chars = text.trim().chars();
     let Some(first) = chars.next() else {
         return String::new();
@@ -123,7 +131,7 @@ fn sentence(text: &str) -> String {
 }
 
 /// Returns names as code, separated by commas.
-fn code(names: impl IntoIterator<Item: std::fmt::Display>) -> String {
+fn format_code_list(names: impl IntoIterator<Item: std::fmt::Display>) -> String {
     let names: Vec<String> = names.into_iter().map(|name| format!("`{name}`")).collect();
     names.join(", ")
 }

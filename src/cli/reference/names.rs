@@ -7,44 +7,44 @@ use tribunal_runner::{Protocol, Registry};
 use tribunal_workload::{MORE_WORKLOADS, Workload, maelstrom};
 use tribunal_world_process::system::template::PLACEHOLDERS;
 
-use super::{code, sentence, table};
+use super::{format_code_list, markdown_table, to_sentence};
 use crate::cli::info::list;
 
-pub(super) fn faults() -> String {
+pub(super) fn render_faults() -> String {
     let all = catalogue();
     let entries = || all.iter().filter(|entry| !entry.worlds.is_empty());
     let members = |group: &'static str| entries().filter(move |entry| entry.kind.listed_group() == group);
     let groups: Vec<&str> = entries().map(|entry| entry.kind.listed_group()).unique().collect();
     let overview = groups.iter().map(|group| {
         let kinds = members(group).map(|entry| entry.kind);
-        [format!("[`{group}`](#{group})"), code(kinds)]
+        [format!("[`{group}`](#{group})"), format_code_list(kinds)]
     });
-    let mut page = table(["Group", "Faults"], overview);
+    let mut page = markdown_table(["Group", "Faults"], overview);
     for group in groups {
         let rows = members(group).map(|entry| {
-            let world = list::availability(entry.kind);
+            let world = list::availability_note(entry.kind);
             [
                 format!("`{}`{world}", entry.kind),
-                format!("{} {}", sentence(entry.does), entry.details()),
-                sentence(entry.proof),
+                format!("{} {}", to_sentence(entry.does), entry.details()),
+                to_sentence(entry.proof),
                 entry.ending().to_owned(),
             ]
         });
         page += &format!("\n## {group}\n");
-        page += &table(["Fault", "What happens", "Proof of effect", "How it ends"], rows);
+        page += &markdown_table(["Fault", "What happens", "Proof of effect", "How it ends"], rows);
         if !group_notes(group).is_empty() {
             page += &format!("\n{}\n", group_notes(group));
         }
     }
     let sequences = Script::ALL.map(|script| {
         [
-            code([script.name()]),
-            sentence(script.does()),
+            format_code_list([script.name()]),
+            to_sentence(script.does()),
             script.nodes_min().to_string(),
         ]
     });
     page += "\n## Built-in sequences\n";
-    page += &table(["Sequence", "What happens", "Minimum nodes"], sequences);
+    page += &markdown_table(["Sequence", "What happens", "Minimum nodes"], sequences);
     let renamed = entries().filter(|entry| entry.kind.name() != entry.kind.stored_name());
     let mut renamed = renamed.map(|entry| format!("`{}` for `{}`", entry.kind.stored_name(), entry.kind));
     format!(
@@ -54,7 +54,7 @@ pub(super) fn faults() -> String {
     )
 }
 
-pub(super) fn workloads() -> String {
+pub(super) fn render_workloads() -> String {
     let registry = Registry::default();
     let rows = registry.workloads().iter().map(|workload| {
         let clients = [(Protocol::Etcd, "etcd API"), (Protocol::Messages, "your own")];
@@ -65,13 +65,13 @@ pub(super) fn workloads() -> String {
         let faults = workload.profile().default_faults;
         let faults = faults.map_or_else(String::new, |faults| format!(" Its default faults are `{faults}`."));
         [
-            code([workload.name()]),
-            sentence(workload.about()) + &faults,
+            format_code_list([workload.name()]),
+            to_sentence(workload.about()) + &faults,
             clients.join(", "),
-            code(workload.specification()),
+            format_code_list(workload.specification()),
         ]
     });
-    let mut page = table(["Workload", "What clients do", "Clients", "Specification"], rows);
+    let mut page = markdown_table(["Workload", "What clients do", "Clients", "Specification"], rows);
 
     page += "\n## Functions of your own client\n\nList the functions that your client implements under \
              `functions.WORKLOAD` in its system file. The [client protocol](client-protocol.md) describes their messages.\n";
@@ -79,32 +79,39 @@ pub(super) fn workloads() -> String {
     let all = all.into_iter().chain(MORE_WORKLOADS.iter().copied());
     let rows = all.filter(|(_, all)| !all.is_empty()).map(|(name, all)| {
         let functions = |optional| all.iter().filter(move |one| one.is_optional == optional);
-        let [required, optional] = [false, true].map(|optional| code(functions(optional).map(|one| one.name)));
-        [code([name]), required, optional]
+        let [required, optional] =
+            [false, true].map(|optional| format_code_list(functions(optional).map(|one| one.name)));
+        [format_code_list([name]), required, optional]
     });
-    page += &table(["Workload", "Required", "Optional"], rows);
+    page += &markdown_table(["Workload", "Required", "Optional"], rows);
 
     page += "\n## Maelstrom workloads\n\nThese are the values of `tribunal maelstrom test --workload`.\n";
     let rows = maelstrom::Kind::ALL.map(|kind| {
         [
-            code([kind.name()]),
-            sentence(kind.about()),
-            code([kind.specification()]),
+            format_code_list([kind.name()]),
+            to_sentence(kind.about()),
+            format_code_list([kind.specification()]),
         ]
     });
-    page += &table(["Workload", "What nodes implement", "Specification"], rows);
+    page += &markdown_table(["Workload", "What nodes implement", "Specification"], rows);
 
     page += "\n## Specifications\n\nA specification defines which histories are correct. `tribunal check --spec` \
              accepts these names. The default model `invariant` means that the specification checks its own fixed \
              rule, not a consistency model.\n";
     let specifications = tribunal_checker::specifications().iter();
-    let rows = specifications.map(|one| [code([one.name]), sentence(one.summary), code([one.consistency])]);
-    page + &table(["Specification", "Description", "Default model"], rows)
+    let rows = specifications.map(|one| {
+        [
+            format_code_list([one.name]),
+            to_sentence(one.summary),
+            format_code_list([one.consistency]),
+        ]
+    });
+    page + &markdown_table(["Specification", "Description", "Default model"], rows)
 }
 
-pub(super) fn placeholders() -> String {
-    let rows = PLACEHOLDERS.map(|(name, meaning)| [format!("`{{{name}}}`"), sentence(meaning)]);
+pub(super) fn render_placeholders() -> String {
+    let rows = PLACEHOLDERS.map(|(name, meaning)| [format!("`{{{name}}}`"), to_sentence(meaning)]);
     let more = "\nThere are also placeholders for other nodes, such as `{n1}` and `{others}`, and for lists in your own \
                 format. See [Placeholders](../guide/your-own-store.md#placeholders).\n";
-    "\n## Placeholders\n".to_owned() + &table(["Placeholder", "Value"], rows) + more
+    "\n## Placeholders\n".to_owned() + &markdown_table(["Placeholder", "Value"], rows) + more
 }

@@ -7,10 +7,10 @@ use tribunal_runner::outcome::ExitPolicy;
 
 use super::announce_and_run;
 use crate::cli::console::{results, terminal};
-use crate::cli::exit::Exit;
+use crate::cli::exit::CommandResult;
 
 /// Runs the tests. The exit code is that of the worst run.
-pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open: bool) -> Exit {
+pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open: bool) -> CommandResult {
     for reason in &levels.skipped {
         say!("warning: leaving out a level: {reason}");
     }
@@ -33,14 +33,14 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
         answer!("{}", serde_json::to_string(&table).map_err(anyhow::Error::from)?);
     } else {
         detail!("\n{}\n", table.text());
-        terminal::print_closing(&format!(
+        terminal::print_closing_lines(&format!(
             "report: {}\n{}  {totals}",
             page.display(),
             terminal::verdict(totals.outcome())
         ));
     }
     if open {
-        results::open(&page);
+        results::open_in_browser(&page);
     }
     Ok(policy.code(totals.outcome()))
 }

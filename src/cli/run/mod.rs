@@ -10,7 +10,7 @@ use tribunal_runner::outcome::{ExitPolicy, FailOn};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
 use super::console::{progress, results, terminal};
-use super::exit::{Exit, usage};
+use super::exit::{CommandResult, usage_error};
 use super::process::interrupt;
 use super::{ignored, print_error};
 
@@ -18,7 +18,7 @@ mod isolation;
 
 pub(super) use tribunal_runner::settings::draw_seed;
 
-pub(super) use super::process::interrupt::interrupted;
+pub(super) use super::process::interrupt::wait_for_interrupt;
 
 /// Headings of the groups of flags in the help.
 const VERDICT: &str = "Verdict";
@@ -60,9 +60,9 @@ pub struct RunCommand {
 }
 
 /// Runs `tribunal run`.
-pub fn run(args: RunCommand) -> Exit {
+pub fn run(args: RunCommand) -> CommandResult {
     let settings = match &args.from {
-        Some(from) => args.settings.repeating(from).map_err(usage)?,
+        Some(from) => args.settings.repeating(from).map_err(usage_error)?,
         None => args.settings.clone(),
     };
     let policy = ExitPolicy {
@@ -70,9 +70,9 @@ pub fn run(args: RunCommand) -> Exit {
         expect_fail: args.expect_fail,
     };
 
-    if let Some(levels) = settings.isolation_tests(&Registry::default()).map_err(usage)? {
+    if let Some(levels) = settings.isolation_tests(&Registry::default()).map_err(usage_error)? {
         if args.repeat > 1 {
-            return Err(usage(anyhow::anyhow!(
+            return Err(usage_error(anyhow::anyhow!(
                 "--isolation all runs each level once; use --time-limit instead of --repeat"
             )));
         }
@@ -87,27 +87,27 @@ pub fn run(args: RunCommand) -> Exit {
         }
 
         // Each round resolves the settings again, so it draws a new seed unless they fix one.
-        let test = settings.test(&Registry::default()).map_err(usage)?;
+        let test = settings.test(&Registry::default()).map_err(usage_error)?;
         if round == 1 {
             // The settings from a run directory include defaults, so only those of this command line count.
             ignored::warn(&args.settings.ignored_by(&test));
             let needs_coverage = policy.fail_on.contains(&FailOn::Coverage) && !policy.expect_fail;
-            for warning in settings.preflight(&test, needs_coverage).map_err(usage)? {
+            for warning in settings.preflight(&test, needs_coverage).map_err(usage_error)? {
                 say!("warning: {warning}");
             }
         }
         if args.trace.is_some() && !test.has_virtual_time() {
-            return Err(usage(anyhow::anyhow!("--trace requires --world simulation")));
+            return Err(usage_error(anyhow::anyhow!("--trace requires --world simulation")));
         }
 
         match announce_and_run(test, &policy, args.trace.as_deref()) {
             Ok((report, dir)) => {
                 let outcome = report.verdict.outcome;
                 if should_open && (outcome == RunOutcome::Violation || round == args.repeat) {
-                    results::open(&dir.join("report.html"));
+                    results::open_in_browser(&dir.join("report.html"));
                     should_open = false;
                 }
-                results::print(&report, &dir, args.json);
+                results::print_report(&report, &dir, args.json);
                 Ok(outcome)
             }
             Err(error) => {
@@ -121,20 +121,20 @@ pub fn run(args: RunCommand) -> Exit {
     let verdict = format!("{}  {totals}", terminal::verdict(outcome));
     match (args.repeat > 1, args.json) {
         (false, _) => {}
-        (true, false) => terminal::print_closing(&verdict),
+        (true, false) => terminal::print_closing_lines(&verdict),
         (true, true) => status!("{verdict}"),
     }
     Ok(policy.code(outcome))
 }
 
-/// Like [`with_progress`], but first prints the seed, so that even a run that hangs can be repeated.
+/// Like [`run_with_progress`], but first prints the seed, so that even a run that hangs can be repeated.
 pub fn announce_and_run(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
     status!("seed {}", test.seed());
-    with_progress(test, policy, trace)
+    run_with_progress(test, policy, trace)
 }
 
 /// Runs one test until its end or Ctrl-C, and shows its progress. Returns the report and its directory.
-pub fn with_progress(
+pub fn run_with_progress(
     test: impl Into<Test>,
     policy: &ExitPolicy,
     trace: Option<&Path>,
@@ -142,14 +142,14 @@ pub fn with_progress(
     let test = test.into();
     let display = progress::ProgressDisplay::new(test.time_limit());
     let result = match test.has_virtual_time() {
-        true => interrupt::flag().and_then(|interrupted| {
+        true => interrupt::install_flag().and_then(|interrupted| {
             let (report, dir, ended) = simulated::run_test(&test, policy, &display, &interrupted, trace.is_some())?;
             if let (Some(path), Some(bytes)) = (trace, &ended.trace) {
                 tribunal_history::output::write(path, &[], bytes).map_err(RunError::write(path))?;
             }
             Ok((report, dir))
         }),
-        false => interrupt::block_on(test.run_processes(policy, &display, Box::pin(interrupted()))),
+        false => interrupt::block_on(test.run_processes(policy, &display, Box::pin(wait_for_interrupt()))),
     };
 
     display.finish();
@@ -157,11 +157,11 @@ pub fn with_progress(
 }
 
 /// Runs the tests of a longer command, and shows their progress on standard error.
-pub(super) struct Terminal;
+pub(super) struct TerminalTestRunner;
 
-impl TestRunner for Terminal {
+impl TestRunner for TerminalTestRunner {
     fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)> {
-        with_progress(test, &ExitPolicy::default(), None)
+        run_with_progress(test, &ExitPolicy::default(), None)
     }
 
     fn status(&mut self, line: &str) {

@@ -16,13 +16,13 @@ use tribunal_runner::{Registry, run_dir};
 use tribunal_store::defect::{Defect, TimingDefect};
 pub use worker::{WorkerArgs, run as run_worker};
 
-use super::console::progress::ManyRuns;
+use super::console::progress::BatchProgressDisplay;
 use super::console::{output, results, terminal};
-use super::exit::{Exit, usage_unless_unwritable};
+use super::exit::{CommandResult, usage_error_unless_unwritable};
 use super::process::interrupt;
 use super::run::draw_seed;
 use super::values::{Seeds, positive_duration, seeds as parse_seeds};
-use super::{ignored, say_if_slow};
+use super::{ignored, warn_if_debug_build};
 
 /// Flags of `tribunal simulate`.
 #[derive(Clone, Debug, Args)]
@@ -78,7 +78,7 @@ const OLD_COPIES: &str = "--old-copies";
 const SLOW_LINKS: &str = "--slow-links";
 
 /// Rejects settings that do not fit together, and returns those that have no effect.
-pub(super) fn check(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
+pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
     if has_timing_defect(flags) {
         return Ok(Vec::new());
     }
@@ -92,13 +92,13 @@ fn has_timing_defect(flags: &SimulationFlags) -> bool {
 }
 
 /// Runs `tribunal simulate`.
-pub fn run(args: SimulateArgs) -> Exit {
-    sweep(&args).map_err(usage_unless_unwritable)
+pub fn run(args: SimulateArgs) -> CommandResult {
+    run_sweep(&args).map_err(usage_error_unless_unwritable)
 }
 
-fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
+fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
-    let ignored_flags = check(&args.settings)?;
+    let ignored_flags = validate_flags(&args.settings)?;
 
     let slow_links = args.slow_links || has_timing_defect(&args.settings);
     if slow_links && args.old_copies {
@@ -128,32 +128,36 @@ fn sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     sweep.fail_fast = args.fail_fast;
     sweep.stop_after = args.stop_after;
     sweep.runs_dir = args.runs_dir.clone();
-    sweep.policy = args.verdict.policy(args.expect_fail);
+    sweep.policy = args.verdict.exit_policy(args.expect_fail);
     // There are no more jobs than seeds.
     let jobs_max = total.and_then(|total| total.try_into().ok()).unwrap_or(usize::MAX);
     sweep.jobs = args.jobs.map_or(sweep.jobs, usize::from).min(jobs_max);
 
     let directory = run_dir::writable(&args.runs_dir, FOLDER)?;
-    let interrupted = interrupt::flag()?;
-    say_if_slow("simulating");
+    let interrupted = interrupt::install_flag()?;
+    warn_if_debug_build("simulating");
     status!("starting at seed {first}, {} at a time", sweep.jobs);
     let began = Instant::now();
-    let shown = ManyRuns::new(total, "seed");
+    let shown = BatchProgressDisplay::new(total, "seed");
     let summary = sweep.run(&interrupted, &|sums, failing| match failing {
-        Some(failing) => shown.failing(&format!("seed {}: {}", failing.seed, failing.headline)),
-        None => shown.counts(began.elapsed(), sums.seeds, &summary::progress(sums, began.elapsed())),
+        Some(failing) => shown.show_failing_run(&format!("seed {}: {}", failing.seed, failing.headline)),
+        None => shown.show_counts(
+            began.elapsed(),
+            sums.seeds,
+            &summary::format_progress(sums, began.elapsed()),
+        ),
     });
     drop(shown);
     let file = directory.join("summary.json");
     summary.save(&file)?;
-    let dir = sweep.write_report(&summary, summary::sentence(&summary), began.elapsed())?;
+    let dir = sweep.write_report(&summary, summary::describe_seed_counts(&summary), began.elapsed())?;
     results::update_index(&args.runs_dir);
     args.verdict.open_if_requested(&dir.join("report.html"));
 
     if args.json {
-        output::record(&summary);
+        output::print_json_record(&summary);
     } else {
-        terminal::print_closing(&summary::text(
+        terminal::print_closing_lines(&summary::format_summary(
             &summary,
             began.elapsed(),
             &sweep.flags,

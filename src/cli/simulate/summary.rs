@@ -18,34 +18,34 @@ use crate::cli::console::terminal;
 const LISTED_MAX: usize = 20;
 
 /// Describes the counts so far, for the display.
-pub(super) fn progress(sums: &SweepSummary, elapsed: Duration) -> String {
+pub(super) fn format_progress(sums: &SweepSummary, elapsed: Duration) -> String {
     let elections = sums.counters.get("elections").copied().unwrap_or(0);
     format!(
         "{:.1} seeds/s, {:.2} simulated hours, {} elections, {} failing",
-        per_second(sums, elapsed),
-        hours(sums),
+        seeds_per_second(sums, elapsed),
+        simulated_hours(sums),
         grouped(elections),
         sums.failing.len()
     )
 }
 
-fn hours(summary: &SweepSummary) -> f64 {
+fn simulated_hours(summary: &SweepSummary) -> f64 {
     summary.lasted_ns as f64 / 3.6e12
 }
 
-fn per_second(summary: &SweepSummary, took: Duration) -> f64 {
+fn seeds_per_second(summary: &SweepSummary, took: Duration) -> f64 {
     summary.seeds as f64 / took.as_secs_f64().max(1e-3)
 }
 
 /// Formats the summary for people. `words` are the flags of each run, and `file` contains all counts.
-pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> String {
+pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> String {
     let mut lines = vec![format!(
         "{}, {:.2} simulated hours, {} successful operations, in {:.1} s ({:.1} seeds/s)",
         plural(summary.seeds, "seed"),
-        hours(summary),
+        simulated_hours(summary),
         grouped(summary.ok),
         took.as_secs_f64(),
-        per_second(summary, took)
+        seeds_per_second(summary, took)
     )];
     for (what, seeds) in [("violated", &summary.failing), ("undecided", &summary.undecided)] {
         for failing in seeds {
@@ -82,12 +82,16 @@ pub(super) fn text(summary: &SweepSummary, took: Duration, words: &[String], fil
     if summary.outcome == RunOutcome::Pass && words.iter().any(|word| word.starts_with("--defect=")) {
         lines.push("the planted bug was not caught; try more seeds".to_owned());
     }
-    lines.push(format!("{}  {}", terminal::verdict(summary.outcome), sentence(summary)));
+    lines.push(format!(
+        "{}  {}",
+        terminal::verdict(summary.outcome),
+        describe_seed_counts(summary)
+    ));
     lines.join("\n")
 }
 
 /// Returns the counts of seeds, with the numbers of the first ones that did not pass.
-pub(super) fn sentence(summary: &SweepSummary) -> String {
+pub(super) fn describe_seed_counts(summary: &SweepSummary) -> String {
     let listed = |seeds: &[FailingSeed]| {
         let mut numbers: Vec<String> = seeds.iter().take(LISTED_MAX).map(|one| one.seed.to_string()).collect();
         numbers.extend((seeds.len() > LISTED_MAX).then(|| "…".to_owned()));
@@ -138,7 +142,7 @@ mod tests {
             counters: [("elections".to_owned(), 7)].into(),
         };
         let file = "runs/simulate/summary.json";
-        let text = text(&summary, Duration::from_secs(1), &[], Path::new(file));
+        let text = format_summary(&summary, Duration::from_secs(1), &[], Path::new(file));
         let next = format!("shrink: {} shrink runs/simulate/x-2", program());
         for expected in ["report: runs/simulate/x-2/report.html", &next, file, "not confirmed"] {
             assert!(text.contains(expected), "{expected}: {text}");
@@ -146,6 +150,6 @@ mod tests {
         assert!(!text.contains("elections"), "counters are in the file: {text}");
         summary.outcome = RunOutcome::InsufficientCoverage;
         assert!(text.ends_with("\nFAIL  1 seed, 1 failing: 2"), "{text}");
-        assert!(sentence(&summary).ends_with("never took effect: pause"));
+        assert!(describe_seed_counts(&summary).ends_with("never took effect: pause"));
     }
 }

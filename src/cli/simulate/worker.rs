@@ -10,7 +10,7 @@ use tribunal_history::{Record as _, SeedOutcome};
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
 use tribunal_runner::sweep::{run_seed, run_seed_with_old_copies, run_seed_with_slow_links};
 
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 
 /// In a sweep with default settings, one seed in this many also tests slow links.
@@ -35,19 +35,19 @@ pub struct WorkerArgs {
 }
 
 /// Runs `tribunal __seeds`.
-pub fn run(args: WorkerArgs) -> Exit {
-    match serve(&args) {
+pub fn run(args: WorkerArgs) -> CommandResult {
+    match run_requested_seeds(&args) {
         Ok(()) => Ok(0),
         Err(error) if error.is::<std::io::Error>() => Err(error.into()),
-        Err(error) => Err(usage(error)),
+        Err(error) => Err(usage_error(error)),
     }
 }
 
-fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
+fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
     let run = args.settings.allowing(&args.coverage);
     let is_default = !args.old_copies && !args.slow_links && args.settings.words().is_empty();
     // Ctrl-C reaches the whole process group, but the sweep decides when its jobs end.
-    let interrupted = interrupt::flag()?;
+    let interrupted = interrupt::install_flag()?;
     for line in std::io::stdin().lock().lines() {
         let line = line?;
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
@@ -61,7 +61,7 @@ fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
 
             // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
             let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);
-            with_slow_links(run_seed(&run, seed, directory, &interrupted)?, slow)
+            merge_slow_links_outcome(run_seed(&run, seed, directory, &interrupted)?, slow)
         } else {
             run_seed(&run, seed, args.write.as_deref(), &interrupted)?
         };
@@ -74,7 +74,7 @@ fn serve(args: &WorkerArgs) -> anyhow::Result<()> {
 }
 
 /// Adds the test of slow links to a seed's ordinary run. It has its own cluster, so that run stays the same.
-fn with_slow_links(mut ordinary: SeedOutcome, slow: SeedOutcome) -> SeedOutcome {
+fn merge_slow_links_outcome(mut ordinary: SeedOutcome, slow: SeedOutcome) -> SeedOutcome {
     let has_no_failure = matches!(ordinary.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage);
     if has_no_failure && slow.outcome != RunOutcome::Pass {
         return slow;

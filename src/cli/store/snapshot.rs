@@ -7,14 +7,14 @@ use clap::{ArgAction, Args, Subcommand};
 use tribunal_store::real::{RestoreConfig, RestoreError, restore_with_bump};
 
 use super::node::initial_cluster;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt::block_on;
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
 
 /// The subcommands of `tribunal snapshot`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum SnapshotVerb {
+pub enum SnapshotCommand {
     /// Create the data directory of a new cluster member from a snapshot
     ///
     /// Restore every member from the same file, then start them all with `tribunal node`. The file must come from
@@ -60,10 +60,10 @@ pub struct RestoreArgs {
 }
 
 /// Runs `tribunal snapshot`.
-pub fn run(verb: SnapshotVerb) -> Exit {
-    let SnapshotVerb::Restore(args) = verb;
+pub fn run(verb: SnapshotCommand) -> CommandResult {
+    let SnapshotCommand::Restore(args) = verb;
     if args.mark_compacted != (args.bump_revision > 0) {
-        return Err(usage(anyhow!(
+        return Err(usage_error(anyhow!(
             "--mark-compacted and a --bump-revision above 0 must be given together"
         )));
     }
@@ -73,7 +73,7 @@ pub fn run(verb: SnapshotVerb) -> Exit {
         snapshot: args.snapshot,
         name: args.name,
         advertise_peer_urls: args.initial_advertise_peer_urls,
-        initial_cluster: cluster.map_err(usage)?,
+        initial_cluster: cluster.map_err(usage_error)?,
         cluster_token: args.initial_cluster_token,
         skips_hash_check: args.skip_hash_check,
     };
@@ -81,7 +81,7 @@ pub fn run(verb: SnapshotVerb) -> Exit {
     let restored =
         block_on(restore_with_bump(&config, args.bump_revision)).map_err(|error| match error.downcast_ref() {
             None | Some(RestoreError::Folder(_) | RestoreError::Write { .. }) => error.into(),
-            Some(_) => usage(error),
+            Some(_) => usage_error(error),
         })?;
     answer!(
         "restored {} keys at revision {} to {}; start the member with: {} node --name {} --data-dir {} …",

@@ -12,7 +12,7 @@ use tribunal_proto::mvccpb::{Event, KeyValue, event};
 use tribunal_proto::peer::{Command, PeerCall, command};
 
 #[test]
-fn key_value_and_event_wire_format() {
+fn key_value_and_event_encode_to_expected_bytes() {
     let kv = KeyValue {
         key: Bytes::from_static(b"k"),
         create_revision: 1,
@@ -32,7 +32,7 @@ fn key_value_and_event_wire_format() {
 }
 
 #[test]
-fn range_wire_format() {
+fn range_encodes_to_expected_bytes() {
     let request = RangeRequest {
         key: Bytes::from_static(b"a"),
         range_end: Bytes::from_static(b"b"),
@@ -63,7 +63,7 @@ fn range_wire_format() {
 }
 
 #[test]
-fn put_wire_format() {
+fn put_encodes_to_expected_bytes() {
     let request = PutRequest {
         key: Bytes::from_static(b"k"),
         value: Bytes::from_static(b"v"),
@@ -79,7 +79,7 @@ fn put_wire_format() {
 }
 
 #[test]
-fn transaction_wire_format() {
+fn transaction_encodes_to_expected_bytes() {
     let condition = Compare {
         result: compare::CompareResult::NotEqual.into(),
         target: compare::CompareTarget::Lease.into(),
@@ -134,7 +134,7 @@ fn transaction_wire_format() {
 }
 
 #[test]
-fn header_member_and_status_wire_format() {
+fn header_member_and_status_encode_to_expected_bytes() {
     let header = ResponseHeader {
         cluster_id: 1,
         member_id: 2,
@@ -202,7 +202,7 @@ fn command_round_trips_without_copying() {
 }
 
 #[test]
-fn a_peer_call_names_its_sender() {
+fn peer_call_encodes_to_expected_bytes() {
     let call = PeerCall {
         from: 1,
         to: 2,

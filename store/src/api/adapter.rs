@@ -6,15 +6,15 @@ use super::gate::RequestGate;
 use crate::service::{ApiError, Consensus, Context};
 
 /// The result of a gRPC method.
-pub(super) type Reply<T> = Result<Response<T>, Status>;
+pub(super) type GrpcResult<T> = Result<Response<T>, Status>;
 
 /// Implements a gRPC service with the service `S` of [`crate::service`].
-pub(super) struct Adapter<C, S> {
+pub(super) struct GrpcAdapter<C, S> {
     pub gate: RequestGate<C>,
     pub service: S,
 }
 
-impl<C: Consensus, S> Adapter<C, S> {
+impl<C: Consensus, S> GrpcAdapter<C, S> {
     pub fn new(gate: &RequestGate<C>, service: fn(C) -> S) -> Self {
         Self {
             gate: gate.clone(),
@@ -23,17 +23,23 @@ impl<C: Consensus, S> Adapter<C, S> {
     }
 
     /// Returns the conversion for the errors of a request of type `T`, which logs denials.
-    pub fn to_status<T>(&self, context: Context) -> impl FnOnce(ApiError) -> Status {
+    pub fn error_to_status_fn<T>(&self, context: Context) -> impl FnOnce(ApiError) -> Status {
         move |error| self.gate.error_status::<T>(context.caller, error)
     }
 
     /// Passes a request through the gate, and answers it with a method of the service.
-    pub async fn unary<'a, T, R, F>(&'a self, request: Request<T>, method: fn(&'a S, Context, T) -> F) -> Reply<R>
+    pub async fn handle_unary<'a, T, R, F>(
+        &'a self,
+        request: Request<T>,
+        method: fn(&'a S, Context, T) -> F,
+    ) -> GrpcResult<R>
     where
         F: Future<Output = Result<R, ApiError>>,
     {
-        let (context, request) = self.gate.enter(request).await?;
+        let (context, request) = self.gate.admit_request(request).await?;
         let response = method(&self.service, context, request).await;
-        response.map(Response::new).map_err(self.to_status::<T>(context))
+        response
+            .map(Response::new)
+            .map_err(self.error_to_status_fn::<T>(context))
     }
 }

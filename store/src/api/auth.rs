@@ -7,24 +7,24 @@ use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::auth_server::Auth;
 use tribunal_proto::peer::auth_change::Change;
 
-use super::adapter::{Adapter, Reply};
+use super::adapter::{GrpcAdapter, GrpcResult};
 use super::users::Credentials;
-use super::{jwt, status};
+use super::{jwt, to_grpc_status};
 use crate::auth::Caller;
 use crate::service::{ApiError, AuthService, Code, Consensus, Context};
 
-impl<C: Consensus> Adapter<C, AuthService<C>> {
+impl<C: Consensus> GrpcAdapter<C, AuthService<C>> {
     /// Makes a change; the response consists of a header only.
-    async fn change<R>(
+    async fn apply_auth_change<R>(
         &self,
         request: Request<R>,
         change: impl FnOnce(R) -> Change,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let (context, request) = self.gate.enter(request).await?;
+        let (context, request) = self.gate.admit_request(request).await?;
         self.service
             .change(context, change(request))
             .await
-            .map_err(self.to_status::<R>(context))
+            .map_err(self.error_to_status_fn::<R>(context))
     }
 
     fn credentials(&self) -> Result<Arc<dyn Credentials>, ApiError> {
@@ -33,7 +33,7 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
     }
 
     /// Hashes a new password. That is expensive, so the caller must have the right to change passwords.
-    async fn hash(&self, context: Context, password: String) -> Result<String, ApiError> {
+    async fn hash_password(&self, context: Context, password: String) -> Result<String, ApiError> {
         self.gate.consensus.read_barrier(context).await?;
         self.gate
             .consensus
@@ -41,7 +41,12 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
         self.credentials()?.hash(password).await
     }
 
-    async fn token(&self, context: Context, name: &str, password: String) -> Result<String, ApiError> {
+    async fn verify_password_and_issue_token(
+        &self,
+        context: Context,
+        name: &str,
+        password: String,
+    ) -> Result<String, ApiError> {
         let consensus = &self.gate.consensus;
         consensus.read_barrier(context).await?;
         let (is_enabled, revision, user) = consensus.with_state(|kv| {
@@ -68,7 +73,7 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
             return Err(ApiError::authentication_failed());
         };
         if let Some(key) = &self.gate.users.jwt {
-            return jwt::issue(key, name, &user.password, revision, credentials.now());
+            return jwt::issue_token(key, name, &user.password, revision, credentials.now());
         }
         let mut key = consensus.with_state(|kv| kv.auth().key().clone());
         if key.is_empty() {
@@ -82,47 +87,54 @@ impl<C: Consensus> Adapter<C, AuthService<C>> {
             key = consensus.with_state(|kv| kv.auth().key().clone());
         }
         let users = &self.gate.users;
-        Ok(users.token(&key, number, &user.password, credentials.now()))
+        Ok(users.issue_token(&key, number, &user.password, credentials.now()))
     }
 }
 
 #[tonic::async_trait]
-impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
-    async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> Reply<pb::AuthEnableResponse> {
-        let (context, _) = self.gate.enter(request).await?;
-        let key = self.credentials().map_err(status)?.draw_key();
+impl<C: Consensus> Auth for GrpcAdapter<C, AuthService<C>> {
+    async fn auth_enable(&self, request: Request<pb::AuthEnableRequest>) -> GrpcResult<pb::AuthEnableResponse> {
+        let (context, _) = self.gate.admit_request(request).await?;
+        let key = self.credentials().map_err(to_grpc_status)?.draw_key();
         let enabled = self.service.enable(context, key).await;
         enabled
             .map(Response::new)
-            .map_err(self.to_status::<pb::AuthEnableRequest>(context))
+            .map_err(self.error_to_status_fn::<pb::AuthEnableRequest>(context))
     }
 
-    async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> Reply<pb::AuthenticateResponse> {
+    async fn authenticate(&self, request: Request<pb::AuthenticateRequest>) -> GrpcResult<pb::AuthenticateResponse> {
         // A client that requests a new token may send an expired one.
-        let (context, pb::AuthenticateRequest { name, password }) = self.gate.enter_unknown(request)?;
-        let token = self.token(context, &name, password).await.map_err(|error| {
-            self.gate.log_denial("authentication failed", &name, &error.text);
-            status(error)
-        })?;
+        let (context, pb::AuthenticateRequest { name, password }) = self.gate.admit_unauthenticated(request)?;
+        let token = self
+            .verify_password_and_issue_token(context, &name, password)
+            .await
+            .map_err(|error| {
+                self.gate.log_denial("authentication failed", &name, &error.text);
+                to_grpc_status(error)
+            })?;
         Ok(Response::new(pb::AuthenticateResponse {
             header: Some(self.service.header()),
             token,
         }))
     }
 
-    async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> Reply<pb::AuthStatusResponse> {
-        let (context, _) = self.gate.enter(request).await?;
-        self.service.status(context).await.map(Response::new).map_err(status)
+    async fn auth_status(&self, request: Request<pb::AuthStatusRequest>) -> GrpcResult<pb::AuthStatusResponse> {
+        let (context, _) = self.gate.admit_request(request).await?;
+        self.service
+            .status(context)
+            .await
+            .map(Response::new)
+            .map_err(to_grpc_status)
     }
 
-    async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> Reply<pb::AuthUserAddResponse> {
-        let (context, mut request) = self.gate.enter(request).await?;
-        let to_status = || self.to_status::<pb::AuthUserAddRequest>(context);
+    async fn user_add(&self, request: Request<pb::AuthUserAddRequest>) -> GrpcResult<pb::AuthUserAddResponse> {
+        let (context, mut request) = self.gate.admit_request(request).await?;
+        let to_status = || self.error_to_status_fn::<pb::AuthUserAddRequest>(context);
         let password = std::mem::take(&mut request.password);
         request.hashed_password = if request.options.is_some_and(|options| options.no_password) {
             String::new()
         } else {
-            self.hash(context, password).await.map_err(to_status())?
+            self.hash_password(context, password).await.map_err(to_status())?
         };
         let header = self.service.change(context, Change::UserAdd(request)).await;
         let header = header.map_err(to_status())?;
@@ -132,83 +144,83 @@ impl<C: Consensus> Auth for Adapter<C, AuthService<C>> {
     async fn user_change_password(
         &self,
         request: Request<pb::AuthUserChangePasswordRequest>,
-    ) -> Reply<pb::AuthUserChangePasswordResponse> {
-        let (context, mut request) = self.gate.enter(request).await?;
-        let to_status = || self.to_status::<pb::AuthUserChangePasswordRequest>(context);
+    ) -> GrpcResult<pb::AuthUserChangePasswordResponse> {
+        let (context, mut request) = self.gate.admit_request(request).await?;
+        let to_status = || self.error_to_status_fn::<pb::AuthUserChangePasswordRequest>(context);
         let password = std::mem::take(&mut request.password);
-        request.hashed_password = self.hash(context, password).await.map_err(to_status())?;
+        request.hashed_password = self.hash_password(context, password).await.map_err(to_status())?;
         let header = self.service.change(context, Change::UserChangePassword(request)).await;
         let header = header.map_err(to_status())?;
         Ok(Response::new(pb::AuthUserChangePasswordResponse { header }))
     }
 
-    async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> Reply<pb::AuthUserGetResponse> {
-        self.unary(request, AuthService::user_get).await
+    async fn user_get(&self, request: Request<pb::AuthUserGetRequest>) -> GrpcResult<pb::AuthUserGetResponse> {
+        self.handle_unary(request, AuthService::user_get).await
     }
 
-    async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> Reply<pb::AuthUserListResponse> {
-        self.unary(request, |service, context, _| service.user_list(context))
+    async fn user_list(&self, request: Request<pb::AuthUserListRequest>) -> GrpcResult<pb::AuthUserListResponse> {
+        self.handle_unary(request, |service, context, _| service.user_list(context))
             .await
     }
 
-    async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> Reply<pb::AuthRoleGetResponse> {
-        self.unary(request, AuthService::role_get).await
+    async fn role_get(&self, request: Request<pb::AuthRoleGetRequest>) -> GrpcResult<pb::AuthRoleGetResponse> {
+        self.handle_unary(request, AuthService::role_get).await
     }
 
-    async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> Reply<pb::AuthRoleListResponse> {
-        self.unary(request, |service, context, _| service.role_list(context))
+    async fn role_list(&self, request: Request<pb::AuthRoleListRequest>) -> GrpcResult<pb::AuthRoleListResponse> {
+        self.handle_unary(request, |service, context, _| service.role_list(context))
             .await
     }
 
-    async fn auth_disable(&self, request: Request<pb::AuthDisableRequest>) -> Reply<pb::AuthDisableResponse> {
-        let header = self.change(request, Change::Disable).await?;
+    async fn auth_disable(&self, request: Request<pb::AuthDisableRequest>) -> GrpcResult<pb::AuthDisableResponse> {
+        let header = self.apply_auth_change(request, Change::Disable).await?;
         Ok(Response::new(pb::AuthDisableResponse { header }))
     }
 
-    async fn user_delete(&self, request: Request<pb::AuthUserDeleteRequest>) -> Reply<pb::AuthUserDeleteResponse> {
-        let header = self.change(request, Change::UserDelete).await?;
+    async fn user_delete(&self, request: Request<pb::AuthUserDeleteRequest>) -> GrpcResult<pb::AuthUserDeleteResponse> {
+        let header = self.apply_auth_change(request, Change::UserDelete).await?;
         Ok(Response::new(pb::AuthUserDeleteResponse { header }))
     }
 
     async fn user_grant_role(
         &self,
         request: Request<pb::AuthUserGrantRoleRequest>,
-    ) -> Reply<pb::AuthUserGrantRoleResponse> {
-        let header = self.change(request, Change::UserGrantRole).await?;
+    ) -> GrpcResult<pb::AuthUserGrantRoleResponse> {
+        let header = self.apply_auth_change(request, Change::UserGrantRole).await?;
         Ok(Response::new(pb::AuthUserGrantRoleResponse { header }))
     }
 
     async fn user_revoke_role(
         &self,
         request: Request<pb::AuthUserRevokeRoleRequest>,
-    ) -> Reply<pb::AuthUserRevokeRoleResponse> {
-        let header = self.change(request, Change::UserRevokeRole).await?;
+    ) -> GrpcResult<pb::AuthUserRevokeRoleResponse> {
+        let header = self.apply_auth_change(request, Change::UserRevokeRole).await?;
         Ok(Response::new(pb::AuthUserRevokeRoleResponse { header }))
     }
 
-    async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> Reply<pb::AuthRoleAddResponse> {
-        let header = self.change(request, Change::RoleAdd).await?;
+    async fn role_add(&self, request: Request<pb::AuthRoleAddRequest>) -> GrpcResult<pb::AuthRoleAddResponse> {
+        let header = self.apply_auth_change(request, Change::RoleAdd).await?;
         Ok(Response::new(pb::AuthRoleAddResponse { header }))
     }
 
-    async fn role_delete(&self, request: Request<pb::AuthRoleDeleteRequest>) -> Reply<pb::AuthRoleDeleteResponse> {
-        let header = self.change(request, Change::RoleDelete).await?;
+    async fn role_delete(&self, request: Request<pb::AuthRoleDeleteRequest>) -> GrpcResult<pb::AuthRoleDeleteResponse> {
+        let header = self.apply_auth_change(request, Change::RoleDelete).await?;
         Ok(Response::new(pb::AuthRoleDeleteResponse { header }))
     }
 
     async fn role_grant_permission(
         &self,
         request: Request<pb::AuthRoleGrantPermissionRequest>,
-    ) -> Reply<pb::AuthRoleGrantPermissionResponse> {
-        let header = self.change(request, Change::RoleGrantPermission).await?;
+    ) -> GrpcResult<pb::AuthRoleGrantPermissionResponse> {
+        let header = self.apply_auth_change(request, Change::RoleGrantPermission).await?;
         Ok(Response::new(pb::AuthRoleGrantPermissionResponse { header }))
     }
 
     async fn role_revoke_permission(
         &self,
         request: Request<pb::AuthRoleRevokePermissionRequest>,
-    ) -> Reply<pb::AuthRoleRevokePermissionResponse> {
-        let header = self.change(request, Change::RoleRevokePermission).await?;
+    ) -> GrpcResult<pb::AuthRoleRevokePermissionResponse> {
+        let header = self.apply_auth_change(request, Change::RoleRevokePermission).await?;
         Ok(Response::new(pb::AuthRoleRevokePermissionResponse { header }))
     }
 }

@@ -11,7 +11,7 @@ use tribunal_proto::v3electionpb::{
 use tribunal_proto::v3lockpb::lock_server::Lock;
 use tribunal_proto::v3lockpb::{LockRequest, LockResponse, UnlockRequest, UnlockResponse};
 
-use super::adapter::{Adapter, Reply};
+use super::adapter::{GrpcAdapter, GrpcResult};
 use crate::service::{ClaimService, Consensus};
 
 /// etcd's server calls itself as a client here, which keeps the message of a refusal but not its code.
@@ -23,50 +23,52 @@ fn strip_status_code(status: Status) -> Status {
 }
 
 #[tonic::async_trait]
-impl<C: Consensus> Lock for Adapter<C, ClaimService<C>> {
-    async fn lock(&self, request: Request<LockRequest>) -> Reply<LockResponse> {
-        self.unary(request, ClaimService::lock).await.map_err(strip_status_code)
+impl<C: Consensus> Lock for GrpcAdapter<C, ClaimService<C>> {
+    async fn lock(&self, request: Request<LockRequest>) -> GrpcResult<LockResponse> {
+        self.handle_unary(request, ClaimService::lock)
+            .await
+            .map_err(strip_status_code)
     }
 
-    async fn unlock(&self, request: Request<UnlockRequest>) -> Reply<UnlockResponse> {
-        self.unary(request, ClaimService::unlock)
+    async fn unlock(&self, request: Request<UnlockRequest>) -> GrpcResult<UnlockResponse> {
+        self.handle_unary(request, ClaimService::unlock)
             .await
             .map_err(strip_status_code)
     }
 }
 
 #[tonic::async_trait]
-impl<C: Consensus> Election for Adapter<C, ClaimService<C>> {
+impl<C: Consensus> Election for GrpcAdapter<C, ClaimService<C>> {
     type ObserveStream = BoxStream<LeaderResponse>;
 
-    async fn campaign(&self, request: Request<CampaignRequest>) -> Reply<CampaignResponse> {
-        self.unary(request, ClaimService::campaign)
+    async fn campaign(&self, request: Request<CampaignRequest>) -> GrpcResult<CampaignResponse> {
+        self.handle_unary(request, ClaimService::campaign)
             .await
             .map_err(strip_status_code)
     }
 
-    async fn proclaim(&self, request: Request<ProclaimRequest>) -> Reply<ProclaimResponse> {
-        self.unary(request, ClaimService::proclaim)
+    async fn proclaim(&self, request: Request<ProclaimRequest>) -> GrpcResult<ProclaimResponse> {
+        self.handle_unary(request, ClaimService::proclaim)
             .await
             .map_err(strip_status_code)
     }
 
-    async fn leader(&self, request: Request<LeaderRequest>) -> Reply<LeaderResponse> {
-        self.unary(request, ClaimService::leader)
+    async fn leader(&self, request: Request<LeaderRequest>) -> GrpcResult<LeaderResponse> {
+        self.handle_unary(request, ClaimService::leader)
             .await
             .map_err(strip_status_code)
     }
 
-    async fn observe(&self, request: Request<LeaderRequest>) -> Reply<Self::ObserveStream> {
-        let (context, request) = self.gate.enter(request).await.map_err(strip_status_code)?;
+    async fn observe(&self, request: Request<LeaderRequest>) -> GrpcResult<Self::ObserveStream> {
+        let (context, request) = self.gate.admit_request(request).await.map_err(strip_status_code)?;
         let leaders = self.service.clone().observe(context.caller, &request);
         let gate = self.gate.clone();
         let leaders = leaders.map_err(move |error| gate.error_status::<LeaderRequest>(context.caller, error));
         Ok(Response::new(Box::pin(leaders.map_err(strip_status_code))))
     }
 
-    async fn resign(&self, request: Request<ResignRequest>) -> Reply<ResignResponse> {
-        self.unary(request, ClaimService::resign)
+    async fn resign(&self, request: Request<ResignRequest>) -> GrpcResult<ResignResponse> {
+        self.handle_unary(request, ClaimService::resign)
             .await
             .map_err(strip_status_code)
     }

@@ -23,7 +23,7 @@ struct RateWindow {
 impl DenialLog {
     /// Logs a denial, unless too many were logged recently.
     pub fn record(&self, now: Duration, message: &str, user: &str, error: &str) {
-        if let Some(suppressed) = self.admit(now) {
+        if let Some(suppressed) = self.check_rate_limit(now) {
             let user: String = user.chars().take(NAME_CHARS_MAX).collect();
             tracing::warn!(
                 user,
@@ -35,7 +35,7 @@ impl DenialLog {
     }
 
     /// Returns `None` if a denial must not be logged, and otherwise how many were suppressed before it.
-    fn admit(&self, now: Duration) -> Option<u64> {
+    fn check_rate_limit(&self, now: Duration) -> Option<u64> {
         let mut window = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let mut suppressed = 0;
         if now >= window.start + WINDOW {
@@ -54,8 +54,11 @@ mod tests {
     #[test]
     fn suppressed_denials_are_counted_in_next_message() {
         let log = DenialLog::default();
-        let logged = (0..1000).filter_map(|millis| log.admit(Duration::from_millis(millis)));
+        let logged = (0..1000).filter_map(|millis| log.check_rate_limit(Duration::from_millis(millis)));
         assert_eq!(logged.collect::<Vec<_>>(), [0; 20]);
-        assert_eq!([log.admit(WINDOW), log.admit(WINDOW)], [Some(980), Some(0)]);
+        assert_eq!(
+            [log.check_rate_limit(WINDOW), log.check_rate_limit(WINDOW)],
+            [Some(980), Some(0)]
+        );
     }
 }

@@ -23,7 +23,7 @@ pub(super) const PREFIX_BYTES: usize = 5;
 pub(super) const ENCODING: &str = "grpc-encoding";
 
 /// Returns the request with uncompressed messages. Its body fails at a message of more than `bytes_max` bytes.
-pub(super) fn plain_request(request: Request<Body>, bytes_max: usize) -> Request<Body> {
+pub(super) fn decompress_and_limit_request(request: Request<Body>, bytes_max: usize) -> Request<Body> {
     let (mut head, body) = request.into_parts();
     // The services reject any other compression.
     let is_gzip = head.headers.get(ENCODING).is_some_and(|name| name == "gzip");
@@ -38,7 +38,7 @@ pub(super) fn plain_request(request: Request<Body>, bytes_max: usize) -> Request
         is_gzip,
     };
     let messages = stream::try_unfold(reader, |mut reader| async move {
-        let message = reader.next().await?;
+        let message = reader.next_message().await?;
         Ok::<_, Status>(message.map(|message| (Frame::data(message), reader)))
     });
     Request::from_parts(head, Body::new(StreamBody::new(messages)))
@@ -66,7 +66,7 @@ struct MessageReader {
 
 impl MessageReader {
     /// Returns the next message with its prefix, or `None` at the end of the request.
-    async fn next(&mut self) -> Result<Option<Bytes>, Status> {
+    async fn next_message(&mut self) -> Result<Option<Bytes>, Status> {
         loop {
             if let Some(end) = message_end(&self.received, self.bytes_max)? {
                 let message = self.received.split_to(end).freeze();
@@ -135,7 +135,10 @@ mod tests {
         let body = Body::new(StreamBody::new(stream::iter(frames)));
         let request = Request::builder().header(ENCODING, "gzip").body(body).expect("valid");
 
-        let read = plain_request(request, BYTES_MAX).into_body().collect().now_or_never();
+        let read = decompress_and_limit_request(request, BYTES_MAX)
+            .into_body()
+            .collect()
+            .now_or_never();
         let read = read.expect("nothing waits").map_err(|status| status.code())?;
         Ok(read.to_bytes().into())
     }

@@ -7,8 +7,8 @@ use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 
 use super::denials::DenialLog;
-use super::status;
-use super::users::{Claims, Users};
+use super::to_grpc_status;
+use super::users::{Authenticator, RequestCredentials};
 use crate::auth::Caller;
 use crate::service::{ApiError, Code, Consensus, Context};
 
@@ -26,13 +26,13 @@ pub struct CertificateName(pub Option<Arc<str>>);
 #[derive(Clone)]
 pub(super) struct RequestGate<C> {
     pub consensus: C,
-    pub users: Arc<Users>,
+    pub users: Arc<Authenticator>,
     denials: Arc<DenialLog>,
     pub now: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl<C: Consensus> RequestGate<C> {
-    pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: Users) -> Self {
+    pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: Authenticator) -> Self {
         Self {
             consensus,
             users: Arc::new(users),
@@ -42,29 +42,36 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     /// Returns the request and its context.
-    pub async fn enter<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
-        let mut context = self.context(request.metadata()).map_err(status)?;
+    pub async fn admit_request<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
+        let mut context = self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
         if self.is_auth_enabled() {
-            let claims = self.users.claims(request.metadata(), request.extensions().get());
-            context.caller = self.caller(context, &claims).await.map_err(status)?;
+            let claims = self
+                .users
+                .extract_credentials(request.metadata(), request.extensions().get());
+            context.caller = self
+                .authenticate_caller(context, &claims)
+                .await
+                .map_err(to_grpc_status)?;
         }
         Ok((context, request.into_inner()))
     }
 
-    /// Like [`RequestGate::enter`], for a stream of requests. Everybody may open one. It can outlast a token or a
-    /// password, so its credentials are checked for each request, with [`RequestGate::caller_on_stream`].
-    pub fn enter_stream<T>(&self, request: Request<T>) -> Result<(Claims, T), Status> {
-        self.context(request.metadata()).map_err(status)?;
-        let claims = self.users.claims(request.metadata(), request.extensions().get());
+    /// Like [`RequestGate::admit_request`], for a stream of requests. Everybody may open one. It can outlast a token or a
+    /// password, so its credentials are checked for each request, with [`RequestGate::authenticate_stream_request`].
+    pub fn admit_stream<T>(&self, request: Request<T>) -> Result<(RequestCredentials, T), Status> {
+        self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
+        let claims = self
+            .users
+            .extract_credentials(request.metadata(), request.extensions().get());
         Ok((claims, request.into_inner()))
     }
 
     /// Returns the user of a stream's next request.
-    pub async fn caller_on_stream(&self, claims: &Claims) -> Result<Caller, ApiError> {
+    pub async fn authenticate_stream_request(&self, claims: &RequestCredentials) -> Result<Caller, ApiError> {
         if !self.is_auth_enabled() {
             return Ok(Caller::Nobody);
         }
-        self.caller(Context::default(), claims).await
+        self.authenticate_caller(Context::default(), claims).await
     }
 
     /// Returns true if the name in a client's certificate identifies a user at present.
@@ -76,25 +83,25 @@ impl<C: Consensus> RequestGate<C> {
         self.consensus.with_state(|kv| kv.auth().is_enabled())
     }
 
-    /// Like [`RequestGate::enter`], without checking the caller.
-    pub fn enter_unknown<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
-        let context = self.context(request.metadata()).map_err(status)?;
+    /// Like [`RequestGate::admit_request`], without checking the caller.
+    pub fn admit_unauthenticated<T>(&self, request: Request<T>) -> Result<(Context, T), Status> {
+        let context = self.context_from_metadata(request.metadata()).map_err(to_grpc_status)?;
         Ok((context, request.into_inner()))
     }
 
     /// Returns the user who sent a request. A user that this member does not know may have just been added through
     /// another member.
-    async fn caller(&self, context: Context, claims: &Claims) -> Result<Caller, ApiError> {
+    async fn authenticate_caller(&self, context: Context, claims: &RequestCredentials) -> Result<Caller, ApiError> {
         let known = || {
             let now = (self.now)();
             self.consensus
-                .with_state(|kv| self.users.caller(kv.auth(), claims, now))
+                .with_state(|kv| self.users.identify_caller(kv.auth(), claims, now))
         };
         let caller = match known() {
             Some(caller) => caller,
             None => {
                 self.consensus.read_barrier(context).await?;
-                known().unwrap_or_else(|| Users::unknown(claims))
+                known().unwrap_or_else(|| Authenticator::resolve_unknown_credentials(claims))
             }
         };
         caller.inspect_err(|error| self.log_denial("rejected a token", "(unknown)", &error.text))
@@ -105,7 +112,7 @@ impl<C: Consensus> RequestGate<C> {
         if error == ApiError::permission_denied() || error == ApiError::user_empty() {
             self.log_denied_request::<T>(caller, &error);
         }
-        status(error)
+        to_grpc_status(error)
     }
 
     pub fn log_denied_request<T>(&self, caller: Caller, error: &ApiError) {
@@ -123,7 +130,7 @@ impl<C: Consensus> RequestGate<C> {
         metadata.get(REQUIRE_LEADER_KEY).is_some_and(|value| value == "true")
     }
 
-    fn context(&self, metadata: &MetadataMap) -> Result<Context, ApiError> {
+    fn context_from_metadata(&self, metadata: &MetadataMap) -> Result<Context, ApiError> {
         let text = |key| metadata.get(key).map(|value| value.to_str().unwrap_or_default());
         if Self::requires_leader(metadata) && self.consensus.status().leader.is_none() {
             return Err(ApiError::no_leader());

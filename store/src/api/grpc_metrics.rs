@@ -143,13 +143,13 @@ struct CallTimer {
 
 impl CallTimer {
     /// Ends the call if these headers or trailers have its status.
-    fn read_status(&mut self, headers: &HeaderMap) {
+    fn finish_if_status_present(&mut self, headers: &HeaderMap) {
         if let Some(status) = headers.get("grpc-status") {
-            self.end(Code::from_bytes(status.as_bytes()));
+            self.record_completion(Code::from_bytes(status.as_bytes()));
         }
     }
 
-    fn end(&mut self, code: Code) {
+    fn record_completion(&mut self, code: Code) {
         let Some(began) = self.began.take() else { return };
         let method = &*self.method;
         method.handled[code as usize].inc();
@@ -164,7 +164,7 @@ impl CallTimer {
 
 impl Drop for CallTimer {
     fn drop(&mut self) {
-        self.end(Code::Cancelled);
+        self.record_completion(Code::Cancelled);
     }
 }
 
@@ -225,7 +225,7 @@ where
         }));
         Box::pin(async move {
             let response = response.await?;
-            call.read_status(response.headers());
+            call.finish_if_status_present(response.headers());
             if response.body().is_end_stream() {
                 return Ok(response);
             }
@@ -234,7 +234,7 @@ where
                     if let Some(data) = frame.data_ref() {
                         call.method.sent_bytes.inc_by(data.len() as u64);
                     } else if let Some(trailers) = frame.trailers_ref() {
-                        call.read_status(trailers);
+                        call.finish_if_status_present(trailers);
                     }
                     frame
                 }))

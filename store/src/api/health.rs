@@ -8,7 +8,7 @@ use tribunal_proto::health::health_check_response::ServingStatus;
 use tribunal_proto::health::health_server::Health;
 use tribunal_proto::health::{HealthCheckRequest, HealthCheckResponse};
 
-use super::adapter::Reply;
+use super::adapter::GrpcResult;
 
 pub(super) struct HealthService;
 
@@ -16,14 +16,14 @@ pub(super) struct HealthService;
 impl Health for HealthService {
     type WatchStream = BoxStream<HealthCheckResponse>;
 
-    async fn check(&self, request: Request<HealthCheckRequest>) -> Reply<HealthCheckResponse> {
+    async fn check(&self, request: Request<HealthCheckRequest>) -> GrpcResult<HealthCheckResponse> {
         match status_of(request.get_ref()) {
             ServingStatus::ServiceUnknown => Err(Status::not_found("unknown service")),
             status => Ok(Response::new(HealthCheckResponse { status: status.into() })),
         }
     }
 
-    async fn watch(&self, request: Request<HealthCheckRequest>) -> Reply<Self::WatchStream> {
+    async fn watch(&self, request: Request<HealthCheckRequest>) -> GrpcResult<Self::WatchStream> {
         let status = status_of(request.get_ref()).into();
         let current = stream::iter([Ok(HealthCheckResponse { status })]);
         Ok(Response::new(Box::pin(current.chain(stream::pending()))))

@@ -73,12 +73,12 @@ impl JwtClaims {
 
     /// Returns true unless the token was issued before a change that invalidates it.
     pub fn is_current(&self, auth_revision: u64, password_hash: &[u8]) -> bool {
-        self.revision >= auth_revision as f64 || self.credential == Some(credential(password_hash))
+        self.revision >= auth_revision as f64 || self.credential == Some(password_fingerprint(password_hash))
     }
 }
 
 /// Creates a token for a user who has logged in.
-pub(crate) fn issue(
+pub(crate) fn issue_token(
     key: &JwtKey,
     username: &str,
     password_hash: &[u8],
@@ -92,13 +92,13 @@ pub(crate) fn issue(
         "username": username,
         "revision": auth_revision,
         "exp": now.saturating_add(key.ttl).as_secs(),
-        "credential": credential(password_hash),
+        "credential": password_fingerprint(password_hash),
     });
     let token = jsonwebtoken::encode(&Header::new(key.algorithm), &claims, signing);
     token.map_err(|error| ApiError::new(Code::Internal, format!("the token cannot be signed: {error}")))
 }
 
 /// Identifies one setting of a password. The hash includes a random salt, so this does not help to guess the password.
-fn credential(password_hash: &[u8]) -> String {
+fn password_fingerprint(password_hash: &[u8]) -> String {
     BASE64.encode(&Sha256::digest(password_hash)[..16])
 }

@@ -47,7 +47,7 @@ impl ListenerService {
     }
 
     /// Stops serving HTTP pages.
-    pub fn without_pages(self) -> Self {
+    pub fn without_http_routes(self) -> Self {
         Self { pages: None, ..self }
     }
 
@@ -86,7 +86,7 @@ impl ListenerService {
             "The Host header was unrecognized, so the request was rejected to prevent DNS rebinding attacks.\n\
              Use TLS, or start the server with --host-whitelist {host:?}.\n"
         );
-        Some(http::page(
+        Some(http::http_response(
             StatusCode::MISDIRECTED_REQUEST,
             "text/plain; charset=utf-8",
             text,
@@ -111,20 +111,24 @@ where
         let respond = |response| -> Self::Future { Either::Right(Box::pin(ready(Ok(response)))) };
         if is_grpc(&request) {
             let Some(grpc) = &self.grpc else {
-                return respond(http::no_page());
+                return respond(http::not_found_response());
             };
             let request = request.map(tonic::body::Body::new);
             if kv::method_name(request.uri()).is_some() && !request.headers().contains_key(framing::ENCODING) {
                 let response = (grpc.kv)(request);
                 return Either::Right(Box::pin(response.map_ok(|response| response.map(Body::new))));
             }
-            return Either::Left(grpc.all.clone().call(framing::plain_request(request, grpc.bytes_max)));
+            return Either::Left(
+                grpc.all
+                    .clone()
+                    .call(framing::decompress_and_limit_request(request, grpc.bytes_max)),
+            );
         }
         if let Some(rejection) = self.check_host(&request) {
             return respond(rejection);
         }
         let Some(router) = &mut self.pages else {
-            return respond(http::no_page());
+            return respond(http::not_found_response());
         };
         let Some(origins) = &self.cors else {
             return Either::Left(router.call(request));

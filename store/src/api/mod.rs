@@ -55,14 +55,14 @@ pub(crate) use jwt::JwtKey;
 pub(crate) use listener::ListenerService;
 pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
-use adapter::Adapter;
+use adapter::GrpcAdapter;
 use gate::RequestGate;
 pub(crate) use grpc_metrics::GrpcMetrics;
 use grpc_metrics::MeteredService;
 use health::HealthService;
 use kv::KvRouter;
 use listener::GrpcServices;
-use users::Users;
+use users::Authenticator;
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -109,16 +109,16 @@ pub(crate) fn client_service<C: Consensus>(
     now: impl Fn() -> Duration + Send + Sync + 'static,
     settings: ApiSettings,
 ) -> ListenerService {
-    let gate = RequestGate::new(consensus.clone(), now, Users::new(settings.users, settings.jwt));
-    let bytes_max = consensus.request_limits().message_bytes();
+    let gate = RequestGate::new(consensus.clone(), now, Authenticator::new(settings.users, settings.jwt));
+    let bytes_max = consensus.request_limits().max_message_bytes();
     let kv = MeteredService::new(&gate, KvRouter::new(&gate, bytes_max));
-    let auth = AuthServer::new(Adapter::new(&gate, AuthService::new));
-    let cluster = ClusterServer::new(Adapter::new(&gate, ClusterService::new));
-    let lock = LockServer::new(Adapter::new(&gate, ClaimService::new));
-    let election = ElectionServer::new(Adapter::new(&gate, ClaimService::new));
-    let lease = LeaseServer::new(Adapter::new(&gate, LeaseService::new));
-    let maintenance = MaintenanceServer::new(Adapter::new(&gate, MaintenanceService::new));
-    let watch = WatchServer::new(watch::Adapter::new(gate.clone(), settings.watches));
+    let auth = AuthServer::new(GrpcAdapter::new(&gate, AuthService::new));
+    let cluster = ClusterServer::new(GrpcAdapter::new(&gate, ClusterService::new));
+    let lock = LockServer::new(GrpcAdapter::new(&gate, ClaimService::new));
+    let election = ElectionServer::new(GrpcAdapter::new(&gate, ClaimService::new));
+    let lease = LeaseServer::new(GrpcAdapter::new(&gate, LeaseService::new));
+    let maintenance = MaintenanceServer::new(GrpcAdapter::new(&gate, MaintenanceService::new));
+    let watch = WatchServer::new(watch::WatchAdapter::new(gate.clone(), settings.watches));
     let routes = Routes::new(kv.clone())
         .add_service(HealthServer::new(HealthService))
         .add_service(MeteredService::new(&gate, auth.max_decoding_message_size(bytes_max)))
@@ -134,8 +134,11 @@ pub(crate) fn client_service<C: Consensus>(
             maintenance.max_decoding_message_size(bytes_max),
         ))
         .add_service(MeteredService::new(&gate, watch.max_decoding_message_size(bytes_max)));
-    let grpc = routes.into_axum_router().fallback(unknown).with_state(());
-    let mut pages = http::client_pages(consensus.clone());
+    let grpc = routes
+        .into_axum_router()
+        .fallback(unknown_service_response)
+        .with_state(());
+    let mut pages = http::client_routes(consensus.clone());
     if settings.has_gateway {
         pages = pages.merge(http::gateway::router(consensus, grpc.clone(), move || {
             gate.uses_certificate_names()
@@ -147,7 +150,7 @@ pub(crate) fn client_service<C: Consensus>(
             all: grpc,
             bytes_max,
         })),
-        pages: Some(http::finish(pages)),
+        pages: Some(http::with_not_found_fallback(pages)),
         hosts: None,
         cors: None,
     }
@@ -158,20 +161,20 @@ pub(crate) fn client_service<C: Consensus>(
 pub(crate) fn monitoring_service<C: Consensus>(consensus: C) -> ListenerService {
     ListenerService {
         grpc: None,
-        pages: Some(http::finish(http::monitoring(consensus))),
+        pages: Some(http::with_not_found_fallback(http::monitoring_routes(consensus))),
         hosts: None,
         cors: None,
     }
 }
 
 /// Answers a method of an unknown service with its name, which tonic's own response lacks.
-async fn unknown(uri: Uri) -> Response<Body> {
+async fn unknown_service_response(uri: Uri) -> Response<Body> {
     let path = uri.path().trim_start_matches('/').replace('/', ".");
     let method = path.strip_prefix("etcdserverpb.").unwrap_or(&path);
-    status(ApiError::unimplemented(method)).into_http()
+    to_grpc_status(ApiError::unimplemented(method)).into_http()
 }
 
 /// Converts an error to tonic's; code and message stay the same.
-fn status(error: ApiError) -> tonic::Status {
+fn to_grpc_status(error: ApiError) -> tonic::Status {
     tonic::Status::new(tonic::Code::from_i32(error.code as i32), error.text)
 }

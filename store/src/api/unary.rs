@@ -19,11 +19,11 @@ use tonic::codegen::http::header::CONTENT_TYPE;
 use tonic::codegen::http::{HeaderMap, HeaderValue, Request, Response};
 
 use super::framing::{PREFIX_BYTES, message_end};
-use super::status;
+use super::to_grpc_status;
 use crate::service::ApiError;
 
 /// Reads and decodes a request of at most `bytes_max` bytes. The errors are those of the other services.
-pub(super) async fn read<T: Message + Default>(
+pub(super) async fn decode_request<T: Message + Default>(
     request: Request<Body>,
     bytes_max: usize,
 ) -> Result<tonic::Request<T>, Status> {
@@ -52,16 +52,16 @@ pub(super) async fn read<T: Message + Default>(
     received.advance(PREFIX_BYTES);
     let message = T::decode(received).map_err(|error| match error.to_string() {
         // The same error as for a transaction that is nested slightly less deeply.
-        why if ApiError::is_too_deep(&why) => status(ApiError::too_many_operations()),
+        why if ApiError::is_too_deep(&why) => to_grpc_status(ApiError::too_many_operations()),
         why => Status::internal(why),
     })?;
     Ok(tonic::Request::from_http(Request::from_parts(head, message)))
 }
 
 /// Encodes a successful response, and frees the message.
-pub(super) fn respond(message: impl Message) -> Result<Response<Body>, Status> {
+pub(super) fn encode_response(message: impl Message) -> Result<Response<Body>, Status> {
     let length = message.encoded_len();
-    let prefix = u32::try_from(length).map_err(|_| status(ApiError::answer_too_large()))?;
+    let prefix = u32::try_from(length).map_err(|_| to_grpc_status(ApiError::answer_too_large()))?;
     let mut bytes = Vec::with_capacity(PREFIX_BYTES + length);
     bytes.put_u8(0);
     bytes.put_u32(prefix);
@@ -93,7 +93,11 @@ mod tests {
     }
 
     fn encoded(message: PutRequest) -> Bytes {
-        let body = respond(message).expect("small").into_body().collect().now_or_never();
+        let body = encode_response(message)
+            .expect("small")
+            .into_body()
+            .collect()
+            .now_or_never();
         body.expect("nothing waits").expect("no error").to_bytes()
     }
 
@@ -102,13 +106,13 @@ mod tests {
         let frame = |chunk| Ok::<_, Infallible>(Frame::data(Bytes::copy_from_slice(chunk)));
         let frames: Vec<_> = body.chunks(frame_bytes).map(frame).collect();
         let request = Request::new(Body::new(StreamBody::new(stream::iter(frames))));
-        let read = read(request, 100).now_or_never().expect("nothing waits");
+        let read = decode_request(request, 100).now_or_never().expect("nothing waits");
         read.map(tonic::Request::into_inner).map_err(|status| status.code())
     }
 
     proptest! {
         #[test]
-        fn the_first_message_is_read_if_it_is_complete(value_bytes in 0..=98_usize, frame_bytes in 1..120_usize) {
+        fn decodes_first_message_and_rejects_truncated_body(value_bytes in 0..=98_usize, frame_bytes in 1..120_usize) {
             let body = encoded(put(value_bytes));
             prop_assert_eq!(decoded(&body, frame_bytes), Ok(put(value_bytes)));
             prop_assert_eq!(decoded(&body[..body.len() - 1], frame_bytes), Err(Code::Internal));
@@ -117,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn the_prefix_is_checked_before_the_message_arrives() {
+    fn rejects_invalid_frame_prefix_before_reading_body() {
         assert_eq!(
             decoded(&encoded(put(99))[..PREFIX_BYTES], 9),
             Err(Code::ResourceExhausted)

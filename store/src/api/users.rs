@@ -72,7 +72,7 @@ impl Default for UserSettings {
 }
 
 /// The credentials in a request.
-pub(super) enum Claims {
+pub(super) enum RequestCredentials {
     Anonymous,
     SimpleToken(String),
     Jwt(JwtClaims),
@@ -83,7 +83,7 @@ pub(super) enum Claims {
 }
 
 /// Identifies the users who send requests.
-pub(super) struct Users {
+pub(super) struct Authenticator {
     pub settings: UserSettings,
     pub jwt: Option<Arc<JwtKey>>,
     used: Mutex<TokenUsage>,
@@ -98,7 +98,7 @@ struct TokenUsage {
     left: usize,
 }
 
-impl Users {
+impl Authenticator {
     pub fn new(settings: UserSettings, jwt: Option<Arc<JwtKey>>) -> Self {
         Self {
             settings,
@@ -107,54 +107,69 @@ impl Users {
         }
     }
 
-    pub fn claims(&self, metadata: &MetadataMap, certificate: Option<&CertificateName>) -> Claims {
+    pub fn extract_credentials(
+        &self,
+        metadata: &MetadataMap,
+        certificate: Option<&CertificateName>,
+    ) -> RequestCredentials {
         let mut tokens = TOKEN_KEYS.into_iter().filter_map(|key| metadata.get(key));
         let token = tokens.next().and_then(|token| token.to_str().ok());
         let name = certificate.filter(|_| self.settings.by_certificate);
         match (token.map(|token| token.trim_start_matches("Bearer ")), &self.jwt) {
-            (Some(token), Some(key)) => JwtClaims::verify(key, token).map_or(Claims::InvalidJwt, Claims::Jwt),
-            (Some(token), None) => Claims::SimpleToken(token.to_owned()),
+            (Some(token), Some(key)) => {
+                JwtClaims::verify(key, token).map_or(RequestCredentials::InvalidJwt, RequestCredentials::Jwt)
+            }
+            (Some(token), None) => RequestCredentials::SimpleToken(token.to_owned()),
             (None, _) => name
                 .and_then(|name| name.0.clone())
-                .map_or(Claims::Anonymous, Claims::Certificate),
+                .map_or(RequestCredentials::Anonymous, RequestCredentials::Certificate),
         }
     }
 
     /// Returns the caller, or `None` if the state does not know the user: it may be outdated.
-    pub fn caller(&self, auth: &Auth, claims: &Claims, now: Duration) -> Option<Result<Caller, ApiError>> {
+    pub fn identify_caller(
+        &self,
+        auth: &Auth,
+        claims: &RequestCredentials,
+        now: Duration,
+    ) -> Option<Result<Caller, ApiError>> {
         let number = match claims {
-            Claims::Anonymous => return Some(Ok(Caller::Nobody)),
-            Claims::SimpleToken(token) => self.user_of(auth, token, now)?,
-            Claims::Certificate(name) => auth.user(name)?.0,
-            Claims::Jwt(claims) if claims.is_valid_at(self.settings.credentials.as_ref()?.now()) => {
+            RequestCredentials::Anonymous => return Some(Ok(Caller::Nobody)),
+            RequestCredentials::SimpleToken(token) => self.verify_token(auth, token, now)?,
+            RequestCredentials::Certificate(name) => auth.user(name)?.0,
+            RequestCredentials::Jwt(claims) if claims.is_valid_at(self.settings.credentials.as_ref()?.now()) => {
                 let (number, user) = auth.user(&claims.username)?;
                 if !claims.is_current(auth.revision(), &user.password) {
                     return Some(Err(ApiError::auth_old_revision()));
                 }
                 number
             }
-            Claims::Jwt(_) | Claims::InvalidJwt => return Some(Err(ApiError::invalid_auth_token())),
+            RequestCredentials::Jwt(_) | RequestCredentials::InvalidJwt => {
+                return Some(Err(ApiError::invalid_auth_token()));
+            }
         };
         Some(Ok(Caller::User(number)))
     }
 
     /// Returns the result for credentials that no state knows.
-    pub fn unknown(claims: &Claims) -> Result<Caller, ApiError> {
+    pub fn resolve_unknown_credentials(claims: &RequestCredentials) -> Result<Caller, ApiError> {
         match claims {
-            Claims::Anonymous | Claims::Certificate(_) => Ok(Caller::STRANGER),
-            Claims::SimpleToken(_) | Claims::Jwt(_) | Claims::InvalidJwt => Err(ApiError::invalid_auth_token()),
+            RequestCredentials::Anonymous | RequestCredentials::Certificate(_) => Ok(Caller::STRANGER),
+            RequestCredentials::SimpleToken(_) | RequestCredentials::Jwt(_) | RequestCredentials::InvalidJwt => {
+                Err(ApiError::invalid_auth_token())
+            }
         }
     }
 
     /// Creates a token for a user whose password has this hash.
-    pub fn token(&self, key: &[u8], user: u64, password: &[u8], issued: Duration) -> String {
+    pub fn issue_token(&self, key: &[u8], user: u64, password: &[u8], issued: Duration) -> String {
         let signed = format!("{user}.{}", issued.as_secs());
         let signature = hmac::sign(&signing_key(key), &signing_input(&signed, password));
         format!("{signed}.{}", hex::encode(signature))
     }
 
     /// Returns the user of a signed token that has not expired. `now` is the member's own clock.
-    fn user_of(&self, auth: &Auth, token: &str, now: Duration) -> Option<u64> {
+    fn verify_token(&self, auth: &Auth, token: &str, now: Duration) -> Option<u64> {
         let (signed, signature) = token.rsplit_once('.')?;
         let (user, issued) = signed.split_once('.')?;
         let user: u64 = user.parse().ok()?;

@@ -11,17 +11,17 @@ use tribunal_proto::etcdserverpb::watch_server::Watch;
 use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 
 use super::gate::RequestGate;
-use super::status;
+use super::to_grpc_status;
 use crate::auth::Caller;
 use crate::service::{ApiError, Code, Consensus, WatchService, WatchSettings};
 
-pub(super) struct Adapter<C> {
+pub(super) struct WatchAdapter<C> {
     gate: RequestGate<C>,
     service: WatchService<C>,
     settings: WatchSettings,
 }
 
-impl<C: Consensus> Adapter<C> {
+impl<C: Consensus> WatchAdapter<C> {
     pub fn new(gate: RequestGate<C>, settings: WatchSettings) -> Self {
         Self {
             service: WatchService::new(gate.consensus.clone()),
@@ -32,12 +32,12 @@ impl<C: Consensus> Adapter<C> {
 }
 
 #[tonic::async_trait]
-impl<C: Consensus> Watch for Adapter<C> {
+impl<C: Consensus> Watch for WatchAdapter<C> {
     type WatchStream = BoxStream<WatchResponse>;
 
     async fn watch(&self, request: Request<Streaming<WatchRequest>>) -> Result<Response<Self::WatchStream>, Status> {
         let requires_leader = RequestGate::<C>::requires_leader(request.metadata());
-        let (claims, requests) = self.gate.enter_stream(request)?;
+        let (claims, requests) = self.gate.admit_stream(request)?;
         let session = Arc::new((self.gate.clone(), claims));
         let last_caller = Arc::new(AtomicU64::new(Caller::Nobody.number()));
         let gate = self.gate.clone();
@@ -48,9 +48,11 @@ impl<C: Consensus> Watch for Adapter<C> {
             async move {
                 let (gate, claims) = &*session;
                 let caller = match request.request_union {
-                    Some(RequestUnion::CreateRequest(_)) => {
-                        Some(gate.caller_on_stream(claims).await.map_err(retryable))
-                    }
+                    Some(RequestUnion::CreateRequest(_)) => Some(
+                        gate.authenticate_stream_request(claims)
+                            .await
+                            .map_err(to_retryable_error),
+                    ),
                     _ => None,
                 };
                 if let Some(Ok(caller)) = &caller {
@@ -79,14 +81,14 @@ impl<C: Consensus> Watch for Adapter<C> {
             }
         });
         Ok(Response::new(Box::pin(
-            responses.map(|response| response.map_err(status)),
+            responses.map(|response| response.map_err(to_grpc_status)),
         )))
     }
 }
 
 /// Reports a token that cannot be confirmed without a leader as invalid. etcd's client then logs in and creates the
 /// watch again, whereas it would give up after any other reason.
-fn retryable(error: ApiError) -> ApiError {
+fn to_retryable_error(error: ApiError) -> ApiError {
     match error.code {
         Code::Unavailable => ApiError::invalid_auth_token(),
         _ => error,

@@ -34,9 +34,9 @@ impl Auth {
     pub fn from_stored(stored: &pb::Auth) -> Result<Self, &'static str> {
         let users = stored.users.iter().map(|pb::User { number, user }| {
             let user = user.as_ref().ok_or("a user is empty")?;
-            Ok((*number, owned_user(user)))
+            Ok((*number, deep_copy_user(user)))
         });
-        Self::of(
+        Self::from_parts(
             stored.enabled,
             stored.revision,
             Bytes::copy_from_slice(&stored.key),
@@ -51,12 +51,12 @@ impl Auth {
     /// The state is damaged; the error says how.
     pub fn from_etcd(is_enabled: bool, revision: u64, users: &[User], roles: &[Role]) -> Result<Self, &'static str> {
         let numbers = 3..;
-        let users: BTreeMap<u64, User> = numbers.zip(users.iter().map(owned_user)).collect();
+        let users: BTreeMap<u64, User> = numbers.zip(users.iter().map(deep_copy_user)).collect();
         let revision = revision.max(1 + users.len() as u64);
-        Self::of(is_enabled, revision, Bytes::new(), users, roles)
+        Self::from_parts(is_enabled, revision, Bytes::new(), users, roles)
     }
 
-    fn of(
+    fn from_parts(
         is_enabled: bool,
         revision: u64,
         key: Bytes,
@@ -65,7 +65,7 @@ impl Auth {
     ) -> Result<Self, &'static str> {
         let text = |name: &Bytes| String::from_utf8(name.to_vec()).map_err(|_| "a name is no text");
         let numbers = users.iter().map(|(number, user)| Ok((text(&user.name)?, *number)));
-        let roles = roles.iter().map(|role| Ok((text(&role.name)?, owned_role(role))));
+        let roles = roles.iter().map(|role| Ok((text(&role.name)?, deep_copy_role(role))));
         Ok(Self {
             is_enabled,
             revision,
@@ -78,7 +78,7 @@ impl Auth {
 }
 
 /// Copies a user, so that it does not keep the buffer of the whole record alive.
-fn owned_user(user: &User) -> User {
+fn deep_copy_user(user: &User) -> User {
     User {
         name: Bytes::copy_from_slice(&user.name),
         password: Bytes::copy_from_slice(&user.password),
@@ -86,7 +86,7 @@ fn owned_user(user: &User) -> User {
     }
 }
 
-fn owned_role(role: &Role) -> Role {
+fn deep_copy_role(role: &Role) -> Role {
     let mut role = Role {
         name: Bytes::copy_from_slice(&role.name),
         ..role.clone()

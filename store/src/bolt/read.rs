@@ -102,25 +102,25 @@ struct Page {
 }
 
 impl Page {
-    fn damaged(&self, what: &'static str) -> BoltError {
+    fn corruption_error(&self, what: &'static str) -> BoltError {
         BoltError::Damaged { page: self.id, what }
     }
 
     /// Returns the page's bytes from the start of an element.
-    fn element(&self, number: usize) -> Result<Bytes, BoltError> {
+    fn bytes_from_element(&self, number: usize) -> Result<Bytes, BoltError> {
         let begin = HEADER_BYTES + number * ELEMENT_BYTES;
         if self.bytes.len() < begin + ELEMENT_BYTES {
-            return Err(self.damaged("it has fewer elements than it says"));
+            return Err(self.corruption_error("it has fewer elements than it says"));
         }
         Ok(self.bytes.slice(begin..))
     }
 
     /// Returns `len` bytes at `position`, counted from the start of an element.
-    fn content(&self, element: &Bytes, position: u32, len: u32) -> Result<Bytes, BoltError> {
+    fn element_slice(&self, element: &Bytes, position: u32, len: u32) -> Result<Bytes, BoltError> {
         let position = position as usize;
         let len = len as usize;
         if element.len() < position.saturating_add(len) {
-            return Err(self.damaged("an element lies outside it"));
+            return Err(self.corruption_error("an element lies outside it"));
         }
         Ok(element.slice(position..position + len))
     }
@@ -152,8 +152,8 @@ impl<R: ReadAt> File<R> {
     ) -> Result<(), E> {
         let mut found = None;
         let mut pages = self.meta.pages;
-        let root = self.page(self.meta.root)?;
-        self.walk(&root, 0, &mut pages, &mut |flags, name, value| {
+        let root = self.read_page(self.meta.root)?;
+        self.visit_leaves(&root, 0, &mut pages, &mut |flags, name, value| {
             if flags & IS_BUCKET != 0 && name == bucket.as_bytes() {
                 found = Some(value);
             }
@@ -161,48 +161,54 @@ impl<R: ReadAt> File<R> {
         })?;
         let Some(mut value) = found else { return Ok(()) };
         if value.len() < BUCKET_BYTES {
-            return Err(root.damaged("a bucket has no root").into());
+            return Err(root.corruption_error("a bucket has no root").into());
         }
         let id = value.get_u64_le();
         value.advance(8);
-        let tree = if id == 0 { page(0, value)? } else { self.page(id)? };
+        let tree = if id == 0 {
+            parse_page(0, value)?
+        } else {
+            self.read_page(id)?
+        };
         let mut pages = self.meta.pages;
-        self.walk(&tree, 0, &mut pages, &mut |_, key, value| each(key, value))
+        self.visit_leaves(&tree, 0, &mut pages, &mut |_, key, value| each(key, value))
     }
 
     /// Visits the leaves below a page. Reads no more pages than the file has, so that a cycle ends.
-    fn walk<E: From<BoltError>>(
+    fn visit_leaves<E: From<BoltError>>(
         &self,
         page: &Page,
         depth: usize,
         left: &mut u64,
         each: &mut impl FnMut(u32, Bytes, Bytes) -> Result<(), E>,
     ) -> Result<(), E> {
-        *left = left.checked_sub(1).ok_or_else(|| page.damaged("it is its own child"))?;
+        *left = left
+            .checked_sub(1)
+            .ok_or_else(|| page.corruption_error("it is its own child"))?;
         if depth > DEPTH_MAX {
-            return Err(page.damaged("it lies too deep").into());
+            return Err(page.corruption_error("it lies too deep").into());
         }
         for number in 0..page.count {
-            let element = page.element(number)?;
+            let element = page.bytes_from_element(number)?;
             let mut numbers = &element[..ELEMENT_BYTES];
             match page.flags {
                 LEAF => {
                     let [flags, position, key_len, value_len] = std::array::from_fn(|_| numbers.get_u32_le());
-                    let mut value = page.content(&element, position, key_len.saturating_add(value_len))?;
+                    let mut value = page.element_slice(&element, position, key_len.saturating_add(value_len))?;
                     let key = value.split_to(key_len as usize);
                     each(flags, key, value)?;
                 }
                 BRANCH => {
-                    let child = self.page((&numbers[8..]).get_u64_le())?;
-                    self.walk(&child, depth + 1, left, each)?;
+                    let child = self.read_page((&numbers[8..]).get_u64_le())?;
+                    self.visit_leaves(&child, depth + 1, left, each)?;
                 }
-                _ => return Err(page.damaged("it is neither a leaf nor a branch").into()),
+                _ => return Err(page.corruption_error("it is neither a leaf nor a branch").into()),
             }
         }
         Ok(())
     }
 
-    fn page(&self, id: u64) -> Result<Page, BoltError> {
+    fn read_page(&self, id: u64) -> Result<Page, BoltError> {
         let damaged = |what| BoltError::Damaged { page: id, what };
         let offset = id
             .checked_mul(self.meta.page_bytes)
@@ -219,11 +225,11 @@ impl<R: ReadAt> File<R> {
         }
         let mut bytes = vec![0; size as usize];
         self.bytes.read_exact_at(&mut bytes, offset)?;
-        page(id, Bytes::from(bytes))
+        parse_page(id, Bytes::from(bytes))
     }
 }
 
-fn page(id: u64, bytes: Bytes) -> Result<Page, BoltError> {
+fn parse_page(id: u64, bytes: Bytes) -> Result<Page, BoltError> {
     if bytes.len() < HEADER_BYTES {
         let what = "it is too short";
         return Err(BoltError::Damaged { page: id, what });

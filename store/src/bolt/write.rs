@@ -50,7 +50,9 @@ pub struct Bucket<E> {
 pub fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
     // Two pages of metadata, the list of free pages, and the root bucket, whose few names fit into one page.
     let mut next = 4;
-    let layouts = buckets.iter().map(|bucket| Layout::of(&bucket.entries, &mut next));
+    let layouts = buckets
+        .iter()
+        .map(|bucket| BucketLayout::from_entries(&bucket.entries, &mut next));
     let layouts = layouts.collect();
     Pages {
         buckets,
@@ -61,7 +63,7 @@ pub fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
 }
 
 /// A page with its overflow pages.
-struct Node {
+struct TreeNode {
     id: u64,
     pages: u64,
     /// The page's elements: entries in a leaf, nodes of the level below in a branch.
@@ -71,12 +73,12 @@ struct Node {
 }
 
 /// The tree of one bucket: leaves first, the root last. Empty for an empty bucket.
-struct Layout {
-    levels: Vec<Vec<Node>>,
+struct BucketLayout {
+    levels: Vec<Vec<TreeNode>>,
 }
 
-impl Layout {
-    fn of<E: Entry>(entries: &[E], next: &mut u64) -> Self {
+impl BucketLayout {
+    fn from_entries<E: Entry>(entries: &[E], next: &mut u64) -> Self {
         let mut levels = Vec::new();
         if entries.is_empty() {
             return Self { levels };
@@ -84,23 +86,27 @@ impl Layout {
         let sizes = entries
             .iter()
             .map(|entry| entry.key().as_ref().len() + entry.value_len());
-        levels.push(level(sizes, next, |element| element));
+        levels.push(lay_out_tree_level(sizes, next, |element| element));
         while let Some(below) = levels.last().filter(|below| below.len() > 1) {
             let sizes = below.iter().map(|node| entries[node.first].key().as_ref().len());
-            let above = level(sizes, next, |element| below[element].first);
+            let above = lay_out_tree_level(sizes, next, |element| below[element].first);
             levels.push(above);
         }
         Self { levels }
     }
 
-    fn root(&self) -> Option<u64> {
+    fn root_page_id(&self) -> Option<u64> {
         Some(self.levels.last()?.first()?.id)
     }
 }
 
 /// Distributes elements with keys and values of these sizes over pages.
-fn level(sizes: impl Iterator<Item = usize>, next: &mut u64, first: impl Fn(usize) -> usize) -> Vec<Node> {
-    let mut nodes: Vec<Node> = Vec::new();
+fn lay_out_tree_level(
+    sizes: impl Iterator<Item = usize>,
+    next: &mut u64,
+    first: impl Fn(usize) -> usize,
+) -> Vec<TreeNode> {
+    let mut nodes: Vec<TreeNode> = Vec::new();
     let mut bytes = 0;
     for (element, size) in sizes.enumerate() {
         let size = ELEMENT_BYTES + size;
@@ -112,7 +118,7 @@ fn level(sizes: impl Iterator<Item = usize>, next: &mut u64, first: impl Fn(usiz
                 bytes += size;
             }
             _ => {
-                nodes.push(Node {
+                nodes.push(TreeNode {
                     id: 0,
                     pages: 0,
                     elements: element..element + 1,
@@ -134,7 +140,7 @@ fn level(sizes: impl Iterator<Item = usize>, next: &mut u64, first: impl Fn(usiz
 /// A file as a sequence of parts, each generated on demand.
 pub struct Pages<E> {
     buckets: Vec<Bucket<E>>,
-    layouts: Vec<Layout>,
+    layouts: Vec<BucketLayout>,
     pages: u64,
     at: PageCursor,
 }
@@ -157,7 +163,7 @@ impl<E: Entry> Pages<E> {
         let mut bytes = BytesMut::with_capacity(4 * PAGE_BYTES);
         for id in [0, 1] {
             let begin = bytes.len();
-            header(&mut bytes, id, META, 0, 0);
+            append_page_header(&mut bytes, id, META, 0, 0);
             bytes.put_u32_le(MAGIC);
             bytes.put_u32_le(VERSION);
             bytes.put_u32_le(PAGE_BYTES as u32);
@@ -176,33 +182,33 @@ impl<E: Entry> Pages<E> {
             );
             bytes.resize(begin + PAGE_BYTES, 0);
         }
-        header(&mut bytes, 2, FREE_LIST, 0, 0);
+        append_page_header(&mut bytes, 2, FREE_LIST, 0, 0);
         bytes.resize(3 * PAGE_BYTES, 0);
         let elements = self.buckets.iter().zip(&self.layouts).map(|(bucket, layout)| {
             let mut value = BytesMut::with_capacity(BUCKET_BYTES + HEADER_BYTES);
-            value.put_u64_le(layout.root().unwrap_or(0));
+            value.put_u64_le(layout.root_page_id().unwrap_or(0));
             value.put_u64_le(0);
-            if layout.root().is_none() {
+            if layout.root_page_id().is_none() {
                 // The only page of an empty bucket is stored here.
-                header(&mut value, 0, LEAF, 0, 0);
+                append_page_header(&mut value, 0, LEAF, 0, 0);
             }
             (Bytes::from_static(bucket.name.as_bytes()), value.freeze())
         });
-        leaf(&mut bytes, 3, 1, IS_BUCKET, &elements.collect::<Vec<_>>());
+        append_leaf_page(&mut bytes, 3, 1, IS_BUCKET, &elements.collect::<Vec<_>>());
         assert_eq!(bytes.len(), 4 * PAGE_BYTES, "the names of all buckets fit into a page");
         bytes.freeze()
     }
 
-    fn node(&self, bucket: usize, level: usize, node: usize) -> Bytes {
+    fn encode_node(&self, bucket: usize, level: usize, node: usize) -> Bytes {
         let entries = &self.buckets[bucket].entries;
         let levels = &self.layouts[bucket].levels;
         let node = &levels[level][node];
         let mut bytes = BytesMut::with_capacity(node.pages as usize * PAGE_BYTES);
         match level.checked_sub(1) {
-            None => leaf(&mut bytes, node.id, node.pages, 0, &entries[node.elements.clone()]),
+            None => append_leaf_page(&mut bytes, node.id, node.pages, 0, &entries[node.elements.clone()]),
             Some(below) => {
                 let children = &levels[below][node.elements.clone()];
-                header(&mut bytes, node.id, BRANCH, children.len(), node.pages);
+                append_page_header(&mut bytes, node.id, BRANCH, children.len(), node.pages);
                 let mut position = children.len() * ELEMENT_BYTES;
                 for (number, child) in children.iter().enumerate() {
                     let key_len = entries[child.first].key().as_ref().len();
@@ -255,14 +261,14 @@ impl<E: Entry> Iterator for Pages<E> {
                     level,
                     node: node + 1,
                 };
-                Some(self.node(bucket, level, node))
+                Some(self.encode_node(bucket, level, node))
             }
         }
     }
 }
 
 /// Appends the header of a page that takes up `pages` pages; 0 stands for one.
-fn header(bytes: &mut BytesMut, id: u64, flags: u16, count: usize, pages: u64) {
+fn append_page_header(bytes: &mut BytesMut, id: u64, flags: u16, count: usize, pages: u64) {
     bytes.put_u64_le(id);
     bytes.put_u16_le(flags);
     bytes.put_u16_le(u16::try_from(count).expect("a page holds few elements"));
@@ -270,9 +276,9 @@ fn header(bytes: &mut BytesMut, id: u64, flags: u16, count: usize, pages: u64) {
 }
 
 /// Appends a leaf page.
-fn leaf<E: Entry>(bytes: &mut BytesMut, id: u64, pages: u64, flags: u32, entries: &[E]) {
+fn append_leaf_page<E: Entry>(bytes: &mut BytesMut, id: u64, pages: u64, flags: u32, entries: &[E]) {
     let begin = bytes.len();
-    header(bytes, id, LEAF, entries.len(), pages);
+    append_page_header(bytes, id, LEAF, entries.len(), pages);
     let mut position = entries.len() * ELEMENT_BYTES;
     for (number, entry) in entries.iter().enumerate() {
         let key_len = entry.key().as_ref().len();

@@ -27,7 +27,7 @@ impl<E: Env> Node<E> {
         let mut before = ReportedState::default();
         loop {
             let now = self.current_state();
-            changes(&before, &now).into_iter().for_each(&mut report);
+            describe_changes(&before, &now).into_iter().for_each(&mut report);
             before = now;
             // New snapshots do not wake this watch, so it also polls.
             let changed = async { metrics.changed().await.is_ok() };
@@ -88,7 +88,7 @@ impl<E: Env> Node<E> {
             term: metrics.current_term,
             leader: metrics.current_leader.map(name),
             is_candidate: metrics.state == ServerState::Candidate,
-            members: list(&all),
+            members: format_members(&all),
             snapshot: metrics.snapshot.map(|last| last.index),
         }
     }
@@ -103,7 +103,7 @@ fn display_name(member: &MemberInfo) -> String {
     }
 }
 
-fn list(members: &[MemberInfo]) -> String {
+fn format_members(members: &[MemberInfo]) -> String {
     let one = |member: &MemberInfo| {
         let learns = if member.is_learner { " (learner)" } else { "" };
         format!("{}{learns}", display_name(member))
@@ -111,7 +111,7 @@ fn list(members: &[MemberInfo]) -> String {
     members.iter().map(one).collect::<Vec<_>>().join(", ")
 }
 
-fn changes(before: &ReportedState, now: &ReportedState) -> Vec<String> {
+fn describe_changes(before: &ReportedState, now: &ReportedState) -> Vec<String> {
     let mut lines = Vec::new();
     match &now.leader {
         Some(leader) if (&now.leader, now.term) != (&before.leader, before.term) => {
@@ -149,10 +149,10 @@ mod tests {
             ..ReportedState::default()
         };
         assert_eq!(
-            changes(&ReportedState::default(), &followed),
+            describe_changes(&ReportedState::default(), &followed),
             ["n2 leads in term 3", "members: n1, n2"]
         );
-        assert_eq!(changes(&followed, &followed), Vec::<String>::new());
+        assert_eq!(describe_changes(&followed, &followed), Vec::<String>::new());
         let stands = ReportedState {
             term: 4,
             leader: None,
@@ -161,13 +161,13 @@ mod tests {
             ..followed.clone()
         };
         assert_eq!(
-            changes(&followed, &stands),
+            describe_changes(&followed, &stands),
             [
                 "no leader is known in term 4; this member stands for election",
                 "a snapshot covers the log up to entry 70"
             ]
         );
         let again = ReportedState { term: 5, ..followed };
-        assert_eq!(changes(&stands, &again), ["n2 leads in term 5"]);
+        assert_eq!(describe_changes(&stands, &again), ["n2 leads in term 5"]);
     }
 }

@@ -16,12 +16,14 @@ use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
-use super::cluster::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry, refounded_message};
+use super::cluster::admission::{
+    AdmissionGate, cluster_recreated_message, handshake_with_all, missing_acknowledged_entry,
+};
 use super::cluster::capability;
 use super::cluster::force_new::force_new_cluster;
 use super::cluster::identity::{Identity, Peer, member_id};
 use super::divergence::log_digest::DivergedPeers;
-use super::peer::assembly::Assembly;
+use super::peer::assembly::MessageAssembler;
 use super::peer::network::Network;
 use super::raft_config::raft_config;
 use super::requests::lease::{LeaseDeadlines, LeaseQuery};
@@ -76,7 +78,7 @@ pub(super) struct NodeState<E: Env> {
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
     pub(super) incoming: AsyncMutex<Option<(ContentId, SnapshotReceiver<E>)>>,
-    pub(super) assembly: Assembly,
+    pub(super) assembly: MessageAssembler,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Folder<E>>,
     pub(super) gate: AdmissionGate<E>,
@@ -107,7 +109,7 @@ impl<E: Env> Node<E> {
         defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
         let limits = RequestLimits::default();
-        Self::start_at_level(env, settings, limits, capability::ALARMS.level, defect).await
+        Self::start_with_capability(env, settings, limits, capability::ALARMS.level, defect).await
     }
 
     /// Like [`Node::start`], for a member whose transport can carry the largest requests that `limits` may allow.
@@ -117,10 +119,10 @@ impl<E: Env> Node<E> {
         limits: RequestLimits,
         defect: Option<TimingDefect>,
     ) -> Result<Self, StartError> {
-        Self::start_at_level(env, settings, limits, capability::LARGE_ENTRIES.level, defect).await
+        Self::start_with_capability(env, settings, limits, capability::LARGE_ENTRIES.level, defect).await
     }
 
-    async fn start_at_level(
+    async fn start_with_capability(
         env: E,
         settings: NodeSettings,
         limits: RequestLimits,
@@ -175,7 +177,7 @@ impl<E: Env> Node<E> {
             let alone = force_new_cluster(&mut log, &machine, own, initial_member).await;
             alone.map_err(|error| WalError::io("write", "the new membership", &error))?;
         }
-        settings.introduce_founders(&env);
+        settings.register_initial_peers(&env);
         let members = log.membership().or(machine.snapshot_membership()?);
         let mut others = Vec::new();
         for (id, member) in members
@@ -201,13 +203,13 @@ impl<E: Env> Node<E> {
             if let Some(why) =
                 missing_acknowledged_entry(found.vote.map(|vote| vote.term).unwrap_or_default(), next, &answers)
             {
-                let remedy = settings.remedy(Some(own));
+                let remedy = settings.unusable_data_advice(Some(own));
                 return Err(StartError::Folder { why, remedy });
             }
             for other in answers.into_iter().filter_map(|(_, answer)| Some(answer.ok()?.own)) {
                 if other.has_begun && folder.is_replaced(other.member, other.instance).await {
-                    let why = refounded_message(other.member);
-                    let remedy = settings.divergence_remedy(own);
+                    let why = cluster_recreated_message(other.member);
+                    let remedy = settings.divergence_advice(own);
                     return Err(StartError::Folder { why, remedy });
                 }
             }
@@ -241,7 +243,7 @@ impl<E: Env> Node<E> {
             Some(error) => StartError::Wal(error),
             None => StartError::Folder {
                 why: format!("its log and its snapshot do not make a state: {error}"),
-                remedy: settings.remedy(Some(own)),
+                remedy: settings.unusable_data_advice(Some(own)),
             },
         })?;
         let begins_alone =
@@ -262,7 +264,7 @@ impl<E: Env> Node<E> {
                 known_details: Mutex::default(),
                 acknowledged: Mutex::default(),
                 incoming: AsyncMutex::default(),
-                assembly: Assembly::default(),
+                assembly: MessageAssembler::default(),
                 folder,
                 gate: AdmissionGate::new(),
                 diverged,
@@ -277,12 +279,12 @@ impl<E: Env> Node<E> {
             node.inner.gate.open();
             drop(E::Runtime::spawn(node.clone().record_roles()));
         } else if begins_alone {
-            node.begin().await?;
+            node.begin_participation().await?;
         }
         drop(E::Runtime::spawn(node.clone().run_handshakes()));
-        drop(E::Runtime::spawn(node.clone().follow_membership()));
-        drop(E::Runtime::spawn(node.clone().promote_pending()));
-        drop(E::Runtime::spawn(node.clone().compare_members()));
+        drop(E::Runtime::spawn(node.clone().watch_membership_changes()));
+        drop(E::Runtime::spawn(node.clone().promote_caught_up_learners()));
+        drop(E::Runtime::spawn(node.clone().compare_members_periodically()));
         let keeper = node.clone();
         drop(E::Runtime::spawn(async move {
             join(keeper.clone().expire_leases(), keeper.free_space()).await;
@@ -291,7 +293,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Lets a new member take part: from here on it makes promises. It founds the cluster, unless it joins one.
-    pub(super) async fn begin(&self) -> Result<(), StartError> {
+    pub(super) async fn begin_participation(&self) -> Result<(), StartError> {
         if let Some(folder) = &self.inner.folder {
             folder.begin().await?;
         }
@@ -311,19 +313,25 @@ impl<E: Env> Node<E> {
 
     /// Waits until the member cannot go on, and returns the reason.
     pub async fn failed(&self) -> String {
-        match E::Runtime::select3(self.fatal_error(), self.wait_until_removed(), self.wait_until_refused()).await {
+        match E::Runtime::select3(
+            self.wait_for_fatal_error(),
+            self.wait_until_removed(),
+            self.wait_until_refused(),
+        )
+        .await
+        {
             openraft_rt::Select3::First(why) | openraft_rt::Select3::Third(why) => why,
             openraft_rt::Select3::Second(()) => REMOVED.to_owned(),
         }
     }
 
-    async fn fatal_error(&self) -> String {
+    async fn wait_for_fatal_error(&self) -> String {
         let wal = self.inner.log.wal().clone();
         let mut metrics = self.inner.raft.server_metrics();
         let stopped = async move { while metrics.changed().await.is_ok() {} };
         let first = E::Runtime::select2(wal.failed(), stopped).await;
         match (first, self.inner.log.wal().failure()) {
-            (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.with_advice(),
+            (openraft_rt::Select2::First(error), _) | (_, Some(error)) => error.message_with_advice(),
             (openraft_rt::Select2::Second(()), None) => {
                 let why = match &self.inner.raft.metrics().borrow_watched().running_state {
                     Ok(()) => "consensus stopped unexpectedly; see the log for a panic".to_owned(),
@@ -360,7 +368,7 @@ impl<E: Env> Node<E> {
         self.inner.machine.snapshots()
     }
 
-    pub(super) fn has(&self, defect: Defect) -> bool {
+    pub(super) fn has_planted_defect(&self, defect: Defect) -> bool {
         self.inner.settings.defects.contains(&defect)
     }
 
@@ -372,7 +380,7 @@ impl<E: Env> Node<E> {
 
     /// Planted defect `ack-before-quorum`: returns the last entry that this member acknowledged as the leader of
     /// `term`.
-    pub(super) fn acknowledged_in(&self, term: Term) -> Option<LogIndex> {
+    pub(super) fn last_acknowledged_in_term(&self, term: Term) -> Option<LogIndex> {
         let last = *self.inner.acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
         (last.0 == term).then_some(last.1)
     }
@@ -413,7 +421,7 @@ impl<E: Env> Node<E> {
     }
 
     /// The info that this member sends about itself.
-    pub(super) fn details(&self) -> MemberDetails {
+    pub(super) fn own_details(&self) -> MemberDetails {
         MemberDetails {
             member: self.inner.own.0,
             name: self.inner.settings.name.clone(),
@@ -422,7 +430,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Keeps the info that another member sent about itself.
-    pub(super) fn keep(&self, details: MemberDetails, level: u32) {
+    pub(super) fn store_member_details(&self, details: MemberDetails, level: u32) {
         self.known_details().insert(details.member, (details, level));
         self.promote_provisional_alarm();
     }
@@ -432,7 +440,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns whether all of these members have sent their info.
-    pub(super) fn has_met<'a>(&self, mut members: impl Iterator<Item = &'a u64>) -> bool {
+    pub(super) fn has_details_of_all<'a>(&self, mut members: impl Iterator<Item = &'a u64>) -> bool {
         let known_details = self.known_details();
         members.all(|member| known_details.contains_key(member))
     }
@@ -475,7 +483,7 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn read_barrier(&self, context: Context) -> impl Future<Output = Result<Barrier, ApiError>> + Send {
-        self.barrier(context)
+        self.await_read_barrier(context)
     }
 
     fn await_commit_progress(&self) -> impl Future<Output = Result<(), ApiError>> + Send {
@@ -487,7 +495,7 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn has_defect(&self, defect: Defect) -> bool {
-        self.has(defect)
+        self.has_planted_defect(defect)
     }
 
     /// A random positive number, as in etcd, so that members do not choose the same one.
@@ -523,11 +531,11 @@ impl<E: Env> Consensus for Node<E> {
         let machine = &self.inner.machine;
         loop {
             // Read before the state: it changes after the state has.
-            let next = machine.applied().get();
+            let next = machine.applied_progress().get();
             if machine.with_state(|kv| kv.revision() > after) {
                 return;
             }
-            if machine.applied().reaches(next + 1).await.is_err() {
+            if machine.applied_progress().wait_until_at_least(next + 1).await.is_err() {
                 std::future::pending::<()>().await;
             }
         }
@@ -549,7 +557,7 @@ impl<E: Env> Consensus for Node<E> {
             read_index: barrier.map(|barrier| barrier.index).unwrap_or_default(),
             revision,
         });
-        self.settle().await
+        self.flush_evidence().await
     }
 
     fn change_members(
@@ -565,19 +573,19 @@ impl<E: Env> Consensus for Node<E> {
     }
 
     fn defragment(&self, context: Context) -> impl Future<Output = Result<(), ApiError>> + Send {
-        self.shorten_log(context)
+        self.snapshot_and_purge_log(context)
     }
 
     fn export(&self) -> impl Future<Output = Result<Pages<Record>, ApiError>> + Send {
-        self.database()
+        self.export_database()
     }
 
     fn corrupt_members(&self) -> Vec<MemberId> {
-        self.corrupt().iter().copied().map(MemberId).collect()
+        self.corrupt_members().iter().copied().map(MemberId).collect()
     }
 
     fn end_corrupt_alarm(&self, member: MemberId) -> impl Future<Output = bool> + Send {
-        self.clear_corrupt(member.0)
+        self.clear_corruption_alarm(member.0)
     }
 
     fn lacks_space(&self) -> bool {
@@ -643,7 +651,7 @@ impl<E: Env> Consensus for Node<E> {
         });
         let voters: Vec<u64> = membership.voter_ids().collect();
         let known_details = self.known_details();
-        let own = self.details();
+        let own = self.own_details();
         let mut members: Vec<_> = membership
             .nodes()
             .map(|(id, member)| {
@@ -675,7 +683,7 @@ impl<E: Env> Consensus for Node<E> {
 
 impl<E: Env> Node<E> {
     /// Waits until evidence is written. If that fails, the response that rests on it is withheld.
-    pub(super) async fn settle(&self) -> Result<(), ApiError> {
+    pub(super) async fn flush_evidence(&self) -> Result<(), ApiError> {
         self.inner.env.settle().await.map_err(|_| ApiError::stopped())
     }
 }

@@ -9,13 +9,13 @@ type Sender<E> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Sender
 type Receiver<E> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Receiver<u64>;
 
 /// A watched number; clones share it.
-pub(super) struct Progress<E: Env> {
+pub(super) struct WatchedCounter<E: Env> {
     // A runtime's senders need not be shareable between threads.
     sender: Arc<Mutex<Sender<E>>>,
     receiver: Receiver<E>,
 }
 
-impl<E: Env> Progress<E> {
+impl<E: Env> WatchedCounter<E> {
     pub(super) fn new(value: u64) -> Self {
         let (sender, receiver) = <E::Runtime as AsyncRuntime>::Watch::channel(value);
         Self {
@@ -39,12 +39,12 @@ impl<E: Env> Progress<E> {
     }
 
     /// Waits until the number is at least `value`.
-    pub(super) async fn reaches(&self, value: u64) -> Result<u64, RecvError> {
+    pub(super) async fn wait_until_at_least(&self, value: u64) -> Result<u64, RecvError> {
         self.receiver.clone().wait_until_ge(&value).await
     }
 }
 
-impl<E: Env> Clone for Progress<E> {
+impl<E: Env> Clone for WatchedCounter<E> {
     fn clone(&self) -> Self {
         Self {
             sender: Arc::clone(&self.sender),

@@ -58,7 +58,7 @@ pub(super) type Membership = openraft::Membership<u64, Member>;
 pub(super) type Snapshot<E> = openraft::Snapshot<CommittedLeaderId, u64, Member, StoredSnapshot<E>>;
 
 /// Converts a membership for evidence.
-pub(super) fn configuration(membership: &Membership) -> Configuration {
+pub(super) fn membership_to_configuration(membership: &Membership) -> Configuration {
     let sorted = |ids: &mut dyn Iterator<Item = u64>| {
         let mut members: Vec<MemberId> = ids.map(MemberId).collect();
         members.sort_unstable();

@@ -35,7 +35,7 @@ const DURATIONS: [&str; 3] = [
 ];
 
 /// Returns the settings of a file as names of flags with their values.
-pub(super) fn read(path: &str) -> Result<Vec<(String, String)>, FlagError> {
+pub(super) fn read_config_file(path: &str) -> Result<Vec<(String, String)>, FlagError> {
     let failed = |reason: &dyn Display| FlagError(format!("--config-file {path}: {reason}"));
     let mut text = String::new();
     let read = File::open(path).and_then(|file| file.take(BYTES_MAX + 1).read_to_string(&mut text));

@@ -84,8 +84,8 @@ impl Translator {
                 let note = format!("other flags are ignored beside --config-file {path}, as etcd does");
                 translation.notes.push(note);
             }
-            let named = |(name, value): (String, String)| (self.canonical(&name).to_owned(), Some(value));
-            settings = file::read(&path)?.into_iter().map(named).collect();
+            let named = |(name, value): (String, String)| (self.canonical_name(&name).to_owned(), Some(value));
+            settings = file::read_config_file(&path)?.into_iter().map(named).collect();
         } else {
             self.add_variables(&mut settings, variables, &mut translation.notes);
         }
@@ -93,7 +93,7 @@ impl Translator {
         settings.retain(|(_, value)| value.as_deref() != Some(""));
         reject_discovery(&settings)?;
         for setting in settings {
-            self.add(&mut translation, setting)?;
+            self.add_setting(&mut translation, setting)?;
         }
         Ok(translation)
     }
@@ -115,8 +115,8 @@ impl Translator {
                 )));
             };
             let (name, value) = match flag.split_once('=') {
-                Some((name, value)) => (self.canonical(name), Some(value.to_owned())),
-                None => (self.canonical(flag), None),
+                Some((name, value)) => (self.canonical_name(name), Some(value.to_owned())),
+                None => (self.canonical_name(flag), None),
             };
             let value = match value {
                 None if self.kind(name) == Some(FlagKind::Value) => {
@@ -142,7 +142,7 @@ impl Translator {
                 continue;
             };
             let name = name.to_lowercase().replace('_', "-");
-            let name = self.canonical(&name);
+            let name = self.canonical_name(&name);
             // Container images set `ETCD_VERSION` to the version that they hold.
             if self.kind(name).is_none() || name == "version" {
                 notes.push(format!("{variable} is not a setting of this server and is ignored"));
@@ -153,7 +153,7 @@ impl Translator {
     }
 
     /// Adds a setting as an argument, or as a note if it has no effect.
-    fn add(&self, translation: &mut Translation, (name, value): Setting) -> Result<(), FlagError> {
+    fn add_setting(&self, translation: &mut Translation, (name, value): Setting) -> Result<(), FlagError> {
         let flag = format!("--{name}");
         let written = value.as_ref().map_or(flag.clone(), |value| format!("{flag}={value}"));
         let is_on = || match value.as_deref() {
@@ -161,7 +161,7 @@ impl Translator {
             Some("false" | "0" | "f" | "F" | "FALSE" | "False") => Ok(false),
             Some(other) => Err(FlagError(format!("{flag} is true or false, not {other:?}"))),
         };
-        match (self.implemented.get(&name), ignored::find(&name)) {
+        match (self.implemented.get(&name), ignored::find_ignored_flag(&name)) {
             (Some(FlagKind::Switch), _) if is_on()? => translation.arguments.push(flag),
             (Some(FlagKind::Switch), _) => translation.arguments.retain(|earlier| *earlier != flag),
             (Some(FlagKind::Boolean), _) => translation.arguments.push(format!("{flag}={}", is_on()?)),
@@ -177,11 +177,11 @@ impl Translator {
     /// Returns the kind of a flag, or `None` if neither the program nor etcd has it.
     fn kind(&self, name: &str) -> Option<FlagKind> {
         let implemented = self.implemented.get(name).copied();
-        implemented.or_else(|| ignored::find(name).map(|(kind, _)| kind))
+        implemented.or_else(|| ignored::find_ignored_flag(name).map(|(kind, _)| kind))
     }
 
     /// Returns the name under which the program knows a flag.
-    fn canonical<'a>(&self, name: &'a str) -> &'a str {
+    fn canonical_name<'a>(&self, name: &'a str) -> &'a str {
         match name.strip_prefix(EXPERIMENTAL) {
             Some("snapshot-catch-up-entries") => "snapshot-catchup-entries",
             Some(plain) if self.implemented.contains_key(plain) => plain,

@@ -45,7 +45,7 @@ fn parses_one_or_two_dashes_and_inline_or_separate_values() {
 }
 
 #[test]
-fn the_last_value_of_a_switch_wins() {
+fn last_value_of_boolean_flag_wins() {
     assert_eq!(arguments("--force-new-cluster=true", &[]), "--force-new-cluster");
     assert_eq!(arguments("--force-new-cluster --force-new-cluster=false", &[]), "");
     assert_eq!(
@@ -56,7 +56,7 @@ fn the_last_value_of_a_switch_wins() {
 }
 
 #[test]
-fn a_flag_wins_over_its_variable() {
+fn flag_overrides_environment_variable() {
     let variables = [
         ("ETCD_NAME", "v"),
         ("ETCD_DATA_DIR", "W"),
@@ -69,7 +69,7 @@ fn a_flag_wins_over_its_variable() {
 }
 
 #[test]
-fn a_flag_without_effect_gets_one_note() {
+fn ignored_flag_produces_one_notice() {
     for text in [
         "--max-wals 5",
         "--pre-vote",
@@ -93,7 +93,7 @@ fn a_flag_without_effect_gets_one_note() {
 }
 
 #[test]
-fn a_member_that_relies_on_discovery_is_rejected() {
+fn rejects_discovery_without_initial_cluster() {
     assert!(error("--discovery-srv example.test").contains("--initial-cluster"));
     assert_eq!(arguments("--discovery-srv=", &[]), "");
     assert_eq!(
@@ -103,7 +103,7 @@ fn a_member_that_relies_on_discovery_is_rejected() {
 }
 
 #[test]
-fn a_file_replaces_all_other_flags() {
+fn config_file_overrides_all_flags() {
     let text = "# mine\nname: n1\ndata-dir:\nsnapshot-count: 10000\nmax-wals: 5\ncipher-suites: [A, B]\n\
                 experimental-watch-progress-notify-interval: 5000000000\n\
                 client-transport-security:\n  cert-file: C\n  client-cert-auth: true\n\

@@ -217,7 +217,9 @@ impl<E: Env> Folder<E> {
         // An earlier version did not know the directories' ids.
         let known = manifest.others.get(&member).filter(|known| **known != 0);
         manifest.has_begun
-            && known.is_some_and(|known| *known != instance && !self.heard_new().contains(&(member, *known)))
+            && known.is_some_and(|known| {
+                *known != instance && !self.lock_new_peer_directories().contains(&(member, *known))
+            })
     }
 
     /// Notes which directory another member has; durable when it returns. Returns the directory known for that member:
@@ -226,7 +228,7 @@ impl<E: Env> Folder<E> {
         let mut manifest = self.manifest.lock().await;
         let known = manifest.others.get(&member).copied();
         if has_begun {
-            self.heard_new().remove(&(member, instance));
+            self.lock_new_peer_directories().remove(&(member, instance));
         }
         if let Some(known) = known.filter(|known| *known == instance || !has_begun) {
             return Ok(known);
@@ -236,12 +238,12 @@ impl<E: Env> Folder<E> {
         manifest::save(self.env.disk(), &next).await?;
         *manifest = next;
         if !has_begun {
-            self.heard_new().insert((member, instance));
+            self.lock_new_peer_directories().insert((member, instance));
         }
         Ok(instance)
     }
 
-    fn heard_new(&self) -> MutexGuard<'_, BTreeSet<(u64, u64)>> {
+    fn lock_new_peer_directories(&self) -> MutexGuard<'_, BTreeSet<(u64, u64)>> {
         self.new.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

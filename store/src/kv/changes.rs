@@ -34,7 +34,7 @@ impl Changes {
     }
 
     /// Removes the oldest change if its revision is older than `compacted`. That revision itself can still be watched.
-    pub fn take(&mut self, compacted: i64) -> Option<Bytes> {
+    pub fn pop_compacted(&mut self, compacted: i64) -> Option<Bytes> {
         let change = self.0.pop_front_if(|change| change.main < compacted)?;
         if self.0.capacity() > 8 * self.0.len().max(CAPACITY_MIN) {
             self.0.shrink_to(2 * self.0.len());
@@ -81,7 +81,10 @@ impl Kv {
     /// Converts a change to an event for watchers, on request with the key's previous state unless that is compacted.
     pub fn event(&self, change: &Change, with_previous: bool) -> Event {
         let at = (change.main, change.sub);
-        let version = self.keys.get(&change.key).and_then(|history| history.of(at));
+        let version = self
+            .keys
+            .get(&change.key)
+            .and_then(|history| history.version_created_by(at));
         let version = version.expect("a change that is not compacted has left a version");
         let (kind, kv) = if version.is_deleted() {
             let kv = KeyValue {

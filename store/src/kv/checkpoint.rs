@@ -66,14 +66,14 @@ pub enum CheckpointError {
 impl Kv {
     /// Encodes the state.
     pub fn encode(&self) -> Vec<Bytes> {
-        let mut frozen = FrozenKv::of(self);
+        let mut frozen = FrozenKv::from_kv(self);
         let next = || frozen.next(self).map(|part| frozen.seal(part));
         std::iter::from_fn(next).collect()
     }
 
     /// Begins to encode the current state. Its versions are kept until the result is dropped.
     pub fn freeze(&mut self) -> FrozenKv {
-        FrozenKv::of(self)
+        FrozenKv::from_kv(self)
     }
 
     /// Does nothing: dropping a [`FrozenKv`] releases its versions.
@@ -95,7 +95,7 @@ impl Kv {
 
 impl Kv {
     /// Collects the changes from the compacted revision on, once all keys are loaded.
-    pub(super) fn gather_changes(&mut self) {
+    pub(super) fn rebuild_changes(&mut self) {
         let mut changes = Vec::new();
         for (key, history) in &self.keys {
             let versions = history.versions().iter();
@@ -151,7 +151,7 @@ impl From<pb::Version> for Version {
 }
 
 impl FrozenKv {
-    fn of(kv: &Kv) -> Self {
+    fn from_kv(kv: &Kv) -> Self {
         Self {
             view: kv.view(),
             digest: kv.digest,
@@ -188,16 +188,16 @@ impl FrozenKv {
                     digest: Bytes::copy_from_slice(&self.digest.to_le_bytes()),
                 })))
             }
-            NextPart::First => Some(self.keys(kv, None)),
-            NextPart::Behind(key, version) => Some(self.keys(kv, Some((key, version)))),
-            NextPart::Tail => Some(self.tail()),
+            NextPart::First => Some(self.next_keys_part(kv, None)),
+            NextPart::Behind(key, version) => Some(self.next_keys_part(kv, Some((key, version)))),
+            NextPart::Tail => Some(self.tail_part()),
             NextPart::Nothing => None,
         }
     }
 
     /// Returns false if `kv` has replaced the state that was frozen.
-    pub(crate) fn is_of(&self, kv: &Kv) -> bool {
-        kv.holds(&self.view)
+    pub(crate) fn was_frozen_from(&self, kv: &Kv) -> bool {
+        kv.owns_view(&self.view)
     }
 
     /// Encodes a part.
@@ -208,7 +208,7 @@ impl FrozenKv {
         bytes
     }
 
-    fn tail(&self) -> Part {
+    fn tail_part(&self) -> Part {
         Part(Content::Tail(Tail {
             chunks: self.chunks,
             hash: Bytes::copy_from_slice(&self.hash.digest128().to_le_bytes()),
@@ -216,14 +216,14 @@ impl FrozenKv {
     }
 
     /// Returns one chunk of keys with their versions, or the tail if there are none left.
-    fn keys(&mut self, kv: &Kv, behind: Option<(Bytes, (i64, i64))>) -> Part {
+    fn next_keys_part(&mut self, kv: &Kv, behind: Option<(Bytes, (i64, i64))>) -> Part {
         let mut keys: Vec<pb::Key> = Vec::new();
         let mut bytes = 0;
         let from = behind
             .as_ref()
             .map_or(Bound::Unbounded, |(key, _)| Bound::Included(key));
         for (key, history) in kv.keys.range::<Bytes, _>((from, Bound::Unbounded)) {
-            let seen = history.since(self.view.compacted);
+            let seen = history.versions_since(self.view.compacted);
             let done = match &behind {
                 Some((last, done)) if last == key => {
                     seen.partition_point(|version| (version.main, version.sub) <= *done)
@@ -263,7 +263,7 @@ impl FrozenKv {
             }
         }
         if keys.is_empty() {
-            return self.tail();
+            return self.tail_part();
         }
         self.next = NextPart::Tail;
         Part(Content::Keys(Keys { keys }))
@@ -285,14 +285,14 @@ impl Decoder {
     /// # Errors
     /// The chunk is not the output of [`Kv::encode`], or out of place.
     pub fn add(&mut self, bytes: &Bytes) -> Result<(), CheckpointError> {
-        let decoded = Chunk::decode(bytes.clone()).map_err(|error| self.damaged(error.to_string()))?;
-        let content = decoded.content.ok_or_else(|| self.damaged("it is empty"))?;
+        let decoded = Chunk::decode(bytes.clone()).map_err(|error| self.damaged_error(error.to_string()))?;
+        let content = decoded.content.ok_or_else(|| self.damaged_error("it is empty"))?;
         match (content, &mut self.kv) {
-            _ if self.complete => return Err(self.damaged("it follows the tail")),
-            (Content::Head(head), None) => self.kv = Some(self.head(&head)?),
+            _ if self.complete => return Err(self.damaged_error("it follows the tail")),
+            (Content::Head(head), None) => self.kv = Some(self.decode_head(&head)?),
             (Content::Keys(keys), Some(kv)) => {
-                if let Err(what) = keys.keys.iter().try_for_each(|key| add(kv, key)) {
-                    return Err(self.damaged(what));
+                if let Err(what) = keys.keys.iter().try_for_each(|key| add_key_history(kv, key)) {
+                    return Err(self.damaged_error(what));
                 }
             }
             (Content::Tail(tail), Some(kv)) => {
@@ -300,12 +300,12 @@ impl Decoder {
                 if tail.chunks != self.chunks as u64 || tail.hash[..] != hash {
                     return Err(CheckpointError::Hash);
                 }
-                kv.gather_changes();
-                kv.attach_all();
+                kv.rebuild_changes();
+                kv.attach_keys_to_leases();
                 self.complete = true;
             }
-            (Content::Head(_), Some(_)) => return Err(self.damaged("it is a second head")),
-            (_, None) => return Err(self.damaged("it comes before the head")),
+            (Content::Head(_), Some(_)) => return Err(self.damaged_error("it is a second head")),
+            (_, None) => return Err(self.damaged_error("it comes before the head")),
         }
         self.hash.update(bytes);
         self.chunks += 1;
@@ -323,13 +323,13 @@ impl Decoder {
         }
     }
 
-    fn head(&self, head: &Head) -> Result<Kv, CheckpointError> {
+    fn decode_head(&self, head: &Head) -> Result<Kv, CheckpointError> {
         if !(FORMAT_WITHOUT_LEASES..=FORMAT).contains(&head.format) {
             return Err(CheckpointError::Format { found: head.format });
         }
         let digest = head.digest[..]
             .try_into()
-            .map_err(|_| self.damaged("its digest is not 16 bytes long"))?;
+            .map_err(|_| self.damaged_error("its digest is not 16 bytes long"))?;
         let digest = u128::from_le_bytes(digest);
         let lease = |lease: &pb::Lease| {
             let keys = BTreeSet::new();
@@ -342,14 +342,14 @@ impl Decoder {
             leases: head.leases.iter().map(lease).collect(),
             auth: match &head.auth {
                 None => Auth::default(),
-                Some(auth) => Auth::from_stored(auth).map_err(|what| self.damaged(what))?,
+                Some(auth) => Auth::from_stored(auth).map_err(|what| self.damaged_error(what))?,
             },
             alarms: head.alarms.clone(),
             ..Kv::new()
         })
     }
 
-    fn damaged(&self, what: impl Into<String>) -> CheckpointError {
+    fn damaged_error(&self, what: impl Into<String>) -> CheckpointError {
         CheckpointError::Damaged {
             chunk: self.chunks,
             what: what.into(),
@@ -358,7 +358,7 @@ impl Decoder {
 }
 
 /// Adds a key, or a later part of the last key's history.
-fn add(kv: &mut Kv, key: &pb::Key) -> Result<(), &'static str> {
+fn add_key_history(kv: &mut Kv, key: &pb::Key) -> Result<(), &'static str> {
     if kv.keys.last_key_value().is_some_and(|(last, _)| last > &key.key) {
         return Err("its keys are out of order");
     }

@@ -20,7 +20,7 @@ const STEP: usize = 512;
 
 /// The compacted versions of one key that are not freed yet. A key that is overwritten often can have millions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Garbage {
+pub(super) struct CompactedVersions {
     key: Bytes,
     versions: Vec<Version>,
 }
@@ -49,7 +49,7 @@ impl Kv {
         if request.revision > self.revision {
             return Err(KvError::FutureRevision);
         }
-        self.views.retire(self.compacted);
+        self.views.record_compaction(self.compacted);
         self.compacted = request.revision;
         Ok(CompactionResponse {
             header: Some(ResponseHeader {
@@ -71,14 +71,14 @@ impl Kv {
 
     /// Frees a bounded number of compacted versions.
     pub(crate) fn reclaim(&mut self) -> ReclaimProgress {
-        let floor = self.views.oldest().unwrap_or(self.compacted);
+        let floor = self.views.oldest_pinned_revision().unwrap_or(self.compacted);
         for _ in 0..STEP {
             if let Some(version) = self.garbage.versions.pop() {
                 self.size_bytes -= version.size_bytes(&self.garbage.key);
                 continue;
             }
-            let Some(key) = self.changes.take(floor) else {
-                self.garbage = Garbage::default();
+            let Some(key) = self.changes.pop_compacted(floor) else {
+                self.garbage = CompactedVersions::default();
                 return if self.has_garbage() {
                     ReclaimProgress::Blocked
                 } else {
@@ -89,11 +89,11 @@ impl Kv {
             let Some(history) = self.keys.get_mut(&key) else {
                 continue;
             };
-            let versions = history.forget(floor);
+            let versions = history.remove_compacted(floor);
             if history.versions().is_empty() {
                 self.keys.remove(&key);
             }
-            self.garbage = Garbage { key, versions };
+            self.garbage = CompactedVersions { key, versions };
         }
         ReclaimProgress::Part
     }

@@ -70,7 +70,7 @@ impl Revision {
     }
 
     /// Decodes main and sub revision, and whether it is the revision of a delete.
-    fn read(bytes: &[u8]) -> Option<(i64, i64, bool)> {
+    fn decode(bytes: &[u8]) -> Option<(i64, i64, bool)> {
         let (main, rest) = bytes.split_first_chunk()?;
         let (sub, rest) = rest.strip_prefix(b"_")?.split_first_chunk()?;
         let is_deleted = rest == [DELETED];
@@ -100,7 +100,7 @@ impl AsRef<[u8]> for EntryKey<'_> {
 }
 
 impl Record {
-    fn change(key: Bytes, version: Version) -> Self {
+    fn from_key_version(key: Bytes, version: Version) -> Self {
         let revision = Revision::new(version.main, version.sub, version.is_deleted());
         let left = if version.is_deleted() {
             KeyValue {
@@ -168,7 +168,7 @@ impl Export {
             }
             Content::Keys(keys) => {
                 let changes = keys.keys.into_iter().flat_map(|pb::Key { key, versions }| {
-                    let change = move |version| Record::change(key.clone(), version);
+                    let change = move |version| Record::from_key_version(key.clone(), version);
                     versions.into_iter().map(Version::from).map(change)
                 });
                 self.records.extend(changes);
@@ -181,12 +181,12 @@ impl Export {
     pub fn finish(self, surroundings: &RaftMetadata) -> Pages<Record> {
         let mut buckets = BTreeMap::from(BUCKETS.map(|name| (name, Vec::new())));
         buckets.insert("key", sorted_records(self.records));
-        buckets.insert("lease", leases(&self.leases));
+        buckets.insert("lease", lease_records(&self.leases));
         let auth = self.auth.unwrap_or_default();
-        buckets.insert("auth", read_auth_settings(&auth));
-        buckets.insert("authUsers", users(&auth));
-        buckets.insert("authRoles", roles(&auth));
-        buckets.insert("meta", meta(self.compacted, surroundings));
+        buckets.insert("auth", auth_settings_records(&auth));
+        buckets.insert("authUsers", user_records(&auth));
+        buckets.insert("authRoles", role_records(&auth));
+        buckets.insert("meta", meta_records(self.compacted, surroundings));
         let buckets = buckets.into_iter().map(|(name, entries)| Bucket { name, entries });
         bolt::write(buckets.collect())
     }
@@ -206,7 +206,7 @@ const BUCKETS: [&str; 10] = [
     "meta",
 ];
 
-fn meta(compacted: i64, surroundings: &RaftMetadata) -> Vec<Record> {
+fn meta_records(compacted: i64, surroundings: &RaftMetadata) -> Vec<Record> {
     let number = |number: u64| Bytes::copy_from_slice(&number.to_be_bytes());
     let ids = |ids: &[u64]| ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let members = format!(
@@ -229,7 +229,7 @@ fn meta(compacted: i64, surroundings: &RaftMetadata) -> Vec<Record> {
 }
 
 /// Encodes the leases with their times to live. This store's message has the same fields as etcd's.
-fn leases(leases: &[pb::Lease]) -> Vec<Record> {
+fn lease_records(leases: &[pb::Lease]) -> Vec<Record> {
     let record = |lease: &pb::Lease| {
         let id = Bytes::copy_from_slice(&lease.id.to_be_bytes());
         Record::Plain(id, lease.encode_to_vec().into())
@@ -238,7 +238,7 @@ fn leases(leases: &[pb::Lease]) -> Vec<Record> {
 }
 
 /// The flag that enables authentication, and the revision of users and roles.
-fn read_auth_settings(auth: &pb::Auth) -> Vec<Record> {
+fn auth_settings_records(auth: &pb::Auth) -> Vec<Record> {
     vec![
         named_record(AUTH_ENABLED, Bytes::copy_from_slice(&[u8::from(auth.enabled)])),
         named_record(
@@ -248,13 +248,13 @@ fn read_auth_settings(auth: &pb::Auth) -> Vec<Record> {
     ]
 }
 
-fn users(auth: &pb::Auth) -> Vec<Record> {
+fn user_records(auth: &pb::Auth) -> Vec<Record> {
     let users = auth.users.iter().filter_map(|user| user.user.as_ref());
     let record = |user: &User| Record::Plain(user.name.clone(), user.encode_to_vec().into());
     sorted_records(users.map(record).collect())
 }
 
-fn roles(auth: &pb::Auth) -> Vec<Record> {
+fn role_records(auth: &pb::Auth) -> Vec<Record> {
     let record = |role: &Role| Record::Plain(role.name.clone(), role.encode_to_vec().into());
     sorted_records(auth.roles.iter().map(record).collect())
 }
@@ -298,7 +298,7 @@ pub enum ImportError {
 }
 
 /// Reads the users and roles of a database.
-fn auth<R: ReadAt>(file: &bolt::File<R>) -> Result<Auth, ImportError> {
+fn import_auth<R: ReadAt>(file: &bolt::File<R>) -> Result<Auth, ImportError> {
     let mut is_enabled = false;
     let mut revision = 1;
     file.for_each("auth", |name, value| {
@@ -336,7 +336,7 @@ impl Kv {
         file.for_each("meta", |name, value| {
             // etcd completes a compaction that was scheduled.
             if name == FINISHED_COMPACTION || name == SCHEDULED_COMPACTION {
-                let (main, ..) = Revision::read(&value).ok_or(ImportError::Unknown {
+                let (main, ..) = Revision::decode(&value).ok_or(ImportError::Unknown {
                     what: "a compaction of no revision",
                 })?;
                 kv.compacted = kv.compacted.max(main);
@@ -351,15 +351,16 @@ impl Kv {
             kv.leases.insert(lease.id, Lease { ttl: lease.ttl, keys });
             Ok::<_, ImportError>(())
         })?;
-        kv.auth = auth(&file)?;
+        kv.auth = import_auth(&file)?;
         if let Some(auth) = kv.auth.to_stored() {
             kv.digest = xxh3_128(&auth.encode_to_vec());
         }
-        file.for_each("key", |revision, value| kv.restore(&revision, value))?;
+        file.for_each("key", |revision, value| kv.import_change(&revision, value))?;
         kv.revision = kv.revision.max(kv.compacted);
-        kv.keys.retain(|_, history| !history.since(kv.compacted).is_empty());
-        kv.gather_changes();
-        kv.attach_all();
+        kv.keys
+            .retain(|_, history| !history.versions_since(kv.compacted).is_empty());
+        kv.rebuild_changes();
+        kv.attach_keys_to_leases();
         Ok(kv)
     }
 
@@ -373,15 +374,15 @@ impl Kv {
     }
 
     /// Adds a change from the database; changes must come in the order of their revisions.
-    fn restore(&mut self, revision: &[u8], value: Bytes) -> Result<(), ImportError> {
-        let Some((main, sub, is_deleted)) = Revision::read(revision) else {
+    fn import_change(&mut self, revision: &[u8], value: Bytes) -> Result<(), ImportError> {
+        let Some((main, sub, is_deleted)) = Revision::decode(revision) else {
             let what = "it is no revision";
             return Err(ImportError::Change { main: 0, sub: 0, what });
         };
         let damaged = |what| ImportError::Change { main, sub, what };
         let left = KeyValue::decode(value).map_err(|_| damaged("it is no key with its value"))?;
         let version = if is_deleted {
-            Version::deleted(main, sub)
+            Version::tombstone(main, sub)
         } else {
             if left.mod_revision != main || left.version < 1 {
                 return Err(damaged("its key is of another revision"));

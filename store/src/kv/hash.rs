@@ -10,7 +10,7 @@ use tribunal_history::Revision;
 use xxhash_rust::xxh3::Xxh3;
 
 use super::history::History;
-use super::slices::{Access, BYTES_PER_UNIT, ScanControl, Session, run_without_pausing};
+use super::slices::{BYTES_PER_UNIT, ScanControl, Session, StateAccess, run_without_pausing};
 use super::{KeyRange, Kv, KvError};
 
 /// A hash and the revisions it covers.
@@ -34,7 +34,7 @@ impl Kv {
     }
 }
 
-impl<A: Access> Session<A> {
+impl<A: StateAccess> Session<A> {
     /// See [`Kv::hash`].
     pub(crate) async fn hash(&mut self, revision: i64) -> Result<KvHash, KvError> {
         let newest = self.view.revision;
@@ -50,7 +50,7 @@ impl<A: Access> Session<A> {
         // Versions of the current key that earlier slices have hashed.
         let mut done = 0;
         let add = |key: &Bytes, history: &History, left: &mut usize| {
-            let versions = history.since(compacted).iter().skip(done);
+            let versions = history.versions_since(compacted).iter().skip(done);
             for version in versions.take_while(|version| version.main <= up_to) {
                 if *left == 0 {
                     return ScanControl::Again;

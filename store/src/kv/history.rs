@@ -22,7 +22,7 @@ pub(super) struct Version {
 
 impl Version {
     /// Returns the version that a delete creates.
-    pub fn deleted(main: i64, sub: i64) -> Self {
+    pub fn tombstone(main: i64, sub: i64) -> Self {
         Self {
             main,
             sub,
@@ -75,7 +75,7 @@ impl History {
     }
 
     /// Returns the key's version at a revision, if it existed.
-    pub fn at(&self, revision: i64) -> Option<&Version> {
+    pub fn version_at(&self, revision: i64) -> Option<&Version> {
         let newest = self.newest();
         let version = if newest.main <= revision {
             newest
@@ -99,12 +99,12 @@ impl History {
     }
 
     /// Returns the versions visible at revision `compacted` or later.
-    pub fn since(&self, compacted: i64) -> &[Version] {
+    pub fn versions_since(&self, compacted: i64) -> &[Version] {
         &self.versions[self.compacted_version_count(compacted)..]
     }
 
     /// Returns the version that a change created.
-    pub fn of(&self, change: (i64, i64)) -> Option<&Version> {
+    pub fn version_created_by(&self, change: (i64, i64)) -> Option<&Version> {
         let index = self
             .versions
             .binary_search_by_key(&change, |version| (version.main, version.sub));
@@ -121,8 +121,8 @@ impl History {
         }
     }
 
-    /// Removes the versions that [`History::since`] leaves out. The caller must remove an empty history.
-    pub fn forget(&mut self, compacted: i64) -> Vec<Version> {
+    /// Removes the versions that [`History::versions_since`] leaves out. The caller must remove an empty history.
+    pub fn remove_compacted(&mut self, compacted: i64) -> Vec<Version> {
         match self.compacted_version_count(compacted) {
             0 => Vec::new(),
             forgotten => {

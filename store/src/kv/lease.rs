@@ -13,7 +13,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::history::Version;
-use super::slices::AccessMut;
+use super::slices::StateAccessMut;
 use super::txn::Transaction;
 use super::{Kv, KvError};
 
@@ -54,7 +54,7 @@ impl Kv {
         }
     }
 
-    pub(super) fn grant(&mut self, request: &LeaseGrantRequest) -> Result<LeaseGrantResponse, KvError> {
+    pub(super) fn grant_lease(&mut self, request: &LeaseGrantRequest) -> Result<LeaseGrantResponse, KvError> {
         if request.id == 0 {
             return Err(KvError::LeaseNotFound);
         }
@@ -85,7 +85,7 @@ impl Kv {
     }
 
     /// Moves a key from its previous lease to that of its new version.
-    pub(super) fn attach(&mut self, key: &Bytes, before: i64, version: &Version) {
+    pub(super) fn reattach_key_to_lease(&mut self, key: &Bytes, before: i64, version: &Version) {
         if before == version.lease {
             return;
         }
@@ -98,7 +98,7 @@ impl Kv {
     }
 
     /// Attaches all keys to their leases, once both are loaded.
-    pub(super) fn attach_all(&mut self) {
+    pub(super) fn attach_keys_to_leases(&mut self) {
         for (key, history) in &self.keys {
             if let Some(lease) = self.leases.get_mut(&history.newest().lease) {
                 lease.keys.insert(key.clone());
@@ -107,7 +107,7 @@ impl Kv {
     }
 }
 
-impl<A: AccessMut> Transaction<A> {
+impl<A: StateAccessMut> Transaction<A> {
     /// Ends a lease and deletes its keys, all in one revision.
     pub(super) async fn revoke(mut self, request: &LeaseRevokeRequest) -> Result<LeaseRevokeResponse, KvError> {
         let exists = self.session.access.read(|kv| kv.leases.contains_key(&request.id));

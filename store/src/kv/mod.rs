@@ -67,16 +67,16 @@ pub use txn::{count_operations, is_read_only};
 
 pub(crate) use compaction::ReclaimProgress;
 pub(crate) use response_size::{LARGE_BYTES, ResponseSize};
-pub(crate) use slices::{Access, AccessMut, SLICE, Session};
+pub(crate) use slices::{SLICE, Session, StateAccess, StateAccessMut};
 
 use crate::auth::Auth;
 use changes::Changes;
-use compaction::Garbage;
+use compaction::CompactedVersions;
 use history::{History, Version};
 use lease::Leases;
 use slices::run_without_pausing;
 use txn::Transaction;
-use view::Views;
+use view::OpenViews;
 
 // Names from earlier releases.
 #[doc(hidden)]
@@ -100,8 +100,8 @@ pub struct Kv {
     leases: Leases,
     auth: Auth,
     alarms: Vec<AlarmMember>,
-    garbage: Garbage,
-    views: Views,
+    garbage: CompactedVersions,
+    views: OpenViews,
 }
 
 impl Eq for Kv {}
@@ -134,8 +134,8 @@ impl Kv {
             leases: Leases::new(),
             auth: Auth::default(),
             alarms: Vec::new(),
-            garbage: Garbage::default(),
-            views: Views::default(),
+            garbage: CompactedVersions::default(),
+            views: OpenViews::default(),
         }
     }
 
@@ -148,7 +148,7 @@ impl Kv {
     pub fn count_keys(&self) -> u64 {
         self.keys
             .values()
-            .filter(|history| history.at(self.revision).is_some())
+            .filter(|history| history.version_at(self.revision).is_some())
             .count() as u64
     }
 
@@ -253,11 +253,11 @@ impl Kv {
 
     /// Returns the key's version at a revision that is not compacted.
     fn version_at(&self, key: &[u8], revision: i64) -> Option<&Version> {
-        self.keys.get(key)?.at(revision)
+        self.keys.get(key)?.version_at(revision)
     }
 
     /// Adds a new version of a key.
-    fn record(&mut self, key: &[u8], version: Version) {
+    fn record_version(&mut self, key: &[u8], version: Version) {
         self.digest = next_digest(self.digest, key, &version);
         self.size_bytes += version.size_bytes(key);
 
@@ -267,7 +267,7 @@ impl Kv {
             Some((key, history)) => (key.clone(), history.newest().lease),
             None => (Bytes::copy_from_slice(key), 0),
         };
-        self.attach(&key, lease, &version);
+        self.reattach_key_to_lease(&key, lease, &version);
 
         match self.keys.entry(key.clone()) {
             Entry::Occupied(history) => history.into_mut().push(version),
@@ -281,14 +281,14 @@ impl Kv {
 
 /// Like [`Kv::apply`], but pauses during a large command and frees no compacted versions. Only one command may be
 /// applied at a time.
-pub(crate) async fn apply_in_slices<A: AccessMut>(access: A, command: &Command) -> CommandReply {
+pub(crate) async fn apply_in_slices<A: StateAccessMut>(access: A, command: &Command) -> CommandReply {
     let response = try_apply(access, command).await;
     CommandReply {
         response: Some(response.unwrap_or_else(|error| command_reply::Response::Error(error.into()))),
     }
 }
 
-async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<command_reply::Response, KvError> {
+async fn try_apply<A: StateAccessMut>(mut access: A, command: &Command) -> Result<command_reply::Response, KvError> {
     use command::Request;
     use command_reply::Response;
 
@@ -299,10 +299,12 @@ async fn try_apply<A: AccessMut>(mut access: A, command: &Command) -> Result<com
 
     Ok(match command.request.as_ref().ok_or(KvError::EmptyCommand)? {
         Request::Put(request) => Response::Put(access.write(|kv| kv.put(request))?),
-        Request::DeleteRange(request) => Response::DeleteRange(Transaction::begin(access).delete_alone(request).await),
-        Request::Txn(request) => Response::Txn(Transaction::begin(access).txn(request).await?),
+        Request::DeleteRange(request) => {
+            Response::DeleteRange(Transaction::begin(access).apply_standalone_delete(request).await)
+        }
+        Request::Txn(request) => Response::Txn(Transaction::begin(access).apply_txn(request).await?),
         Request::Compact(request) => Response::Compact(access.write(|kv| kv.compact(request))?),
-        Request::LeaseGrant(request) => Response::LeaseGrant(access.write(|kv| kv.grant(request))?),
+        Request::LeaseGrant(request) => Response::LeaseGrant(access.write(|kv| kv.grant_lease(request))?),
         Request::LeaseRevoke(request) => Response::LeaseRevoke(Transaction::begin(access).revoke(request).await?),
         Request::Auth(change) => Response::Auth(access.write(|kv| kv.change_auth(change))?),
         Request::Alarm(request) => Response::Alarm(access.write(|kv| kv.change_alarm(request))),

@@ -12,7 +12,7 @@ use tribunal_proto::mvccpb::KeyValue;
 use super::KvError;
 use super::history::Version;
 use super::response_budget::ResponseBudget;
-use super::slices::{Access, CollectedKeys, Session};
+use super::slices::{CollectedKeys, Session, StateAccess};
 
 /// The keys that a request selects by `key` and `range_end`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +54,7 @@ impl<'a> KeyRange<'a> {
     }
 }
 
-impl<A: Access> Session<A> {
+impl<A: StateAccess> Session<A> {
     /// See [`super::Kv::range`].
     pub(crate) async fn range(&mut self, request: &RangeRequest) -> Result<RangeResponse, KvError> {
         self.range_at(request, self.view.revision, &mut ResponseBudget::new())
@@ -122,9 +122,9 @@ impl<A: Access> Session<A> {
             if keys_only {
                 kvs.iter_mut().for_each(|kv| kv.value = Bytes::new());
             }
-            (budget_left.take(&kvs).map(|()| kvs), budget_left)
+            (budget_left.reserve(&kvs).map(|()| kvs), budget_left)
         };
-        let (kvs, budget_left) = self.finish(found, sort_and_limit).await;
+        let (kvs, budget_left) = self.process_collected_keys(found, sort_and_limit).await;
         *budget = budget_left;
 
         Ok(RangeResponse {

@@ -7,9 +7,9 @@
 use tribunal_proto::etcdserverpb::TxnRequest;
 use tribunal_proto::mvccpb::KeyValue;
 
-use super::response_size::bytes_of;
-use super::slices::{Access, Session, run_without_pausing};
-use super::txn::{self, Plan};
+use super::response_size::key_value_bytes;
+use super::slices::{Session, StateAccess, run_without_pausing};
+use super::txn::{self, TxnPlan};
 use super::{Kv, KvError};
 
 /// Maximum bytes of keys and values in one response, each with a constant for its numbers. etcd's clients and servers
@@ -31,18 +31,18 @@ impl ResponseBudget {
     }
 
     /// Takes room for keys and values. Once something did not fit, every later call fails.
-    pub fn take<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> Result<(), KvError> {
-        self.take_bytes(kvs.into_iter().map(bytes_of).sum())
+    pub fn reserve<'a>(&mut self, kvs: impl IntoIterator<Item = &'a KeyValue>) -> Result<(), KvError> {
+        self.reserve_bytes(kvs.into_iter().map(key_value_bytes).sum())
     }
 
-    /// Like [`ResponseBudget::take`], for keys and values that are already measured.
-    pub fn take_bytes(&mut self, needed: usize) -> Result<(), KvError> {
+    /// Like [`ResponseBudget::reserve`], for keys and values that are already measured.
+    pub fn reserve_bytes(&mut self, needed: usize) -> Result<(), KvError> {
         self.left = self.left.and_then(|left| left.checked_sub(needed));
-        self.check()
+        self.check_not_exceeded()
     }
 
     /// Fails if something did not fit.
-    pub fn check(&self) -> Result<(), KvError> {
+    pub fn check_not_exceeded(&self) -> Result<(), KvError> {
         self.left.map(drop).ok_or(KvError::AnswerTooLarge)
     }
 }
@@ -53,19 +53,19 @@ impl Kv {
     /// # Errors
     /// The response would be too large.
     pub fn measure(&self, request: &TxnRequest) -> Result<(), KvError> {
-        run_without_pausing(Session::new(self).measure(request))
+        run_without_pausing(Session::new(self).check_response_size(request))
     }
 }
 
-impl<A: Access> Session<A> {
+impl<A: StateAccess> Session<A> {
     /// See [`Kv::measure`].
-    pub(crate) async fn measure(&mut self, request: &TxnRequest) -> Result<(), KvError> {
+    pub(crate) async fn check_response_size(&mut self, request: &TxnRequest) -> Result<(), KvError> {
         // A cheap check that usually suffices: every operation may answer with the whole store.
         let largest = 2 * self.access.read(Kv::size_bytes) * txn::count_operations(request) as u64;
         if largest <= ANSWER_BYTES_MAX as u64 {
             return Ok(());
         }
-        let plan = Plan::decide(self, request).await;
-        plan.measure(self, &mut ResponseBudget::new()).await
+        let plan = TxnPlan::choose_branch(self, request).await;
+        plan.reserve_response_budget(self, &mut ResponseBudget::new()).await
     }
 }

@@ -8,7 +8,7 @@ use tribunal_proto::peer::{CommandReply, command_reply};
 pub(crate) const LARGE_BYTES: usize = 1 << 20;
 
 /// Returns the size of a key in a response, with a constant for its numbers.
-pub(super) fn bytes_of(kv: &KeyValue) -> usize {
+pub(super) fn key_value_bytes(kv: &KeyValue) -> usize {
     size_of::<KeyValue>() + kv.key.len() + kv.value.len()
 }
 
@@ -23,7 +23,7 @@ pub(crate) trait ResponseSize {
     }
 }
 
-fn sum(weights: impl Iterator<Item = usize>) -> usize {
+fn sum_until_large(weights: impl Iterator<Item = usize>) -> usize {
     let mut sum = 0;
     for weight in weights {
         sum += weight;
@@ -36,7 +36,7 @@ fn sum(weights: impl Iterator<Item = usize>) -> usize {
 
 impl ResponseSize for [KeyValue] {
     fn weight(&self) -> usize {
-        sum(self.iter().map(bytes_of))
+        sum_until_large(self.iter().map(key_value_bytes))
     }
 }
 
@@ -61,7 +61,7 @@ impl ResponseSize for TxnResponse {
             Some(response_op::Response::ResponseTxn(txn)) => txn.weight(),
             None => 0,
         };
-        sum(self.responses.iter().map(weight))
+        sum_until_large(self.responses.iter().map(weight))
     }
 }
 

@@ -17,7 +17,7 @@ use tribunal_proto::mvccpb::KeyValue;
 use super::Kv;
 use super::history::{History, Version};
 use super::range::KeyRange;
-use super::response_size::{LARGE_BYTES, ResponseSize, bytes_of};
+use super::response_size::{LARGE_BYTES, ResponseSize, key_value_bytes};
 use super::view::View;
 
 /// Units of work in one slice. Visiting a key is one unit, so a slice takes a fraction of a millisecond.
@@ -27,7 +27,7 @@ pub(crate) const SLICE: usize = 2_048;
 pub(super) const BYTES_PER_UNIT: usize = 256;
 
 /// Read access to a state that other tasks may change during a pause.
-pub(crate) trait Access: Send + Sync {
+pub(crate) trait StateAccess: Send + Sync {
     /// Runs `read` under the state's lock.
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R;
 
@@ -52,24 +52,24 @@ pub(crate) trait Access: Send + Sync {
 }
 
 /// Write access, for the only task that applies commands.
-pub(crate) trait AccessMut: Access {
+pub(crate) trait StateAccessMut: StateAccess {
     /// Runs `write` under the state's exclusive lock.
     fn write<R>(&mut self, write: impl FnOnce(&mut Kv) -> R) -> R;
 }
 
-impl Access for &Kv {
+impl StateAccess for &Kv {
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         read(self)
     }
 }
 
-impl Access for &mut Kv {
+impl StateAccess for &mut Kv {
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         read(self)
     }
 }
 
-impl AccessMut for &mut Kv {
+impl StateAccessMut for &mut Kv {
     fn write<R>(&mut self, write: impl FnOnce(&mut Kv) -> R) -> R {
         write(self)
     }
@@ -96,7 +96,7 @@ pub(crate) struct Session<A> {
     left: usize,
 }
 
-impl<A: Access> Session<A> {
+impl<A: StateAccess> Session<A> {
     /// Starts a session at the newest revision.
     pub(crate) fn new(access: A) -> Self {
         Self {
@@ -107,7 +107,7 @@ impl<A: Access> Session<A> {
     }
 
     /// Starts a session if `check` accepts the state that the session will read.
-    pub(crate) fn checked<E>(access: A, check: impl FnOnce(&Kv) -> Result<(), E>) -> Result<Self, E> {
+    pub(crate) fn new_checked<E>(access: A, check: impl FnOnce(&Kv) -> Result<(), E>) -> Result<Self, E> {
         Ok(Self {
             view: access.read(|kv| check(kv).map(|()| kv.view()))?,
             access,
@@ -122,12 +122,12 @@ impl<A: Access> Session<A> {
 
     /// Returns false if a snapshot has replaced the state. The session's results are then meaningless, and the read
     /// must start over.
-    pub(crate) fn is_intact(&self) -> bool {
-        self.access.read(|kv| kv.holds(&self.view))
+    pub(crate) fn is_view_valid(&self) -> bool {
+        self.access.read(|kv| kv.owns_view(&self.view))
     }
 
     /// Accounts for work, and pauses if the slice is used up.
-    pub(super) async fn spend(&mut self, units: usize) {
+    pub(super) async fn spend_work_units(&mut self, units: usize) {
         self.left = self.left.saturating_sub(units);
         if self.left == 0 {
             self.access.pause().await;
@@ -163,7 +163,7 @@ impl<A: Access> Session<A> {
             if resume.is_none() {
                 return;
             }
-            self.spend(SLICE).await;
+            self.spend_work_units(SLICE).await;
         }
     }
 
@@ -175,7 +175,7 @@ impl<A: Access> Session<A> {
         mut visit: impl FnMut(&Bytes, &Version) + Send,
     ) {
         let existing = |key: &Bytes, history: &History, _: &mut usize| {
-            if let Some(version) = history.at(revision) {
+            if let Some(version) = history.version_at(revision) {
                 visit(key, version);
             }
             ScanControl::Next
@@ -184,25 +184,25 @@ impl<A: Access> Session<A> {
     }
 
     /// Joins the collected keys and passes them to `finish`, on another thread if they are large.
-    pub(super) async fn finish<T: Send + 'static>(
+    pub(super) async fn process_collected_keys<T: Send + 'static>(
         &self,
         found: CollectedKeys,
         finish: impl FnOnce(Vec<KeyValue>) -> T + Send + 'static,
     ) -> T {
         if found.bytes < LARGE_BYTES {
-            return finish(found.kvs.join());
+            return finish(found.kvs.into_vec());
         }
-        self.access.offload(move || finish(found.kvs.join())).await
+        self.access.offload(move || finish(found.kvs.into_vec())).await
     }
 }
 
 /// A list that grows without ever copying more than one slice of its items.
-pub(super) struct Batches<T> {
+pub(super) struct ChunkedList<T> {
     full: Vec<Vec<T>>,
     last: Vec<T>,
 }
 
-impl<T> Default for Batches<T> {
+impl<T> Default for ChunkedList<T> {
     fn default() -> Self {
         Self {
             full: Vec::new(),
@@ -211,7 +211,7 @@ impl<T> Default for Batches<T> {
     }
 }
 
-impl<T> Batches<T> {
+impl<T> ChunkedList<T> {
     pub fn push(&mut self, item: T) {
         if self.last.len() == SLICE {
             let next = Vec::with_capacity(SLICE);
@@ -228,7 +228,7 @@ impl<T> Batches<T> {
         self.full.into_iter().flatten().chain(self.last)
     }
 
-    fn join(self) -> Vec<T> {
+    fn into_vec(self) -> Vec<T> {
         if self.full.is_empty() {
             return self.last;
         }
@@ -241,13 +241,13 @@ impl<T> Batches<T> {
 /// Keys and values that are collected for a response.
 #[derive(Default)]
 pub(super) struct CollectedKeys {
-    pub kvs: Batches<KeyValue>,
+    pub kvs: ChunkedList<KeyValue>,
     pub bytes: usize,
 }
 
 impl CollectedKeys {
     pub fn push(&mut self, kv: KeyValue) {
-        self.bytes += bytes_of(&kv);
+        self.bytes += key_value_bytes(&kv);
         self.kvs.push(kv);
     }
 }

@@ -24,8 +24,8 @@ use tribunal_proto::etcdserverpb::{
 use super::history::{History, Version};
 use super::range::KeyRange;
 use super::response_budget::ResponseBudget;
-use super::response_size::bytes_of;
-use super::slices::{Access, AccessMut, BYTES_PER_UNIT, Batches, CollectedKeys, ScanControl, Session};
+use super::response_size::key_value_bytes;
+use super::slices::{BYTES_PER_UNIT, ChunkedList, CollectedKeys, ScanControl, Session, StateAccess, StateAccessMut};
 use super::{Kv, KvError};
 
 /// Units of work for changing one key.
@@ -48,75 +48,78 @@ pub fn count_operations(txn: &TxnRequest) -> usize {
 }
 
 /// A transaction whose conditions are evaluated.
-pub(super) struct Plan<'r> {
+pub(super) struct TxnPlan<'r> {
     succeeded: bool,
-    steps: Vec<Step<'r>>,
+    steps: Vec<TxnStep<'r>>,
 }
 
-enum Step<'r> {
+enum TxnStep<'r> {
     Range(&'r RangeRequest),
     Put(&'r PutRequest),
     DeleteRange(&'r DeleteRangeRequest),
-    Txn(Plan<'r>),
+    Txn(TxnPlan<'r>),
     /// An operation without a request, whose response has no response.
     Nothing,
 }
 
-impl<'r> Plan<'r> {
+impl<'r> TxnPlan<'r> {
     /// Evaluates the conditions and checks the operations.
-    async fn new<A: Access>(session: &mut Session<A>, request: &'r TxnRequest) -> Result<Self, KvError> {
-        let plan = Self::decide(session, request).await;
+    async fn new<A: StateAccess>(session: &mut Session<A>, request: &'r TxnRequest) -> Result<Self, KvError> {
+        let plan = Self::choose_branch(session, request).await;
         let newest = session.view.revision;
         let compacted = session.view.compacted;
-        session.access.read(|kv| plan.check(kv, newest, compacted))?;
+        session.access.read(|kv| plan.validate_steps(kv, newest, compacted))?;
         Ok(plan)
     }
 
-    pub async fn decide<A: Access>(session: &mut Session<A>, request: &'r TxnRequest) -> Self {
+    pub async fn choose_branch<A: StateAccess>(session: &mut Session<A>, request: &'r TxnRequest) -> Self {
         let succeeded = session.conditions_hold(request).await;
         let operations = if succeeded { &request.success } else { &request.failure };
         let mut steps = Vec::with_capacity(operations.len());
         for operation in operations {
             steps.push(match &operation.request {
-                Some(Request::RequestRange(request)) => Step::Range(request),
-                Some(Request::RequestPut(request)) => Step::Put(request),
-                Some(Request::RequestDeleteRange(request)) => Step::DeleteRange(request),
-                Some(Request::RequestTxn(request)) => Step::Txn(Self::decide_nested(session, request).await),
-                None => Step::Nothing,
+                Some(Request::RequestRange(request)) => TxnStep::Range(request),
+                Some(Request::RequestPut(request)) => TxnStep::Put(request),
+                Some(Request::RequestDeleteRange(request)) => TxnStep::DeleteRange(request),
+                Some(Request::RequestTxn(request)) => TxnStep::Txn(Self::choose_nested_branch(session, request).await),
+                None => TxnStep::Nothing,
             });
         }
         Self { succeeded, steps }
     }
 
-    fn decide_nested<'a, A: Access>(session: &'a mut Session<A>, request: &'r TxnRequest) -> BoxFuture<'a, Self>
+    fn choose_nested_branch<'a, A: StateAccess>(
+        session: &'a mut Session<A>,
+        request: &'r TxnRequest,
+    ) -> BoxFuture<'a, Self>
     where
         'r: 'a,
     {
-        Box::pin(Self::decide(session, request))
+        Box::pin(Self::choose_branch(session, request))
     }
 
     /// Checks the operations in order, so that the first of several errors is reported. A range sees revisions up to
     /// the newest one before the transaction, not the one that it creates.
-    fn check(&self, kv: &Kv, newest: i64, compacted: i64) -> Result<(), KvError> {
+    fn validate_steps(&self, kv: &Kv, newest: i64, compacted: i64) -> Result<(), KvError> {
         for step in &self.steps {
             match step {
-                Step::Put(request) => {
+                TxnStep::Put(request) => {
                     kv.check_lease(request.lease)?;
                     kv.check_ignore_flags(request)?;
                 }
-                Step::Range(request) if request.revision > newest => return Err(KvError::FutureRevision),
-                Step::Range(request) if request.revision != 0 && request.revision < compacted => {
+                TxnStep::Range(request) if request.revision > newest => return Err(KvError::FutureRevision),
+                TxnStep::Range(request) if request.revision != 0 && request.revision < compacted => {
                     return Err(KvError::Compacted);
                 }
-                Step::Txn(plan) => plan.check(kv, newest, compacted)?,
-                Step::Range(_) | Step::DeleteRange(_) | Step::Nothing => {}
+                TxnStep::Txn(plan) => plan.validate_steps(kv, newest, compacted)?,
+                TxnStep::Range(_) | TxnStep::DeleteRange(_) | TxnStep::Nothing => {}
             }
         }
         Ok(())
     }
 
     /// Takes room for the response, as estimated from the state before the transaction.
-    pub fn measure<'a, A: Access>(
+    pub fn reserve_response_budget<'a, A: StateAccess>(
         &'a self,
         session: &'a mut Session<A>,
         room: &'a mut ResponseBudget,
@@ -125,33 +128,33 @@ impl<'r> Plan<'r> {
             let newest = session.view.revision;
             for step in &self.steps {
                 let previous = match step {
-                    Step::Put(request) if request.prev_kv => KeyRange::One(&request.key),
-                    Step::DeleteRange(request) if request.prev_kv => KeyRange::new(&request.key, &request.range_end),
-                    Step::Range(request) => {
+                    TxnStep::Put(request) if request.prev_kv => KeyRange::One(&request.key),
+                    TxnStep::DeleteRange(request) if request.prev_kv => KeyRange::new(&request.key, &request.range_end),
+                    TxnStep::Range(request) => {
                         // A range that cannot be read is refused for that, and has no response.
                         if let Ok(response) = session.range_at(request, newest, room).await {
                             session.access.discard(response).await;
                         }
-                        room.check()?;
+                        room.check_not_exceeded()?;
                         continue;
                     }
-                    Step::Txn(plan) => {
-                        plan.measure(session, room).await?;
+                    TxnStep::Txn(plan) => {
+                        plan.reserve_response_budget(session, room).await?;
                         continue;
                     }
-                    Step::Put(_) | Step::DeleteRange(_) | Step::Nothing => continue,
+                    TxnStep::Put(_) | TxnStep::DeleteRange(_) | TxnStep::Nothing => continue,
                 };
                 let mut bytes = 0;
-                let add = |key: &Bytes, version: &Version| bytes += bytes_of(&version.key_value(key));
+                let add = |key: &Bytes, version: &Version| bytes += key_value_bytes(&version.key_value(key));
                 session.scan(previous, newest, add).await;
-                room.take_bytes(bytes)?;
+                room.reserve_bytes(bytes)?;
             }
             Ok(())
         })
     }
 }
 
-impl<A: Access> Session<A> {
+impl<A: StateAccess> Session<A> {
     /// See [`Kv::read_txn`].
     pub(crate) async fn read_txn(&mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
         assert!(
@@ -159,7 +162,7 @@ impl<A: Access> Session<A> {
             "a transaction that may write goes through the log"
         );
 
-        let plan = Plan::new(self, request).await?;
+        let plan = TxnPlan::new(self, request).await?;
         let mut room = ResponseBudget::new();
         let mut response = TxnResponse {
             header: header(self.view.revision),
@@ -168,7 +171,7 @@ impl<A: Access> Session<A> {
         };
 
         for step in &plan.steps {
-            let Step::Range(request) = step else {
+            let TxnStep::Range(request) = step else {
                 panic!("a transaction that only reads has only ranges")
             };
             match self.range_at(request, self.view.revision, &mut room).await {
@@ -186,7 +189,7 @@ impl<A: Access> Session<A> {
 
     pub(super) async fn conditions_hold(&mut self, request: &TxnRequest) -> bool {
         for condition in &request.compare {
-            if !self.holds(condition).await {
+            if !self.condition_holds(condition).await {
                 return false;
             }
         }
@@ -195,12 +198,12 @@ impl<A: Access> Session<A> {
 
     /// Returns true if a condition holds for every key of its range. A missing key has version, revisions and lease 0;
     /// it has no value, so no condition on a value holds for it.
-    async fn holds(&mut self, condition: &Compare) -> bool {
+    async fn condition_holds(&mut self, condition: &Compare) -> bool {
         let is_of_value = condition.target == CompareTarget::Value as i32;
         let revision = self.view.revision;
         let mut holds = None;
         let compare = |_: &Bytes, history: &History, left: &mut usize| {
-            let Some(version) = history.at(revision) else {
+            let Some(version) = history.version_at(revision) else {
                 return ScanControl::Next;
             };
             if is_of_value {
@@ -215,7 +218,7 @@ impl<A: Access> Session<A> {
 
         self.scan_histories(KeyRange::new(&condition.key, &condition.range_end), compare)
             .await;
-        holds.unwrap_or_else(|| !is_of_value && condition_holds_for(condition, &Version::deleted(0, 0)))
+        holds.unwrap_or_else(|| !is_of_value && condition_holds_for(condition, &Version::tombstone(0, 0)))
     }
 }
 
@@ -227,7 +230,7 @@ pub(super) struct Transaction<A> {
     room: ResponseBudget,
 }
 
-impl<A: AccessMut> Transaction<A> {
+impl<A: StateAccessMut> Transaction<A> {
     pub fn begin(access: A) -> Self {
         Self {
             session: Session::new(access),
@@ -237,13 +240,13 @@ impl<A: AccessMut> Transaction<A> {
     }
 
     /// Returns the newest revision for reads in the transaction: the next one, once there is a change.
-    fn current(&self) -> i64 {
+    fn current_revision(&self) -> i64 {
         self.session.view.revision + i64::from(self.changes > 0)
     }
 
     /// Makes the changes visible, together with those of `also`.
     pub fn commit<R>(&mut self, also: impl FnOnce(&mut Kv) -> R) -> R {
-        let revision = self.current();
+        let revision = self.current_revision();
         self.session.access.write(|kv| {
             kv.revision = revision;
             also(kv)
@@ -251,16 +254,16 @@ impl<A: AccessMut> Transaction<A> {
     }
 
     /// Applies a transaction. Fails if the response is too large, but the changes remain.
-    pub async fn txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
-        let plan = Plan::new(&mut self.session, request).await?;
+    pub async fn apply_txn(mut self, request: &TxnRequest) -> Result<TxnResponse, KvError> {
+        let plan = TxnPlan::new(&mut self.session, request).await?;
         let response = TxnResponse {
-            responses: self.steps(&plan).await,
-            header: header(self.current()),
+            responses: self.execute_steps(&plan).await,
+            header: header(self.current_revision()),
             succeeded: plan.succeeded,
         };
         self.commit(|_| ());
 
-        if let Err(error) = self.room.check() {
+        if let Err(error) = self.room.check_not_exceeded() {
             self.session.access.discard(response).await;
             return Err(error);
         }
@@ -268,53 +271,53 @@ impl<A: AccessMut> Transaction<A> {
     }
 
     /// Applies a delete that is not part of a transaction.
-    pub async fn delete_alone(mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
+    pub async fn apply_standalone_delete(mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
         let response = self.delete_range(request).await;
         self.commit(|_| ());
         response
     }
 
-    async fn steps(&mut self, plan: &Plan<'_>) -> Vec<ResponseOp> {
+    async fn execute_steps(&mut self, plan: &TxnPlan<'_>) -> Vec<ResponseOp> {
         let mut responses = Vec::with_capacity(plan.steps.len());
         for step in &plan.steps {
             let response = match step {
-                Step::Range(_) if self.room.check().is_err() => None,
+                TxnStep::Range(_) if self.room.check_not_exceeded().is_err() => None,
                 // The plan has checked the revision, so this fails only if there is no room.
-                Step::Range(request) => {
-                    let current = self.current();
+                TxnStep::Range(request) => {
+                    let current = self.current_revision();
                     let response = self.session.range_at(request, current, &mut self.room).await;
                     response.ok().map(Response::ResponseRange)
                 }
-                Step::Put(request) => {
+                TxnStep::Put(request) => {
                     // Copied, so that the stored value does not keep the buffer of the whole transaction alive.
                     let value = Bytes::copy_from_slice(&request.value);
                     let sub = self.changes;
                     let response = self.session.access.write(|kv| kv.stage_put(request, value, sub));
                     self.changes += 1;
-                    self.session.spend(CHANGE_UNITS).await;
-                    let fits = self.room.take(&response.prev_kv).is_ok();
+                    self.session.spend_work_units(CHANGE_UNITS).await;
+                    let fits = self.room.reserve(&response.prev_kv).is_ok();
                     fits.then_some(Response::ResponsePut(response))
                 }
-                Step::DeleteRange(request) => Some(Response::ResponseDeleteRange(self.delete_range(request).await)),
+                TxnStep::DeleteRange(request) => Some(Response::ResponseDeleteRange(self.delete_range(request).await)),
                 // etcd leaves the revision of a nested answer empty.
-                Step::Txn(plan) => Some(Response::ResponseTxn(TxnResponse {
+                TxnStep::Txn(plan) => Some(Response::ResponseTxn(TxnResponse {
                     header: header(0),
                     succeeded: plan.succeeded,
-                    responses: self.nested_steps(plan).await,
+                    responses: self.execute_nested_steps(plan).await,
                 })),
-                Step::Nothing => None,
+                TxnStep::Nothing => None,
             };
             responses.push(ResponseOp { response });
         }
         responses
     }
 
-    fn nested_steps<'a>(&'a mut self, plan: &'a Plan<'_>) -> BoxFuture<'a, Vec<ResponseOp>> {
-        Box::pin(self.steps(plan))
+    fn execute_nested_steps<'a>(&'a mut self, plan: &'a TxnPlan<'_>) -> BoxFuture<'a, Vec<ResponseOp>> {
+        Box::pin(self.execute_steps(plan))
     }
 
     async fn delete_range(&mut self, request: &DeleteRangeRequest) -> DeleteRangeResponse {
-        let mut keys = Batches::default();
+        let mut keys = ChunkedList::default();
         let mut previous = CollectedKeys::default();
         let collect = |key: &Bytes, version: &Version| {
             keys.push(key.clone());
@@ -323,7 +326,7 @@ impl<A: AccessMut> Transaction<A> {
             }
         };
         let range = KeyRange::new(&request.key, &request.range_end);
-        let current = self.current();
+        let current = self.current_revision();
         self.session.scan(range, current, collect).await;
 
         let deleted = keys.len() as i64;
@@ -332,20 +335,20 @@ impl<A: AccessMut> Transaction<A> {
         }
 
         // A transaction checks its room when it ends.
-        let _ = self.room.take_bytes(previous.bytes);
+        let _ = self.room.reserve_bytes(previous.bytes);
         DeleteRangeResponse {
-            header: header(self.current()),
+            header: header(self.current_revision()),
             deleted,
-            prev_kvs: self.session.finish(previous, |kvs| kvs).await,
+            prev_kvs: self.session.process_collected_keys(previous, |kvs| kvs).await,
         }
     }
 
     /// Deletes an existing key.
     pub async fn delete(&mut self, key: &[u8]) {
-        let version = Version::deleted(self.session.view.revision + 1, self.changes);
-        self.session.access.write(|kv| kv.record(key, version));
+        let version = Version::tombstone(self.session.view.revision + 1, self.changes);
+        self.session.access.write(|kv| kv.record_version(key, version));
         self.changes += 1;
-        self.session.spend(CHANGE_UNITS).await;
+        self.session.spend_work_units(CHANGE_UNITS).await;
     }
 }
 
@@ -376,7 +379,7 @@ impl Kv {
             lease,
             value,
         };
-        self.record(&request.key, version);
+        self.record_version(&request.key, version);
 
         PutResponse {
             header: header(main),

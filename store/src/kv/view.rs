@@ -19,35 +19,35 @@ pub(crate) struct View {
 
 /// The open views of a state. They are not part of its value: clones have none, and comparisons ignore them.
 #[derive(Debug, Default)]
-pub(super) struct Views {
+pub(super) struct OpenViews {
     /// Shared by the views that were taken since the last compaction.
     current: Arc<()>,
     /// The same for earlier compacted revisions, the oldest first.
     earlier: VecDeque<(i64, Arc<()>)>,
 }
 
-impl Views {
+impl OpenViews {
     /// Records that a compaction moves on from revision `compacted`.
-    pub fn retire(&mut self, compacted: i64) {
+    pub fn record_compaction(&mut self, compacted: i64) {
         if Arc::strong_count(&self.current) > 1 {
             self.earlier.push_back((compacted, std::mem::take(&mut self.current)));
         }
     }
 
     /// Returns the oldest revision that a view from before the last compaction may still read.
-    pub fn oldest(&mut self) -> Option<i64> {
+    pub fn oldest_pinned_revision(&mut self) -> Option<i64> {
         self.earlier.retain(|(_, pin)| Arc::strong_count(pin) > 1);
         self.earlier.front().map(|(compacted, _)| *compacted)
     }
 }
 
-impl Clone for Views {
+impl Clone for OpenViews {
     fn clone(&self) -> Self {
         Self::default()
     }
 }
 
-impl PartialEq for Views {
+impl PartialEq for OpenViews {
     fn eq(&self, _: &Self) -> bool {
         true
     }
@@ -64,7 +64,7 @@ impl Kv {
     }
 
     /// Returns true if `view` was taken of this state, and not of one that this state has replaced.
-    pub(crate) fn holds(&self, view: &View) -> bool {
+    pub(crate) fn owns_view(&self, view: &View) -> bool {
         let earlier = self.views.earlier.iter().map(|(_, pin)| pin);
         let mut pins = std::iter::once(&self.views.current).chain(earlier);
         pins.any(|pin| Arc::ptr_eq(pin, &view.pin))

@@ -65,10 +65,10 @@ impl CallConnection {
                 let caller = lock(&answered).as_mut().and_then(|waiting| waiting.remove(&seq));
                 // A call that was given up has no receiver.
                 if let Some(caller) = caller {
-                    let _ = caller.send(outcome(&method, body));
+                    let _ = caller.send(decode_call_result(&method, body));
                 }
             };
-            if let Err(error) = exchange(stream, calls, RESPONSE_BYTES_MAX, deliver).await {
+            if let Err(error) = exchange_messages(stream, calls, RESPONSE_BYTES_MAX, deliver).await {
                 tracing::debug!(%error, "a connection to a peer has ended");
             }
             lock(&answered).take();
@@ -127,7 +127,7 @@ fn lock(waiting: &PendingCalls) -> MutexGuard<'_, Option<HashMap<u64, ResponseSe
     waiting.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn outcome(name: &str, body: Bytes) -> Result<Bytes, CallError> {
+fn decode_call_result(name: &str, body: Bytes) -> Result<Bytes, CallError> {
     let why = || String::from_utf8_lossy(&body).into_owned();
     match name {
         ANSWERED => Ok(body),
@@ -137,7 +137,7 @@ fn outcome(name: &str, body: Bytes) -> Result<Bytes, CallError> {
 }
 
 /// Serves the other side of a connection until it ends: sends the response to each call as soon as it is ready.
-pub(super) async fn answer_all<A: CallHandler>(
+pub(super) async fn serve_calls<A: CallHandler>(
     own: MemberId,
     handler: Arc<A>,
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
@@ -150,15 +150,15 @@ pub(super) async fn answer_all<A: CallHandler>(
         let outgoing = outgoing.clone();
         // Each call has its own task, so that none waits for another or ends with the connection.
         tokio::spawn(async move {
-            let response = answer(own, &*handler, call).await;
+            let response = handle_call(own, &*handler, call).await;
             // The caller may be gone.
             let _ = outgoing.send(response).await;
         });
     };
-    exchange(stream, responses, CALL_BYTES_MAX, start).await
+    exchange_messages(stream, responses, CALL_BYTES_MAX, start).await
 }
 
-async fn answer(own: MemberId, handler: &impl CallHandler, call: PeerMessage) -> PeerMessage {
+async fn handle_call(own: MemberId, handler: &impl CallHandler, call: PeerMessage) -> PeerMessage {
     let received = call.body.len();
     let result = if call.to != own.0 {
         Err(HandlerError::Refused("another member is here".to_owned()))
@@ -197,7 +197,7 @@ async fn read_preface(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<()> {
 }
 
 /// Sends and receives messages until either direction ends.
-async fn exchange(
+async fn exchange_messages(
     stream: impl AsyncRead + AsyncWrite,
     outgoing: mpsc::Receiver<PeerMessage>,
     bytes_max: usize,
@@ -298,9 +298,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn each_call_gets_its_own_outcome() {
+    async fn multiplexed_calls_get_their_own_results() {
         let (near, far) = duplex(1000);
-        let server = tokio::spawn(answer_all(MemberId(1), Arc::new(Echo), far));
+        let server = tokio::spawn(serve_calls(MemberId(1), Arc::new(Echo), far));
         let connection = CallConnection::open(near).await.expect("the preface is returned");
         let mut hanging = Box::pin(connection.call(call(0, 1, "hang", 0)));
         assert_eq!((&mut hanging).now_or_never(), None);
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_server_of_another_protocol_is_recognized() {
+    async fn handshake_rejects_http2_server() {
         let (near, mut far) = duplex(1000);
         // An empty SETTINGS frame of HTTP/2.
         far.write_all(&[0, 0, 0, 4, 0, 0, 0, 0, 0]).await.expect("sent");

@@ -20,7 +20,7 @@ impl RealClock {
 
 impl Clock for RealClock {
     fn monotonic(&self) -> Duration {
-        read(ClockId::CLOCK_MONOTONIC)
+        read_clock(ClockId::CLOCK_MONOTONIC)
     }
 
     fn wall(&self) -> Duration {
@@ -47,12 +47,12 @@ impl UnskewedClock {
     pub(super) fn now(&self) -> Duration {
         match self.0.as_ref().map(TimerFd::get) {
             Some(Ok(Some(Expiration::OneShot(left)))) => Self::EXPIRY.saturating_sub(left.into()),
-            _ => read(ClockId::CLOCK_MONOTONIC),
+            _ => read_clock(ClockId::CLOCK_MONOTONIC),
         }
     }
 }
 
-fn read(clock: ClockId) -> Duration {
+fn read_clock(clock: ClockId) -> Duration {
     clock_gettime(clock).expect("Linux has this clock").into()
 }
 

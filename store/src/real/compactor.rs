@@ -35,7 +35,7 @@ struct RevisionTimeline {
 
 impl RevisionTimeline {
     /// Returns the revision to compact now, if there is a new one.
-    fn due(&mut self, retention: Retention, now: Duration, revision: i64) -> Option<i64> {
+    fn revision_to_compact(&mut self, retention: Retention, now: Duration, revision: i64) -> Option<i64> {
         let due = match retention {
             Retention::Revisions(kept) => revision - kept,
             Retention::Time(kept) => {
@@ -57,7 +57,7 @@ impl RevisionTimeline {
 }
 
 /// Compacts while this member leads. Never returns.
-pub(super) async fn compact<C: Consensus>(
+pub(super) async fn run_auto_compaction<C: Consensus>(
     consensus: C,
     retention: Retention,
     now: impl Fn() -> Duration,
@@ -71,7 +71,7 @@ pub(super) async fn compact<C: Consensus>(
     loop {
         tokio::time::sleep(period).await;
         let revision = consensus.with_state(|kv| kv.revision().0);
-        let due = past.due(retention, now(), revision);
+        let due = past.revision_to_compact(retention, now(), revision);
         let status = consensus.status();
         if let Some(revision) = due.filter(|_| status.leader == Some(status.member)) {
             let request = CompactionRequest {
@@ -93,7 +93,7 @@ mod tests {
         let mut past = RevisionTimeline::default();
         let kept = Retention::Time(Duration::from_secs(10));
         let due: Vec<_> = (0..6_u64)
-            .map(|look| past.due(kept, Duration::from_secs(look * 4), 100 + look as i64))
+            .map(|look| past.revision_to_compact(kept, Duration::from_secs(look * 4), 100 + look as i64))
             .collect();
         assert_eq!(due, [None, None, None, Some(100), Some(101), Some(102)]);
     }
@@ -101,7 +101,7 @@ mod tests {
     #[test]
     fn revision_compaction_keeps_configured_count() {
         let mut past = RevisionTimeline::default();
-        let mut due = |revision| past.due(Retention::Revisions(1000), Duration::ZERO, revision);
+        let mut due = |revision| past.revision_to_compact(Retention::Revisions(1000), Duration::ZERO, revision);
         assert_eq!(
             [due(10), due(1000), due(1500), due(1500), due(1501)],
             [None, None, Some(500), None, Some(501)]

@@ -41,7 +41,10 @@ impl Credentials {
         }
     }
 
-    fn compute<T: Send + 'static>(&self, compute: impl FnOnce() -> T + Send + 'static) -> BoxedFuture<Option<T>> {
+    fn run_on_blocking_thread<T: Send + 'static>(
+        &self,
+        compute: impl FnOnce() -> T + Send + 'static,
+    ) -> BoxedFuture<Option<T>> {
         let turns = Arc::clone(&self.turns);
         Box::pin(async move {
             let turn = turns.acquire_owned().await.ok()?;
@@ -57,7 +60,7 @@ impl Credentials {
 impl api::Credentials for Credentials {
     fn hash(&self, password: String) -> BoxedFuture<Result<String, ApiError>> {
         let cost = self.cost;
-        let hash = self.compute(move || bcrypt::non_truncating_hash(password, cost));
+        let hash = self.run_on_blocking_thread(move || bcrypt::non_truncating_hash(password, cost));
         Box::pin(async move {
             match hash.await {
                 Some(Ok(hash)) => Ok(hash),
@@ -73,7 +76,7 @@ impl api::Credentials for Credentials {
 
     fn is_right(&self, password: String, hash: Option<Bytes>) -> BoxedFuture<bool> {
         let none = format!("$2a${:02}{NO_PASSWORD}", self.cost);
-        let compared = self.compute(move || {
+        let compared = self.run_on_blocking_thread(move || {
             let stored = hash.as_deref().unwrap_or(none.as_bytes());
             let is_right =
                 std::str::from_utf8(stored).is_ok_and(|stored| bcrypt::verify(password, stored).unwrap_or(false));

@@ -25,7 +25,7 @@ pub(super) struct Budget(Vec<Arc<Semaphore>>);
 
 impl Budgets {
     /// Raises the soft limit on open files to the hard limit, as etcd does, and divides it.
-    pub fn of_process() -> Self {
+    pub fn from_process_limit() -> Self {
         let (soft, hard) = getrlimit(Resource::RLIMIT_NOFILE).unwrap_or((LIMIT_DEFAULT, LIMIT_DEFAULT));
         let limit = match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
             Ok(()) => hard,
@@ -60,7 +60,7 @@ impl Budget {
     }
 
     /// Takes a descriptor until the permit is dropped, or returns `None` if there is none left.
-    pub fn take(&self) -> Option<OwnedSemaphorePermit> {
+    pub fn try_acquire(&self) -> Option<OwnedSemaphorePermit> {
         self.0.iter().find_map(|pool| Arc::clone(pool).try_acquire_owned().ok())
     }
 }
@@ -70,9 +70,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_leave_descriptors_for_peers_and_files() {
+    fn client_budget_reserves_descriptors_for_peers_and_files() {
         let budgets = Budgets::new(1_024);
-        let take_all = |budget: &Budget| Vec::from_iter(std::iter::from_fn(|| budget.take()));
+        let take_all = |budget: &Budget| Vec::from_iter(std::iter::from_fn(|| budget.try_acquire()));
 
         let clients = take_all(&budgets.clients);
         let peers = take_all(&budgets.peers);

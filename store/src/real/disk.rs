@@ -77,7 +77,7 @@ impl Disk for AnyDisk {
         match self {
             Self::Real(disk) => {
                 let path = disk.root.join(path);
-                blocking(move || fs::remove_file(path)).await
+                run_blocking(move || fs::remove_file(path)).await
             }
             Self::Volatile(disk) => disk.remove(path),
         }
@@ -98,7 +98,7 @@ impl Disk for AnyDisk {
 
     async fn list(&self, folder: &str) -> io::Result<Vec<String>> {
         match self {
-            Self::Real(disk) => names_in(&disk.root.join(folder)),
+            Self::Real(disk) => list_file_names(&disk.root.join(folder)),
             Self::Volatile(disk) => disk.list(folder),
         }
     }
@@ -107,7 +107,7 @@ impl Disk for AnyDisk {
         match self {
             Self::Real(disk) => {
                 let folder = File::open(disk.root.join(folder))?;
-                blocking(move || folder.sync_all()).await
+                run_blocking(move || folder.sync_all()).await
             }
             Self::Volatile(disk) => disk.sync_dir(folder),
         }
@@ -183,7 +183,7 @@ impl RealDisk {
         let file = Arc::new(options.open(self.root.join(path))?);
         Ok(RealFile {
             file: Some(file),
-            sync_thread: SyncThread::new(self.metrics.of_file(path)),
+            sync_thread: SyncThread::new(self.metrics.histogram_for_file(path)),
         })
     }
 }
@@ -213,7 +213,7 @@ impl Drop for RealFile {
 }
 
 /// Runs blocking work on another thread.
-async fn blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
+async fn run_blocking(work: impl FnOnce() -> io::Result<()> + Send + 'static) -> io::Result<()> {
     tokio::task::spawn_blocking(work).await.map_err(io::Error::other)?
 }
 
@@ -236,7 +236,7 @@ pub(super) fn read_at(file: &File, offset: u64, length: usize) -> io::Result<Byt
 }
 
 /// Returns the names of the files in a directory, sorted.
-pub(super) fn names_in(folder: &Path) -> io::Result<Vec<String>> {
+pub(super) fn list_file_names(folder: &Path) -> io::Result<Vec<String>> {
     let mut names = Vec::new();
     for entry in fs::read_dir(folder)? {
         let entry = entry?;

@@ -57,7 +57,7 @@ impl RealEnv {
     }
 
     /// Writes evidence for which no reply waits.
-    pub(super) fn flush(&self) -> io::Result<()> {
+    pub(super) fn flush_evidence(&self) -> io::Result<()> {
         self.inner.evidence.as_ref().map_or(Ok(()), EvidenceFile::flush)
     }
 }
@@ -96,7 +96,7 @@ impl Env for RealEnv {
     }
 
     fn settle(&self) -> impl Future<Output = io::Result<()>> + Send {
-        std::future::ready(self.flush())
+        std::future::ready(self.flush_evidence())
     }
 
     /// A task that only wakes itself would run dozens of times before tokio polls the network again.

@@ -11,9 +11,9 @@ use super::config::{NodeConfig, NodeError};
 use crate::folder::manifest;
 
 /// Returns an error with the migration commands if the data directory belongs to etcd.
-pub(super) fn reject(config: &NodeConfig) -> Result<(), NodeError> {
+pub(super) fn reject_etcd_directory(config: &NodeConfig) -> Result<(), NodeError> {
     let directory = &config.data_dir;
-    let Some(found) = find(directory) else {
+    let Some(found) = find_etcd_file(directory) else {
         return Ok(());
     };
     // Earlier releases started beside etcd's files. What they have stored since must stay available.
@@ -35,7 +35,7 @@ pub(super) fn reject(config: &NodeConfig) -> Result<(), NodeError> {
 
 /// Returns the relative path of a file that only etcd writes. `directory` may also be etcd's `member` subdirectory or
 /// its `--wal-dir`.
-fn find(directory: &Path) -> Option<String> {
+fn find_etcd_file(directory: &Path) -> Option<String> {
     let mut databases = ["member/snap/db", "snap/db"].into_iter();
     if let Some(database) = databases.find(|path| directory.join(path).exists()) {
         return Some(database.to_owned());
@@ -89,11 +89,11 @@ mod tests {
         let path = directory.path().join(file);
         fs::create_dir_all(path.parent().expect("a parent")).expect("created");
         fs::write(path, "x").expect("written");
-        find(directory.path())
+        find_etcd_file(directory.path())
     }
 
     #[test]
-    fn any_one_file_of_etcd_is_detected() {
+    fn detects_etcd_data_from_any_single_file() {
         for file in [
             "member/snap/db",
             "member/wal/0000000000000000-0000000000000000.wal",

@@ -22,7 +22,7 @@ static PROVIDER: CryptoProvider = CryptoProvider {
 };
 
 /// Installs the provider, unless the program that embeds the store has chosen one.
-pub(super) fn install() {
+pub(super) fn install_provider() {
     if CryptoProvider::try_get_default().is_none() {
         // Fails only if another thread was faster.
         let _ = PROVIDER.install_default();
@@ -30,14 +30,14 @@ pub(super) fn install() {
 }
 
 /// The implementation of an algorithm.
-pub(super) enum Method {
+pub(super) enum SigningMethod {
     Shared(hmac::Algorithm),
     Pair(SignatureScheme, &'static dyn VerificationAlgorithm),
 }
 
-impl Method {
+impl SigningMethod {
     /// Returns the implementation, or `None` if ring has none.
-    pub fn of(algorithm: Algorithm) -> Option<Self> {
+    pub fn from_algorithm(algorithm: Algorithm) -> Option<Self> {
         use SignatureScheme as Scheme;
         Some(match algorithm {
             Algorithm::HS256 => Self::Shared(hmac::HMAC_SHA256),
@@ -67,9 +67,9 @@ struct RingSigner(Algorithm, Key<Box<dyn rustls::sign::Signer>>);
 struct RingVerifier(Algorithm, Key<UnparsedPublicKey<Vec<u8>>>);
 
 fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>> {
-    let key = match Method::of(*algorithm).ok_or(ErrorKind::InvalidAlgorithm)? {
-        Method::Shared(method) => Key::Shared(hmac::Key::new(method, key.as_bytes())),
-        Method::Pair(scheme, _) => {
+    let key = match SigningMethod::from_algorithm(*algorithm).ok_or(ErrorKind::InvalidAlgorithm)? {
+        SigningMethod::Shared(method) => Key::Shared(hmac::Key::new(method, key.as_bytes())),
+        SigningMethod::Pair(scheme, _) => {
             let private = PrivateKeyDer::try_from(key.as_bytes()).map_err(|_| ErrorKind::InvalidKeyFormat)?;
             let private = any_supported_type(&private).map_err(|_| ErrorKind::InvalidKeyFormat)?;
             Key::Pair(private.choose_scheme(&[scheme]).ok_or(ErrorKind::InvalidKeyFormat)?)
@@ -80,9 +80,9 @@ fn signer(algorithm: &Algorithm, key: &EncodingKey) -> Result<Box<dyn JwtSigner>
 
 fn verifier(algorithm: &Algorithm, key: &DecodingKey) -> Result<Box<dyn JwtVerifier>> {
     let bytes = key.try_get_as_bytes()?;
-    let key = match Method::of(*algorithm).ok_or(ErrorKind::InvalidAlgorithm)? {
-        Method::Shared(method) => Key::Shared(hmac::Key::new(method, bytes)),
-        Method::Pair(_, method) => Key::Pair(UnparsedPublicKey::new(method, bytes.to_vec())),
+    let key = match SigningMethod::from_algorithm(*algorithm).ok_or(ErrorKind::InvalidAlgorithm)? {
+        SigningMethod::Shared(method) => Key::Shared(hmac::Key::new(method, bytes)),
+        SigningMethod::Pair(_, method) => Key::Pair(UnparsedPublicKey::new(method, bytes.to_vec())),
     };
     Ok(Box::new(RingVerifier(*algorithm, key)))
 }
@@ -100,8 +100,8 @@ impl Signer<Vec<u8>> for RingSigner {
             Key::Pair(signer) => signer.sign(message).map_err(Error::from_source)?,
         };
         match self.0 {
-            Algorithm::ES256 => fixed_width(&signature, 32).ok_or_else(Error::new),
-            Algorithm::ES384 => fixed_width(&signature, 48).ok_or_else(Error::new),
+            Algorithm::ES256 => ecdsa_der_to_fixed_width(&signature, 32).ok_or_else(Error::new),
+            Algorithm::ES384 => ecdsa_der_to_fixed_width(&signature, 48).ok_or_else(Error::new),
             _ => Ok(signature),
         }
     }
@@ -124,7 +124,7 @@ impl Verifier<Vec<u8>> for RingVerifier {
 }
 
 /// Converts an ECDSA signature from the form of TLS, a sequence of two integers, to that of tokens.
-fn fixed_width(signature: &[u8], width: usize) -> Option<Vec<u8>> {
+fn ecdsa_der_to_fixed_width(signature: &[u8], width: usize) -> Option<Vec<u8>> {
     let (_, EcdsaSigValue { r, s }) = EcdsaSigValue::from_der(signature).ok()?;
     let padded = |number: &[u8]| {
         let digits = &number[number.len().saturating_sub(width)..];
@@ -138,8 +138,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn ecdsa_numbers_get_the_same_width() {
+    fn ecdsa_signature_integers_are_padded_to_fixed_width() {
         let signature = [0x30, 8, 2, 1, 7, 2, 3, 0, 0x80, 1];
-        assert_eq!(fixed_width(&signature, 2), Some(vec![0, 7, 0x80, 1]));
+        assert_eq!(ecdsa_der_to_fixed_width(&signature, 2), Some(vec![0, 7, 0x80, 1]));
     }
 }

@@ -30,12 +30,12 @@ const KEEPALIVE: Duration = Duration::from_secs(30);
 
 /// A listener that closes the connections for which its budget has no descriptor.
 pub(super) struct Listener {
-    socket: Bound,
+    socket: BoundListener,
     budget: Budget,
     warned_at: Option<Instant>,
 }
 
-enum Bound {
+enum BoundListener {
     Tcp(TcpListener),
     Unix(UnixListener, PathBuf),
 }
@@ -59,8 +59,8 @@ impl Listener {
         let (address, bound) = match socket_path(url) {
             Some(path) => (path.to_owned(), bind_unix(Path::new(path))),
             None => {
-                let address = address_of(url)?;
-                let bound = TcpListener::bind(&address).await.map(Bound::Tcp);
+                let address = host_and_port(url)?;
+                let bound = TcpListener::bind(&address).await.map(BoundListener::Tcp);
                 (address, bound)
             }
         };
@@ -73,10 +73,10 @@ impl Listener {
 
     /// Wraps a listener, without a limit on its connections.
     pub fn unlimited(listener: TcpListener) -> Self {
-        Self::new(Bound::Tcp(listener), Budget::unlimited())
+        Self::new(BoundListener::Tcp(listener), Budget::unlimited())
     }
 
-    fn new(socket: Bound, budget: Budget) -> Self {
+    fn new(socket: BoundListener, budget: Budget) -> Self {
         Self {
             socket,
             budget,
@@ -96,7 +96,7 @@ impl Listener {
                     continue;
                 }
             };
-            if let Some(descriptor) = self.budget.take() {
+            if let Some(descriptor) = self.budget.try_acquire() {
                 return Socket {
                     stream,
                     from,
@@ -115,7 +115,7 @@ impl Listener {
     }
 }
 
-impl Bound {
+impl BoundListener {
     async fn accept(&self) -> io::Result<(Stream, SocketAddr)> {
         match self {
             Self::Tcp(listener) => {
@@ -133,7 +133,7 @@ impl Bound {
     }
 }
 
-impl Drop for Bound {
+impl Drop for BoundListener {
     fn drop(&mut self) {
         if let Self::Unix(_, path) = self {
             // The next start removes a socket that remains.
@@ -149,7 +149,7 @@ pub(super) fn socket_path(url: &str) -> Option<&str> {
 }
 
 /// Replaces the socket that a killed process has left, but neither one that is in use nor any other file.
-fn bind_unix(path: &Path) -> io::Result<Bound> {
+fn bind_unix(path: &Path) -> io::Result<BoundListener> {
     match fs::symlink_metadata(path) {
         Ok(file) if !file.file_type().is_socket() => {
             return Err(io::Error::other("this file exists, and is not a socket"));
@@ -163,11 +163,11 @@ fn bind_unix(path: &Path) -> io::Result<Bound> {
         // Binding reports any error that matters.
         Err(_) => {}
     }
-    Ok(Bound::Unix(UnixListener::bind(path)?, path.to_owned()))
+    Ok(BoundListener::Unix(UnixListener::bind(path)?, path.to_owned()))
 }
 
 /// Returns the `HOST:PORT` of an `http` or `https` URL.
-fn address_of(url: &str) -> Result<String, NodeError> {
+fn host_and_port(url: &str) -> Result<String, NodeError> {
     let invalid = || NodeError::Url { url: url.to_owned() };
     let address = url.strip_prefix("http://").or_else(|| url.strip_prefix("https://"));
     let address = address.ok_or_else(invalid)?.trim_end_matches('/');
@@ -238,8 +238,8 @@ mod tests {
 
     #[test]
     fn tcp_urls_need_host_and_port() {
-        assert_eq!(address_of("http://127.0.0.1:2379").expect("a URL"), "127.0.0.1:2379");
-        assert_eq!(address_of("https://[::1]:1/").expect("a URL"), "[::1]:1");
+        assert_eq!(host_and_port("http://127.0.0.1:2379").expect("a URL"), "127.0.0.1:2379");
+        assert_eq!(host_and_port("https://[::1]:1/").expect("a URL"), "[::1]:1");
         for wrong in [
             "127.0.0.1:1",
             "http://127.0.0.1",
@@ -248,7 +248,7 @@ mod tests {
             "ftp://h:1",
             "unix://",
         ] {
-            assert!(address_of(wrong).is_err(), "{wrong}");
+            assert!(host_and_port(wrong).is_err(), "{wrong}");
         }
     }
 

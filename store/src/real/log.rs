@@ -195,10 +195,10 @@ impl LineWriter {
         is_repeat
     }
 
-    fn line(&self, event: &Event<'_>, logger: &str) -> String {
+    fn format_line(&self, event: &Event<'_>, logger: &str) -> String {
         let level = event.metadata().level().as_str();
         let time = jiff::Timestamp::now().strftime("%Y-%m-%dT%H:%M:%S%.3fZ").to_string();
-        let mut fields = Fields::default();
+        let mut fields = EventFields::default();
         event.record(&mut fields);
         if self.format == LogFormat::Json {
             let head = [
@@ -243,7 +243,7 @@ impl<S: Subscriber> Layer<S> for LineWriter {
         if logger != "store" && self.limits_repeats && self.is_repeat(event.metadata().callsite()) {
             return;
         }
-        let line = self.line(event, logger);
+        let line = self.format_line(event, logger);
         for output in self.outputs.lock().unwrap_or_else(PoisonError::into_inner).iter_mut() {
             // The member keeps running if an output is closed or full.
             let _ = output.write_all(line.as_bytes());
@@ -253,12 +253,12 @@ impl<S: Subscriber> Layer<S> for LineWriter {
 
 /// The fields of an event.
 #[derive(Default)]
-struct Fields {
+struct EventFields {
     message: String,
     others: Vec<(&'static str, Value)>,
 }
 
-impl Visit for Fields {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.record_str(field, &format!("{value:?}"));
     }
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn the_level_selects_events_and_disabled_ones_are_not_evaluated() {
+    fn log_level_filters_events_without_evaluating_them() {
         for (level, expected) in [("fatal", 1), ("warn", 2), ("INFO", 3), ("debug", 6), ("trace", 7)] {
             let mut evaluated = 0;
             let mut count = || {
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_is_one_line_in_both_formats() {
+    fn log_event_is_one_line_in_text_and_json() {
         let emit = || tracing::warn!(voters = 3, user = "a\"b", "first\nsecond\x1b[2J");
         let text = logged(Logging::default(), emit);
         let expected = r#"Z WARN  store: first\nsecond\u{1b}[2J voters=3 user="a\"b""#;

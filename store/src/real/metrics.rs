@@ -40,7 +40,7 @@ impl DiskMetrics {
     }
 
     /// Returns the histogram for the syncs of a file, if it has one.
-    pub fn of_file(&self, path: &str) -> Option<Histogram> {
+    pub fn histogram_for_file(&self, path: &str) -> Option<Histogram> {
         match path.split_once('/')?.0 {
             wal::FOLDER => Some(self.log.clone()),
             wal::snapshot::FOLDER => Some(self.snapshot.clone()),
@@ -106,7 +106,7 @@ impl NetworkMetrics {
         }
     }
 
-    pub fn of_peer(&self, own: MemberId, peer: MemberId) -> PeerMetrics {
+    pub fn peer_metrics(&self, own: MemberId, peer: MemberId) -> PeerMetrics {
         let [own, peer] = [own, peer].map(|member| format!("{:x}", member.0));
         PeerMetrics {
             sent_bytes: self.sent_bytes.with_label_values(&[&peer]),
@@ -118,7 +118,7 @@ impl NetworkMetrics {
     }
 
     /// Stops reporting whether a removed member is reachable.
-    pub fn forget(&self, own: MemberId, peer: MemberId) {
+    pub fn remove_peer(&self, own: MemberId, peer: MemberId) {
         let labels = [own, peer].map(|member| format!("{:x}", member.0));
         let _ = self.active.remove_label_values(&labels);
     }
@@ -135,7 +135,7 @@ impl NetworkMetrics {
 }
 
 /// Returns the metrics of this process that the system reports.
-pub(super) fn of_process() -> Vec<MetricFamily> {
+pub(super) fn process_metrics() -> Vec<MetricFamily> {
     let number = |file: &str, name: &str| -> Option<f64> {
         let text = fs::read_to_string(file).ok()?;
         let rest = text.lines().find_map(|line| line.strip_prefix(name))?;

@@ -21,6 +21,7 @@ mod env;
 mod etcd_data;
 mod evidence;
 mod jwt_crypto;
+mod link_error;
 mod listener;
 mod log;
 mod metrics;

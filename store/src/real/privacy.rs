@@ -47,18 +47,18 @@ pub(super) fn open(path: &Path) -> io::Result<File> {
 pub(super) fn restrict_data_directory(path: &Path) -> Vec<String> {
     let mut said = Vec::new();
     let mut count = 0;
-    let mut change = |path: &Path, mode: u32| match restrict(path, mode) {
+    let mut change = |path: &Path, mode: u32| match restrict_to_owner(path, mode) {
         Ok(is_changed) => count += usize::from(is_changed),
         Err(error) => said.push(format!(
             "warning: others may read {}, and that cannot be changed: {error}",
             path.display()
         )),
     };
-    let names = names_in(path);
+    let names = list_entries(path);
     let is_ours = |path: &PathBuf| OURS.iter().any(|name| path.ends_with(name));
     for entry in names.iter().filter(|path| is_ours(path)) {
         if entry.is_dir() {
-            names_in(entry)
+            list_entries(entry)
                 .iter()
                 .filter(|file| file.is_file())
                 .for_each(|file| change(file, FILE_MODE));
@@ -85,7 +85,7 @@ pub(super) fn restrict_data_directory(path: &Path) -> Vec<String> {
     said
 }
 
-fn names_in(folder: &Path) -> Vec<PathBuf> {
+fn list_entries(folder: &Path) -> Vec<PathBuf> {
     // A directory that cannot be listed cannot be used either; that error is reported elsewhere.
     let entries = fs::read_dir(folder).into_iter().flatten().flatten();
     let mut names: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
@@ -98,7 +98,7 @@ fn mode_of(path: &Path) -> io::Result<u32> {
 }
 
 /// Revokes the access of others. Returns whether they had any.
-fn restrict(path: &Path, mode: u32) -> io::Result<bool> {
+fn restrict_to_owner(path: &Path, mode: u32) -> io::Result<bool> {
     let metadata = fs::symlink_metadata(path)?;
     if metadata.is_symlink() || metadata.permissions().mode() & OTHERS == 0 {
         return Ok(false);

@@ -143,12 +143,12 @@ pub async fn restore(config: &RestoreConfig) -> Result<Restored, RestoreError> {
 /// # Errors
 /// As for [`restore`].
 pub async fn restore_with_bump(config: &RestoreConfig, bump: u64) -> Result<Restored, RestoreError> {
-    let (peers, index) = peers(config)?;
+    let (peers, index) = initial_peers(config)?;
     if fs::read_dir(&config.data_dir).is_ok_and(|mut entries| entries.next().is_some()) {
         let path = config.data_dir.clone();
         return Err(RestoreError::NotEmpty { path });
     }
-    let mut state = load(&config.snapshot, config.skips_hash_check)?;
+    let mut state = load_snapshot(&config.snapshot, config.skips_hash_check)?;
     if bump > 0 {
         state.bump_revision(bump);
     }
@@ -172,7 +172,7 @@ pub async fn restore_with_bump(config: &RestoreConfig, bump: u64) -> Result<Rest
 }
 
 /// Returns the members of the new cluster, and the index of this one.
-fn peers(config: &RestoreConfig) -> Result<(Vec<Peer>, usize), RestoreError> {
+fn initial_peers(config: &RestoreConfig) -> Result<(Vec<Peer>, usize), RestoreError> {
     let sorted = |urls: &[String]| {
         let mut urls = urls.to_vec();
         urls.sort();
@@ -190,7 +190,7 @@ fn peers(config: &RestoreConfig) -> Result<(Vec<Peer>, usize), RestoreError> {
     Ok((peers.collect(), index))
 }
 
-fn load(path: &Path, skips_hash_check: bool) -> Result<Kv, RestoreError> {
+fn load_snapshot(path: &Path, skips_hash_check: bool) -> Result<Kv, RestoreError> {
     let unreadable = |source: io::Error| RestoreError::Read {
         path: path.to_owned(),
         source,
@@ -206,7 +206,7 @@ fn load(path: &Path, skips_hash_check: bool) -> Result<Kv, RestoreError> {
         if !has_hash {
             return Err(RestoreError::NoHash { path: path.to_owned() });
         }
-        let (expected, found) = database.hashes().map_err(unreadable)?;
+        let (expected, found) = database.stored_and_actual_hashes().map_err(unreadable)?;
         if expected != found {
             return Err(RestoreError::Damaged {
                 path: path.to_owned(),
@@ -229,7 +229,7 @@ struct Database {
 
 impl Database {
     /// Returns the hash after the database, and the actual one.
-    fn hashes(&self) -> io::Result<(String, String)> {
+    fn stored_and_actual_hashes(&self) -> io::Result<(String, String)> {
         let mut hash = Sha256::new();
         let mut buffer = vec![0; READ_BYTES];
         let mut at = 0;

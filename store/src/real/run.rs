@@ -16,7 +16,7 @@ use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
 
 use super::authority::AuthorityRepair;
-use super::compactor::compact;
+use super::compactor::run_auto_compaction;
 use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
 use super::descriptors::{Budget, Budgets};
@@ -31,8 +31,8 @@ use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
 use super::systemd;
-use super::tls::{Acceptor, Side, TlsDialer, TlsFiles, incoming};
-use super::transport::{GrpcTransport, PeerAddresses, ask_to_join};
+use super::tls::{Acceptor, Side, TlsDialer, TlsFiles, accept_connections};
+use super::transport::{GrpcTransport, PeerAddresses, request_join};
 use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
 use crate::consensus::wire::JoinResponse;
 use crate::consensus::{Identity, Node, NodeSettings, Peer, PeerHandler, REMOVED};
@@ -93,14 +93,14 @@ async fn serve_until(
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
     let server = &options.server;
-    etcd_data::reject(&config)?;
+    etcd_data::reject_etcd_directory(&config)?;
     let locks = lock_data_dir(&config.data_dir)?;
-    let tls = Tls::open(&config, &options)?;
+    let tls = MemberTls::open(&config, &options)?;
     // Members connect to each other only over TCP.
     if let Some(url) = config.listen_peer_urls.iter().find(|url| socket_path(url).is_some()) {
         return Err(NodeError::Url { url: url.clone() });
     }
-    let budgets = Budgets::of_process();
+    let budgets = Budgets::from_process_limit();
     let peer_listeners = listen(&config.listen_peer_urls, tls.peers.as_ref(), &budgets.peers).await?;
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref(), &budgets.clients).await?;
     let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
@@ -118,7 +118,7 @@ async fn serve_until(
         return Ok(());
     };
     let own = identity.member;
-    let settings = settings(&config, identity);
+    let settings = node_settings(&config, identity);
     let transport = GrpcTransport::start_with(own, config.incarnation, [], settings.election, tls.dialer);
     for (member, urls) in neighbours {
         transport.learn(member, &urls);
@@ -142,7 +142,7 @@ async fn serve_until(
         [
             sources.disk().metrics(),
             sources.transport().metrics(),
-            metrics::of_process(),
+            metrics::process_metrics(),
         ]
         .concat()
     });
@@ -171,7 +171,7 @@ async fn serve_until(
     let api = api::client_service(node.clone(), move || clock.monotonic(), settings).with_cors(&options.cors_origins);
     let on_client_urls = match http_listeners[..] {
         [] => api.clone(),
-        _ => api.clone().without_pages(),
+        _ => api.clone().without_http_routes(),
     };
     for (listeners, service, hosts) in [
         (client_listeners, on_client_urls, &options.host_whitelist[..]),
@@ -183,7 +183,7 @@ async fn serve_until(
             let service = service
                 .clone()
                 .with_host_whitelist(if acceptor.is_some() { &[] } else { hosts });
-            let connections = incoming(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
+            let connections = accept_connections(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
             servers.spawn(
                 Server::builder()
                     .accept_http1(true)
@@ -198,14 +198,14 @@ async fn serve_until(
     let flushing = async move {
         loop {
             tokio::time::sleep(FLUSH_PERIOD).await;
-            if let Err(error) = flusher.flush() {
+            if let Err(error) = flusher.flush_evidence() {
                 return error;
             }
         }
     };
     let compacting = async {
         match server.retention {
-            Some(retention) => compact(node.clone(), retention, || clock.monotonic()).await,
+            Some(retention) => run_auto_compaction(node.clone(), retention, || clock.monotonic()).await,
             None => std::future::pending().await,
         }
     };
@@ -293,7 +293,7 @@ async fn resolve_identity(
     if let Some(known) = known.filter(|known| known.has_begun || known.is_of_first_version()) {
         return Ok(Some((known.identity, Vec::new())));
     }
-    let peers = peers(config);
+    let peers = initial_peers(config);
     let index = peers.iter().position(|peer| peer.name == config.name);
     let identity = match index {
         Some(index) if !config.joins || is_damaged => Identity::of_founder(&peers, index, &config.cluster_token),
@@ -303,7 +303,7 @@ async fn resolve_identity(
             member: MemberId(0),
         },
         _ => tokio::select! {
-            joined = join(config, dialer) => return joined.map(Some),
+            joined = join_cluster(config, dialer) => return joined.map(Some),
             () = &mut shutdown => return Ok(None),
         },
     };
@@ -311,7 +311,7 @@ async fn resolve_identity(
 }
 
 /// Asks the others for this member's id until they have added it.
-async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identity, PeerAddresses), NodeError> {
+async fn join_cluster(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identity, PeerAddresses), NodeError> {
     let election = Duration::from_millis(config.election_ms);
     let mut within = election;
     let others = || config.initial_cluster.iter().filter(|(name, _)| *name != config.name);
@@ -321,7 +321,7 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
     let mut reported = BTreeSet::new();
     loop {
         for url in others().flat_map(|(_, urls)| urls) {
-            let why = match ask_to_join(url, &config.advertise_peer_urls, within, dialer.cloned()).await {
+            let why = match request_join(url, &config.advertise_peer_urls, within, dialer.cloned()).await {
                 Ok((
                     JoinResponse {
                         cluster,
@@ -348,7 +348,7 @@ async fn join(config: &NodeConfig, dialer: Option<&TlsDialer>) -> Result<(Identi
     }
 }
 
-fn peers(config: &NodeConfig) -> Vec<Peer> {
+fn initial_peers(config: &NodeConfig) -> Vec<Peer> {
     let peer = |(name, urls): &(String, Vec<String>)| Peer {
         name: name.clone(),
         peer_urls: urls.clone(),
@@ -356,8 +356,8 @@ fn peers(config: &NodeConfig) -> Vec<Peer> {
     config.initial_cluster.iter().map(peer).collect()
 }
 
-fn settings(config: &NodeConfig, identity: Identity) -> NodeSettings {
-    let peers = peers(config);
+fn node_settings(config: &NodeConfig, identity: Identity) -> NodeSettings {
+    let peers = initial_peers(config);
     let index = peers.iter().position(|peer| peer.name == config.name);
     let founder = index.map_or(identity, |index| {
         Identity::of_founder(&peers, index, &config.cluster_token)
@@ -405,7 +405,7 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
     }
     for warning in privacy::restrict_data_directory(path)
         .into_iter()
-        .chain(unknown_files(path))
+        .chain(describe_unknown_files(path))
     {
         tracing::warn!("{warning}");
     }
@@ -413,7 +413,7 @@ pub(super) fn lock_data_dir(path: &Path) -> Result<[File; 2], NodeError> {
 }
 
 /// Describes unknown files among the member's own, which do no harm.
-fn unknown_files(data: &Path) -> Vec<String> {
+fn describe_unknown_files(data: &Path) -> Vec<String> {
     let names = |folder: &str| {
         let entries = fs::read_dir(data.join(folder)).into_iter().flatten().flatten();
         let mut names: Vec<String> = entries
@@ -434,13 +434,13 @@ fn unknown_files(data: &Path) -> Vec<String> {
 }
 
 /// The certificates of a member, as far as its URLs need them.
-struct Tls {
+struct MemberTls {
     clients: Option<Acceptor>,
     peers: Option<Acceptor>,
     dialer: Option<TlsDialer>,
 }
 
-impl Tls {
+impl MemberTls {
     fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, NodeError> {
         let server = &options.server;
         let policy = options.tls_policy;

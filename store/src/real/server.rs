@@ -18,10 +18,10 @@ use tribunal_history::MemberId;
 use tribunal_proto::peer::peer_server::{Peer, PeerServer};
 use tribunal_proto::peer::{PeerCall, PeerMessage, PeerReply};
 
-use super::calls::{PREFACE, answer_all};
+use super::calls::{PREFACE, serve_calls};
 use super::env::RealEnv;
 use super::listener::Listener;
-use super::tls::{Acceptor, Connection, Side, incoming};
+use super::tls::{Acceptor, Connection, Side, accept_connections};
 use super::transport::{GREETING, STREAM_LENGTH, WINDOW_BYTES};
 use crate::consensus::wire::{JOIN, MESSAGE_BYTES_MAX};
 use crate::consensus::{HandlerError, PeerHandler};
@@ -64,7 +64,7 @@ impl CallHandler for PeerHandler<RealEnv> {
     }
 
     fn count(&self, from: MemberId, received: usize, sent: usize) {
-        self.env().transport().count(from, received, sent);
+        self.env().transport().record_call_bytes(from, received, sent);
     }
 }
 
@@ -85,7 +85,7 @@ pub(super) async fn serve_peers_with(
     answers: Arc<impl CallHandler>,
 ) -> Result<(), tonic::transport::Error> {
     let handler = Arc::clone(&answers);
-    let grpc_connections = incoming(listener, Side::Peer, acceptor)
+    let grpc_connections = accept_connections(listener, Side::Peer, acceptor)
         .map(move |Ok(connection)| divert_short_calls(connection, own, Arc::clone(&handler)))
         .buffer_unordered(SILENT_CONNECTIONS_MAX)
         .filter_map(|connection| std::future::ready(connection.map(Ok::<_, Infallible>)));
@@ -111,7 +111,7 @@ async fn divert_short_calls(
         return Some(connection);
     }
     tokio::spawn(async move {
-        if let Err(error) = answer_all(own, handler, connection).await {
+        if let Err(error) = serve_calls(own, handler, connection).await {
             tracing::debug!(%error, "a connection from a peer has ended");
         }
     });

@@ -16,17 +16,17 @@ const DELAY_MAX: Duration = Duration::from_millis(50);
 
 type CallResult = Result<Bytes, CallError>;
 
-struct Caller {
+struct WaitingCaller {
     body: Bytes,
     deadline: Instant,
     response: oneshot::Sender<CallResult>,
 }
 
 /// The callers' handle.
-pub(super) struct SharedCalls(mpsc::UnboundedSender<Caller>);
+pub(super) struct SharedCalls(mpsc::UnboundedSender<WaitingCaller>);
 
 /// The callers that wait for the next call.
-pub(super) struct CallerQueue(mpsc::UnboundedReceiver<Caller>);
+pub(super) struct CallerQueue(mpsc::UnboundedReceiver<WaitingCaller>);
 
 impl SharedCalls {
     pub(super) fn new() -> (Self, CallerQueue) {
@@ -38,7 +38,7 @@ impl SharedCalls {
     pub(super) async fn call(&self, body: Bytes, within: Duration) -> CallResult {
         let (response, result) = oneshot::channel();
         let deadline = Instant::now() + within;
-        let caller = Caller {
+        let caller = WaitingCaller {
             body,
             deadline,
             response,
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test(start_paused = true)]
-    async fn callers_share_the_next_call_and_never_an_earlier_one() {
+    async fn waiting_callers_share_next_call_instead_of_in_flight_one() {
         let made = call_times(10, &[(0, 99), (1, 99), (9, 99), (11, 99), (50, 99)]).await;
         assert_eq!(made, [0, 10, 10, 20, 50].map(Some));
     }

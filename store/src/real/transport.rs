@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Code, ConnectError, Status, Streaming};
+use tonic::{Code, Status, Streaming};
 use tower::service_fn;
 use tribunal_env::{CallError, Method, PeerStream, Transport};
 use tribunal_history::MemberId;
@@ -33,6 +33,7 @@ use tribunal_proto::peer::peer_client::PeerClient;
 use tribunal_proto::peer::{PeerCall, PeerMessage};
 
 use super::calls::{CallConnection, SHORT_BYTES};
+use super::link_error::{LinkError, error_chain, explain_etcd_peer_error, was_never_sent};
 use super::metrics::{NetworkMetrics, PeerMetrics};
 use super::shared_calls::{CallerQueue, SharedCalls};
 use super::tls::TlsDialer;
@@ -157,7 +158,7 @@ impl GrpcTransport {
     }
 
     /// Counts the bytes of a call from a known member and of its response.
-    pub(super) fn count(&self, from: MemberId, received: usize, sent: usize) {
+    pub(super) fn record_call_bytes(&self, from: MemberId, received: usize, sent: usize) {
         if let Some(peer) = self.peers().get(&from) {
             peer.metrics.received_bytes.inc_by(received as u64);
             peer.metrics.sent_bytes.inc_by(sent as u64);
@@ -171,7 +172,13 @@ impl GrpcTransport {
 
 impl LocalMember {
     /// Makes one call, and counts it.
-    async fn exchange(&self, peer: &Peer, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+    async fn send_with_metrics(
+        &self,
+        peer: &Peer,
+        method: Method,
+        body: Bytes,
+        within: Duration,
+    ) -> Result<Bytes, CallError> {
         let response = self.send(peer, method, body, within).await;
         match &response {
             Ok(body) => peer.metrics.received_bytes.inc_by(body.len() as u64),
@@ -183,13 +190,13 @@ impl LocalMember {
     async fn send(&self, peer: &Peer, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
         let deadline = Instant::now() + within;
         let to = peer.member;
-        let connection = peer.connection(within).await?;
+        let connection = peer.wait_for_connection(within).await?;
         if Instant::now() >= deadline {
             return Err(CallError::Refused("no time was left to send it".to_owned()));
         }
         peer.metrics.sent_bytes.inc_by(body.len() as u64);
         let no_answer = || {
-            let silent_ms = connection.silent_for().as_millis();
+            let silent_ms = connection.time_since_response().as_millis();
             CallError::TimedOut(format!(
                 "timed out after {within:?}, and the peer last responded {silent_ms} ms ago"
             ))
@@ -197,8 +204,11 @@ impl LocalMember {
         if body.len() <= SHORT_BYTES
             && let Some(calls) = &connection.calls
         {
-            let call = self.message(to, method, body);
-            return match self.wait(peer, &connection, deadline, calls.call(call)).await {
+            let call = self.build_message(to, method, body);
+            return match self
+                .wait_for_response(peer, &connection, deadline, calls.call(call))
+                .await
+            {
                 Some(Ok(answer)) => {
                     connection.record_response();
                     answer
@@ -210,10 +220,10 @@ impl LocalMember {
                 None => Err(no_answer()),
             };
         }
-        let request = self.call(to, method, body);
+        let request = self.build_call(to, method, body);
         let mut client = connection.client.clone();
         // Boxed, because it is much larger than the future of a short call.
-        match Box::pin(self.wait(peer, &connection, deadline, client.call(request))).await {
+        match Box::pin(self.wait_for_response(peer, &connection, deadline, client.call(request))).await {
             Some(Ok(reply)) => {
                 connection.record_response();
                 Ok(reply.into_inner().body)
@@ -241,7 +251,7 @@ impl LocalMember {
     }
 
     /// Waits for a response until the deadline. Drops the connection meanwhile if it delivers no response at all.
-    async fn wait<T>(
+    async fn wait_for_response<T>(
         &self,
         peer: &Peer,
         connection: &Arc<Connection>,
@@ -257,7 +267,7 @@ impl LocalMember {
                 return Some(response);
             }
 
-            if connection.silent_for() >= patience {
+            if connection.time_since_response() >= patience {
                 peer.drop_connection(connection, "it answered nothing");
             }
             if left <= patience {
@@ -274,7 +284,7 @@ impl Transport for GrpcTransport {
         let peer = self.peer(to)?;
         match method {
             wire::READ_INDEX => peer.read_index_calls.call(body, within).await,
-            _ => self.own.exchange(&peer, method, body, within).await,
+            _ => self.own.send_with_metrics(&peer, method, body, within).await,
         }
     }
 
@@ -290,7 +300,7 @@ impl Transport for GrpcTransport {
         };
         let (link, _) = watch::channel(down);
         let urls = peer_urls.to_vec();
-        let metrics = self.metrics.of_peer(self.own.member, member);
+        let metrics = self.metrics.peer_metrics(self.own.member, member);
         let (read_index_calls, readers) = SharedCalls::new();
         let peer = Arc::new(Peer {
             member,
@@ -312,16 +322,16 @@ impl Transport for GrpcTransport {
     fn forget(&self, member: MemberId) {
         if let Some(peer) = self.peers().remove(&member) {
             peer.link.send_replace(LinkState::Closed);
-            self.metrics.forget(self.own.member, member);
+            self.metrics.remove_peer(self.own.member, member);
         }
     }
 
     async fn stream(&self, to: MemberId, method: Method) -> Result<GrpcStream, CallError> {
         let peer = self.peer(to)?;
-        let connection = peer.connection(self.own.silence).await?;
+        let connection = peer.wait_for_connection(self.own.silence).await?;
         let (sender, mut messages) = mpsc::channel(STREAM_LENGTH);
         // The first message names the method; the server answers it, or refuses the stream.
-        let opening = self.own.message(to, method, Bytes::new());
+        let opening = self.own.build_message(to, method, Bytes::new());
         let _ = sender.send(opening).await;
         let outgoing = futures_util::stream::poll_fn(move |context| messages.poll_recv(context));
         let mut client = connection.client.clone();
@@ -355,7 +365,7 @@ pub struct GrpcStream {
 
 impl PeerStream for GrpcStream {
     async fn send(&mut self, body: Bytes) -> Result<(), CallError> {
-        let message = self.own.message(self.to, self.method, body);
+        let message = self.own.build_message(self.to, self.method, body);
         let sent = self.outgoing.send(message).await;
         sent.map_err(|_| CallError::TimedOut("the stream is broken".to_owned()))
     }
@@ -387,7 +397,7 @@ impl Drop for GrpcStream {
 }
 
 impl LocalMember {
-    fn call(&self, to: MemberId, method: &str, body: Bytes) -> PeerCall {
+    fn build_call(&self, to: MemberId, method: &str, body: Bytes) -> PeerCall {
         PeerCall {
             from: self.member.0,
             to: to.0,
@@ -398,7 +408,7 @@ impl LocalMember {
         }
     }
 
-    fn message(&self, to: MemberId, method: &str, body: Bytes) -> PeerMessage {
+    fn build_message(&self, to: MemberId, method: &str, body: Bytes) -> PeerMessage {
         let PeerCall {
             from,
             to,
@@ -406,7 +416,7 @@ impl LocalMember {
             seq,
             method,
             body,
-        } = self.call(to, method, body);
+        } = self.build_call(to, method, body);
         PeerMessage {
             from,
             to,
@@ -420,12 +430,12 @@ impl LocalMember {
 
 impl Peer {
     /// Returns the connection, if there is one within this time. A failed attempt to connect ends the wait.
-    async fn connection(&self, within: Duration) -> Result<Arc<Connection>, CallError> {
+    async fn wait_for_connection(&self, within: Duration) -> Result<Arc<Connection>, CallError> {
         let mut link = self.link.subscribe();
         let failures_before = match &*link.borrow_and_update() {
             LinkState::Up(connection) => return Ok(Arc::clone(connection)),
             LinkState::Down { failures, .. } => *failures,
-            LinkState::Closed => return Err(closed()),
+            LinkState::Closed => return Err(link_closed_error()),
         };
         let settled = link.wait_for(|link| match link {
             LinkState::Up(_) | LinkState::Closed => true,
@@ -435,7 +445,7 @@ impl Peer {
             Ok(Ok(link)) => match &*link {
                 LinkState::Up(connection) => Ok(Arc::clone(connection)),
                 LinkState::Down { why, .. } => Err(CallError::Refused(why.to_string())),
-                LinkState::Closed => Err(closed()),
+                LinkState::Closed => Err(link_closed_error()),
             },
             Ok(Err(_)) => Err(CallError::Refused("the transport has stopped".to_owned())),
             Err(_) => Err(CallError::Refused(format!("no connection within {within:?}"))),
@@ -443,7 +453,7 @@ impl Peer {
     }
 
     /// Logs that the member has become reachable or unreachable.
-    fn report(&self, is_reachable: bool, why: &str) {
+    fn log_reachability(&self, is_reachable: bool, why: &str) {
         self.metrics.active.set(is_reachable.into());
         let member = self.member;
         let urls = self.urls.join(",");
@@ -480,28 +490,6 @@ impl Peer {
     }
 }
 
-/// A failure to connect to a member, to probe it, or to join through it.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum LinkError {
-    #[error("{url}: {reason}")]
-    Failed { url: String, reason: String },
-    #[error("{url} did not respond within {within:?}")]
-    TimedOut { url: String, within: Duration },
-    #[error("{0}")]
-    Greeting(String),
-    #[error("{0}")]
-    MalformedResponse(String),
-}
-
-impl LinkError {
-    fn failed(url: &str, reason: impl ToString) -> Self {
-        Self::Failed {
-            url: url.to_owned(),
-            reason: reason.to_string(),
-        }
-    }
-}
-
 impl Connection {
     /// Exchanges a greeting as a short call, or else with gRPC.
     async fn greet(
@@ -511,12 +499,16 @@ impl Connection {
         calls: Option<&CallConnection>,
     ) -> Result<(), LinkError> {
         let Some(calls) = calls else {
-            let response = self.client.clone().call(own.call(member, GREETING, Bytes::new())).await;
+            let response = self
+                .client
+                .clone()
+                .call(own.build_call(member, GREETING, Bytes::new()))
+                .await;
             return response
                 .map(drop)
                 .map_err(|status| LinkError::Greeting(status.message().to_owned()));
         };
-        let response = calls.call(own.message(member, GREETING, Bytes::new())).await;
+        let response = calls.call(own.build_message(member, GREETING, Bytes::new())).await;
         response
             .flatten()
             .map(drop)
@@ -527,12 +519,12 @@ impl Connection {
         *self.answered.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    fn silent_for(&self) -> Duration {
+    fn time_since_response(&self) -> Duration {
         self.answered.lock().unwrap_or_else(PoisonError::into_inner).elapsed()
     }
 }
 
-fn closed() -> CallError {
+fn link_closed_error() -> CallError {
     CallError::Refused("it is no member any more, or is reached elsewhere".to_owned())
 }
 
@@ -542,7 +534,7 @@ async fn serve_peer(own: Arc<LocalMember>, peer: Arc<Peer>, readers: CallerQueue
     let ask_read_index = |body, within| {
         let own = Arc::clone(&own);
         let peer = Arc::clone(&peer);
-        async move { own.exchange(&peer, wire::READ_INDEX, body, within).await }
+        async move { own.send_with_metrics(&peer, wire::READ_INDEX, body, within).await }
     };
     tokio::select! {
         _ = connecting => {}
@@ -564,7 +556,7 @@ async fn keep_connected(own: Arc<LocalMember>, peer: Arc<Peer>) {
             LinkState::Down { why, .. } => (Some(false), &**why),
         };
         if std::mem::replace(&mut was_reachable, is_reachable) != is_reachable {
-            peer.report(is_reachable == Some(true), why);
+            peer.log_reachability(is_reachable == Some(true), why);
         }
         if let LinkState::Up(connection) = current {
             tokio::select! {
@@ -639,7 +631,7 @@ async fn probe(own: &LocalMember, peer: &Peer, connection: &Arc<Connection>, cal
                 peer.metrics.round_trip.observe(began.elapsed().as_secs_f64());
             }
             Ok(Err(error)) => return peer.drop_connection(connection, &error.to_string()),
-            Err(_) if connection.silent_for() >= probe_timeout => {
+            Err(_) if connection.time_since_response() >= probe_timeout => {
                 return peer.drop_connection(connection, "it did not respond to a probe");
             }
             Err(_) => peer.metrics.round_trip.observe(began.elapsed().as_secs_f64()),
@@ -665,7 +657,7 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
     let dialer = own.dialer.as_ref().filter(|_| url.starts_with("https://"));
     let failed = |error: &(dyn std::error::Error + 'static)| {
         if let Some(dialer) = dialer {
-            dialer.tell(url, error);
+            dialer.log_tls_failure(url, error);
         }
         explain_etcd_peer_error(error_chain(error))
     };
@@ -687,7 +679,7 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
         let mut client = PeerClient::new(channel)
             .max_decoding_message_size(RESPONSE_BYTES_MAX)
             .max_encoding_message_size(usize::MAX);
-        let greeting = own.call(member, GREETING, Bytes::new());
+        let greeting = own.build_call(member, GREETING, Bytes::new());
         client.call(greeting).await.map_err(|status| failed(&status))?;
         Ok(client)
     };
@@ -702,7 +694,9 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
     let calls = if member == MemberId(0) {
         None
     } else {
-        let opened = timeout(within, open_calls(url, dialer)).await.map_err(too_slow)?;
+        let opened = timeout(within, open_call_connection(url, dialer))
+            .await
+            .map_err(too_slow)?;
         opened.map_err(|error| LinkError::failed(url, failed(&error)))?
     };
     Ok(Connection {
@@ -714,7 +708,7 @@ async fn connect(own: &LocalMember, member: MemberId, url: &str, within: Duratio
 }
 
 /// Opens the connection for short calls, if the member supports it.
-async fn open_calls(url: &str, dialer: Option<&TlsDialer>) -> io::Result<Option<CallConnection>> {
+async fn open_call_connection(url: &str, dialer: Option<&TlsDialer>) -> io::Result<Option<CallConnection>> {
     if let Some(dialer) = dialer {
         return Ok(CallConnection::open(dialer.connect(url).await?.into_inner()).await);
     }
@@ -725,46 +719,11 @@ async fn open_calls(url: &str, dialer: Option<&TlsDialer>) -> io::Result<Option<
     Ok(CallConnection::open(stream).await)
 }
 
-/// Replaces the errors that etcd's peer port causes with an explanation. Depending on its version, etcd
-/// responds in HTTP/1, whose first bytes look like an oversized HTTP/2 frame, or it does not know the service.
-fn explain_etcd_peer_error(error: String) -> String {
-    let symptoms = ["FRAME_SIZE_ERROR", "frame with invalid size", "unknown service"];
-    if symptoms.iter().any(|symptom| error.contains(symptom)) {
-        return "this looks like an etcd member, and a cluster cannot mix etcd with this store; migrate with a snapshot \
-                instead (`tribunal snapshot restore`)"
-            .to_owned();
-    }
-    error
-}
-
-/// Returns true if tonic found the connection closed before it wrote the request, and could not open another.
-fn was_never_sent(status: &Status) -> bool {
-    let mut source = std::error::Error::source(status);
-    while let Some(cause) = source {
-        if cause.is::<ConnectError>() {
-            return true;
-        }
-        source = cause.source();
-    }
-    false
-}
-
-/// Formats an error with its causes: tonic's own text says only "transport error".
-fn error_chain(error: &dyn std::error::Error) -> String {
-    let mut text = error.to_string();
-    let mut source = error.source();
-    while let Some(cause) = source {
-        text = format!("{text}: {cause}");
-        source = cause.source();
-    }
-    text
-}
-
 /// Members with their peer URLs.
 pub(super) type PeerAddresses = Vec<(MemberId, Vec<String>)>;
 
 /// Asks the member at `url`, whichever it is, for the member with these peer URLs, and for the other members.
-pub(super) async fn ask_to_join(
+pub(super) async fn request_join(
     url: &str,
     peer_urls: &[String],
     within: Duration,
@@ -778,7 +737,7 @@ pub(super) async fn ask_to_join(
         dialer,
     };
     let connection = connect(&joiner, MemberId(0), url, within).await?;
-    let question = joiner.call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
+    let question = joiner.build_call(MemberId(0), wire::JOIN, wire::ask_to_join(peer_urls));
     let mut client = connection.client.clone();
     let answer = timeout(within, client.call(question)).await;
     let answer = answer.map_err(|_| LinkError::TimedOut {

@@ -18,7 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tribunal_env::OpenMode;
 
-use super::disk::{names_in, read_at};
+use super::disk::{list_file_names, read_at};
 use super::privacy;
 
 /// Prefix of a file that is being added to its directory; leftovers of a killed process are removed.
@@ -28,18 +28,18 @@ const UNFINISHED: &str = ".unfinished-";
 #[derive(Clone)]
 pub struct VolatileDisk {
     root: PathBuf,
-    folders: Arc<Mutex<BTreeMap<String, Folder>>>,
+    folders: Arc<Mutex<BTreeMap<String, DirectoryState>>>,
 }
 
 /// A directory as the process sees it, and as it is in the file system.
 #[derive(Default)]
-struct Folder {
+struct DirectoryState {
     seen: BTreeMap<String, Arc<Inode>>,
     durable: BTreeMap<String, Arc<Inode>>,
 }
 
 /// The renaming of a file.
-struct Move {
+struct FileRename {
     from: String,
     to: String,
     /// A second hard link to the file, which is renamed to the new name.
@@ -54,7 +54,7 @@ struct Inode {
 
 struct Content {
     synced: DurableContent,
-    unsynced: Vec<Change>,
+    unsynced: Vec<UnsyncedChange>,
     length: u64,
 }
 
@@ -66,7 +66,7 @@ enum DurableContent {
     Memory { bytes: Vec<u8>, length: u64 },
 }
 
-enum Change {
+enum UnsyncedChange {
     Write(u64, Bytes),
     Length(u64),
 }
@@ -84,8 +84,8 @@ impl VolatileDisk {
     }
 
     pub(super) fn open(&self, path: &str, mode: OpenMode) -> io::Result<VolatileFile> {
-        let (folder, name) = split(path);
-        self.with(folder, |seen, _| {
+        let (folder, name) = split_path(path);
+        self.with_directory(folder, |seen, _| {
             let inode = match (seen.seen.get(name), mode) {
                 (Some(inode), OpenMode::Read | OpenMode::Write) => Arc::clone(inode),
                 (Some(_), OpenMode::Create) => return Err(io::ErrorKind::AlreadyExists.into()),
@@ -106,15 +106,15 @@ impl VolatileDisk {
     }
 
     pub(super) fn rename(&self, from: &str, to: &str) -> io::Result<()> {
-        let (folder, from) = split(from);
-        let (other, to) = split(to);
+        let (folder, from) = split_path(from);
+        let (other, to) = split_path(to);
         if folder != other {
             return Err(io::Error::new(
                 io::ErrorKind::Unsupported,
                 "a file cannot be moved to another folder",
             ));
         }
-        self.with(folder, |folder, _| {
+        self.with_directory(folder, |folder, _| {
             let inode = folder.seen.remove(from).ok_or(io::ErrorKind::NotFound)?;
             folder.seen.insert(to.to_owned(), inode);
             Ok(())
@@ -122,22 +122,22 @@ impl VolatileDisk {
     }
 
     pub(super) fn remove(&self, path: &str) -> io::Result<()> {
-        let (folder, name) = split(path);
-        self.with(folder, |folder, _| match folder.seen.remove(name) {
+        let (folder, name) = split_path(path);
+        self.with_directory(folder, |folder, _| match folder.seen.remove(name) {
             Some(_) => Ok(()),
             None => Err(io::ErrorKind::NotFound.into()),
         })
     }
 
     pub(super) fn list(&self, folder: &str) -> io::Result<Vec<String>> {
-        self.with(folder, |folder, _| Ok(folder.seen.keys().cloned().collect()))
+        self.with_directory(folder, |folder, _| Ok(folder.seen.keys().cloned().collect()))
     }
 
     /// Updates the directory in the file system to what the process sees: first renamed files, then new ones, each
     /// under its final name in one step, then removed ones.
     pub(super) fn sync_dir(&self, folder: &str) -> io::Result<()> {
-        self.with(folder, |folder, path| {
-            folder.move_all(path)?;
+        self.with_directory(folder, |folder, path| {
+            folder.persist_renames(path)?;
             for (name, inode) in &folder.seen {
                 if !folder.is_durable(name, inode) {
                     inode.materialize(path, name)?;
@@ -159,21 +159,25 @@ impl VolatileDisk {
     }
 
     /// Runs `work` on a directory, which is read from the file system the first time.
-    fn with<T>(&self, name: &str, work: impl FnOnce(&mut Folder, &Path) -> io::Result<T>) -> io::Result<T> {
+    fn with_directory<T>(
+        &self,
+        name: &str,
+        work: impl FnOnce(&mut DirectoryState, &Path) -> io::Result<T>,
+    ) -> io::Result<T> {
         let path = self.root.join(name);
         let mut folders = self.folders.lock().unwrap_or_else(PoisonError::into_inner);
         if !folders.contains_key(name) {
-            folders.insert(name.to_owned(), Folder::read(&path)?);
+            folders.insert(name.to_owned(), DirectoryState::read(&path)?);
         }
         let folder = folders.entry(name.to_owned()).or_default();
         work(folder, &path)
     }
 }
 
-impl Folder {
+impl DirectoryState {
     fn read(path: &Path) -> io::Result<Self> {
         let mut folder = Self::default();
-        for name in names_in(path)? {
+        for name in list_file_names(path)? {
             if name.starts_with(UNFINISHED) {
                 fs::remove_file(path.join(&name))?;
                 continue;
@@ -195,8 +199,8 @@ impl Folder {
     /// Renames every file whose name in the file system is outdated. A name is reused only after its previous file has
     /// been renamed itself, so that each file has a name if the process is killed in between. (If files swap names in a
     /// cycle, one of them has none for a moment.)
-    fn move_all(&mut self, path: &Path) -> io::Result<()> {
-        let mut moves: Vec<Move> = Vec::new();
+    fn persist_renames(&mut self, path: &Path) -> io::Result<()> {
+        let mut moves: Vec<FileRename> = Vec::new();
         for (to, inode) in &self.seen {
             let before = self.durable.iter().find(|(_, known)| Arc::ptr_eq(known, inode));
             let (Some((from, _)), false) = (before, self.is_durable(to, inode)) else {
@@ -204,7 +208,7 @@ impl Folder {
             };
             let unfinished = path.join(format!("{UNFINISHED}{to}"));
             fs::hard_link(path.join(from), &unfinished)?;
-            moves.push(Move {
+            moves.push(FileRename {
                 from: from.clone(),
                 to: to.clone(),
                 unfinished,
@@ -287,8 +291,8 @@ impl VolatileFile {
         bytes[..synced.len()].copy_from_slice(&synced);
         for change in &content.unsynced {
             match change {
-                Change::Write(at, written) => overlay(&mut bytes, offset, *at, written),
-                Change::Length(cut) => {
+                UnsyncedChange::Write(at, written) => overlay(&mut bytes, offset, *at, written),
+                UnsyncedChange::Length(cut) => {
                     let kept = usize::try_from(cut.saturating_sub(offset)).unwrap_or(usize::MAX);
                     if kept < bytes.len() {
                         bytes[kept..].fill(0);
@@ -300,21 +304,21 @@ impl VolatileFile {
     }
 
     pub(super) fn write_at(&self, offset: u64, bytes: Bytes) -> io::Result<()> {
-        self.needs_write()?;
+        self.check_writable()?;
         if bytes.is_empty() {
             return Ok(());
         }
         let mut content = self.inode.lock();
         content.length = content.length.max(offset + bytes.len() as u64);
-        content.unsynced.push(Change::Write(offset, bytes));
+        content.unsynced.push(UnsyncedChange::Write(offset, bytes));
         Ok(())
     }
 
     pub(super) fn set_len(&self, length: u64) -> io::Result<()> {
-        self.needs_write()?;
+        self.check_writable()?;
         let mut content = self.inode.lock();
         content.length = length;
-        content.unsynced.push(Change::Length(length));
+        content.unsynced.push(UnsyncedChange::Length(length));
         Ok(())
     }
 
@@ -322,7 +326,7 @@ impl VolatileFile {
         Ok(self.inode.lock().length)
     }
 
-    fn needs_write(&self) -> io::Result<()> {
+    fn check_writable(&self) -> io::Result<()> {
         if self.is_writable {
             return Ok(());
         }
@@ -336,9 +340,9 @@ impl VolatileFile {
         let mut content = self.inode.lock();
         for change in std::mem::take(&mut content.unsynced) {
             match (&mut content.synced, change) {
-                (DurableContent::File(file), Change::Write(at, bytes)) => file.write_all_at(&bytes, at)?,
-                (DurableContent::File(file), Change::Length(length)) => file.set_len(length)?,
-                (DurableContent::Memory { bytes, length }, Change::Write(at, written)) => {
+                (DurableContent::File(file), UnsyncedChange::Write(at, bytes)) => file.write_all_at(&bytes, at)?,
+                (DurableContent::File(file), UnsyncedChange::Length(length)) => file.set_len(length)?,
+                (DurableContent::Memory { bytes, length }, UnsyncedChange::Write(at, written)) => {
                     let from = usize::try_from(at).map_err(io::Error::other)?;
                     let to = from + written.len();
                     if bytes.len() < to {
@@ -347,7 +351,7 @@ impl VolatileFile {
                     bytes[from..to].copy_from_slice(&written);
                     *length = (*length).max(to as u64);
                 }
-                (DurableContent::Memory { bytes, length }, Change::Length(new)) => {
+                (DurableContent::Memory { bytes, length }, UnsyncedChange::Length(new)) => {
                     bytes.truncate(usize::try_from(new).unwrap_or(usize::MAX));
                     *length = new;
                 }
@@ -369,7 +373,7 @@ fn overlay(bytes: &mut [u8], offset: u64, at: u64, written: &[u8]) {
 }
 
 /// Splits a path into directory and name.
-fn split(path: &str) -> (&str, &str) {
+fn split_path(path: &str) -> (&str, &str) {
     path.rsplit_once('/').unwrap_or(("", path))
 }
 
@@ -378,7 +382,7 @@ mod tests {
     use super::*;
 
     fn contents(folder: &Path) -> Vec<(String, Vec<u8>)> {
-        let names = names_in(folder).expect("lists");
+        let names = list_file_names(folder).expect("lists");
         let read = |name: String| {
             let bytes = fs::read(folder.join(&name)).expect("reads");
             (name, bytes)
@@ -415,7 +419,7 @@ mod tests {
     }
 
     #[test]
-    fn another_process_starts_from_what_was_synced() {
+    fn reopened_disk_has_only_synced_data() {
         let root = tempfile::tempdir().expect("a folder");
         let first = VolatileDisk::new(root.path().to_owned());
         first.create_dir("d").expect("creates");

@@ -26,7 +26,7 @@ impl<C: Consensus> AuthService<C> {
 
     /// Returns the header of a response without data from the state.
     pub fn header(&self) -> pb::ResponseHeader {
-        header::of_state(&self.consensus)
+        header::with_current_revision(&self.consensus)
     }
 
     /// Enables authentication. `key` signs the tokens.
@@ -51,10 +51,10 @@ impl<C: Consensus> AuthService<C> {
         let kv = KvService::new(self.consensus.clone());
         match kv.propose(context, command::Request::Auth(change)).await? {
             Response::Auth(mut changed) => {
-                header::fill(&self.consensus, &mut changed.header);
+                header::fill_member_fields(&self.consensus, &mut changed.header);
                 Ok(changed.header)
             }
-            other => Err(super::kv::unexpected(&other)),
+            other => Err(super::kv::unexpected_response_error(&other)),
         }
     }
 
@@ -68,7 +68,7 @@ impl<C: Consensus> AuthService<C> {
             .consensus
             .with_state(|kv| (kv.auth().is_enabled(), kv.auth().revision()));
         Ok(pb::AuthStatusResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             enabled,
             auth_revision,
         })
@@ -93,7 +93,7 @@ impl<C: Consensus> AuthService<C> {
             roles.ok_or_else(ApiError::user_not_found)
         })?;
         Ok(pb::AuthUserGetResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             roles,
         })
     }
@@ -109,7 +109,7 @@ impl<C: Consensus> AuthService<C> {
             Ok::<_, ApiError>(kv.auth().users().cloned().collect())
         })?;
         Ok(pb::AuthUserListResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             users,
         })
     }
@@ -136,7 +136,7 @@ impl<C: Consensus> AuthService<C> {
             })
         })?;
         Ok(pb::AuthRoleGetResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             perm,
         })
     }
@@ -152,7 +152,7 @@ impl<C: Consensus> AuthService<C> {
             Ok::<_, ApiError>(kv.auth().roles().cloned().collect())
         })?;
         Ok(pb::AuthRoleListResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             roles,
         })
     }

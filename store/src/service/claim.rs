@@ -49,7 +49,7 @@ pub struct ClaimService<C> {
 
 /// The key written for a claim.
 #[derive(Clone)]
-struct Claim {
+struct ClaimKey {
     prefix: Bytes,
     key: Bytes,
     lease: i64,
@@ -76,7 +76,7 @@ impl<C: Consensus> ClaimService<C> {
     /// The lease does not exist, or has ended meanwhile; see also [`Consensus::propose`].
     pub async fn lock(&self, context: Context, request: LockRequest) -> Result<LockResponse, ApiError> {
         let (claim, header) = self
-            .claim(context.caller, request.name, request.lease, Bytes::new())
+            .acquire_claim(context.caller, request.name, request.lease, Bytes::new())
             .await?;
         Ok(LockResponse { header, key: claim.key })
     }
@@ -100,7 +100,9 @@ impl<C: Consensus> ClaimService<C> {
     /// The lease does not exist, or has ended meanwhile; see also [`Consensus::propose`].
     pub async fn campaign(&self, context: Context, request: CampaignRequest) -> Result<CampaignResponse, ApiError> {
         let name = request.name.clone();
-        let (claim, header) = self.claim(context.caller, name, request.lease, request.value).await?;
+        let (claim, header) = self
+            .acquire_claim(context.caller, name, request.lease, request.value)
+            .await?;
         let leader = LeaderKey {
             name: request.name,
             key: claim.key,
@@ -118,9 +120,9 @@ impl<C: Consensus> ClaimService<C> {
     /// # Errors
     /// The caller does not lead any more; see also [`Consensus::propose`].
     pub async fn proclaim(&self, context: Context, request: ProclaimRequest) -> Result<ProclaimResponse, ApiError> {
-        let leader = request.leader.ok_or_else(missing_leader)?;
+        let leader = request.leader.ok_or_else(missing_leader_error)?;
         let response = self
-            .while_leading(context, &leader, put(&leader, request.value))
+            .execute_if_key_owned(context, &leader, put_op(&leader, request.value))
             .await?;
         if !response.succeeded {
             return Err(ApiError::new(Code::Unknown, "election: not leader"));
@@ -135,8 +137,10 @@ impl<C: Consensus> ClaimService<C> {
     /// # Errors
     /// See [`Consensus::propose`].
     pub async fn resign(&self, context: Context, request: ResignRequest) -> Result<ResignResponse, ApiError> {
-        let leader = request.leader.ok_or_else(missing_leader)?;
-        let response = self.while_leading(context, &leader, delete(&leader.key)).await?;
+        let leader = request.leader.ok_or_else(missing_leader_error)?;
+        let response = self
+            .execute_if_key_owned(context, &leader, delete_op(&leader.key))
+            .await?;
         Ok(ResignResponse {
             header: response.header,
         })
@@ -184,13 +188,13 @@ impl<C: Consensus> ClaimService<C> {
                     return Ok(Some((response, (service, range, delivered))));
                 }
                 service.consensus.revised(Revision(revision)).await;
-                response = service.read(caller, &range)?;
+                response = service.read_local(caller, &range)?;
             }
         })
     }
 
     /// Reads this member's own state.
-    fn read(&self, caller: Caller, request: &RangeRequest) -> Result<RangeResponse, ApiError> {
+    fn read_local(&self, caller: Caller, request: &RangeRequest) -> Result<RangeResponse, ApiError> {
         let read = self.consensus.with_state(|kv| {
             kv.check_range(caller, request)?;
             kv.range(request)
@@ -200,17 +204,17 @@ impl<C: Consensus> ClaimService<C> {
 
     /// Writes a key and waits until it is the oldest one. This runs in a separate task, which deletes the key if the
     /// client has stopped waiting.
-    async fn claim(
+    async fn acquire_claim(
         &self,
         caller: Caller,
         name: Bytes,
         lease: i64,
         value: Bytes,
-    ) -> Result<(Claim, Option<ResponseHeader>), ApiError> {
+    ) -> Result<(ClaimKey, Option<ResponseHeader>), ApiError> {
         let (mut sender, receiver) = oneshot::channel();
         let service = self.clone();
         self.consensus.spawn(Box::pin(async move {
-            let claim = match service.write(caller, name, lease, value.clone()).await {
+            let claim = match service.write_claim_key(caller, name, lease, value.clone()).await {
                 Ok(claim) => claim,
                 Err(error) => {
                     let _ = sender.send(Err(error));
@@ -229,13 +233,19 @@ impl<C: Consensus> ClaimService<C> {
             let answer = ended.unwrap_or_else(|| Err(ApiError::stopped()));
             if sender.send(answer.map(|header| (claim.clone(), header))).is_err() || !is_held {
                 // If this fails, the key ends with its lease.
-                let _ = service.withdraw(&claim).await;
+                let _ = service.delete_claim_key(&claim).await;
             }
         }));
         receiver.await.unwrap_or_else(|_| Err(ApiError::stopped()))
     }
 
-    async fn write(&self, caller: Caller, name: Bytes, lease: i64, value: Bytes) -> Result<Claim, ApiError> {
+    async fn write_claim_key(
+        &self,
+        caller: Caller,
+        name: Bytes,
+        lease: i64,
+        value: Bytes,
+    ) -> Result<ClaimKey, ApiError> {
         let lease = if lease == 0 {
             let request = LeaseGrantRequest {
                 ttl: SESSION_TTL,
@@ -259,14 +269,14 @@ impl<C: Consensus> ClaimService<C> {
             ..RangeRequest::default()
         };
         let request = TxnRequest {
-            compare: vec![created_at(&key, 0)],
-            success: vec![put(&leader, value)],
-            failure: vec![operation(Request::RequestRange(get))],
+            compare: vec![create_revision_equals(&key, 0)],
+            success: vec![put_op(&leader, value)],
+            failure: vec![to_request_op(Request::RequestRange(get))],
         };
         let response = self.kv.txn(Context::of(caller), request).await?;
         let revision = response.header.as_ref().map_or(0, |header| header.revision);
         let existing = first_key_read(response);
-        Ok(Claim {
+        Ok(ClaimKey {
             prefix,
             key,
             lease,
@@ -279,21 +289,21 @@ impl<C: Consensus> ClaimService<C> {
     /// Waits until no older key is left.
     async fn wait_for_ownership(
         &self,
-        claim: &Claim,
+        claim: &ClaimKey,
         value: Bytes,
         renews: bool,
     ) -> Result<Option<ResponseHeader>, ApiError> {
         if claim.found.as_ref().is_some_and(|found| *found != value) {
-            let leader = claim.leader();
-            self.while_leading(Context::of(claim.caller), &leader, put(&leader, value))
+            let leader = claim.to_leader_key();
+            self.execute_if_key_owned(Context::of(claim.caller), &leader, put_op(&leader, value))
                 .await?;
         }
         let older = oldest_key_request(&claim.prefix, claim.created - 1);
-        let mut renewal = pin!(self.renew(claim, renews));
+        let mut renewal = pin!(self.keep_lease_alive(claim, renews));
         // From then on this member's state contains every older key.
         self.consensus.revised(Revision(claim.created - 1)).await;
         loop {
-            let response = self.read(claim.caller, &older)?;
+            let response = self.read_local(claim.caller, &older)?;
             if response.kvs.is_empty() || self.consensus.has_defect(Defect::LockHeldTwice) {
                 break;
             }
@@ -320,7 +330,7 @@ impl<C: Consensus> ClaimService<C> {
     }
 
     /// Renews a lease that was created for this claim; returns only with an error.
-    async fn renew(&self, claim: &Claim, renews: bool) -> ApiError {
+    async fn keep_lease_alive(&self, claim: &ClaimKey, renews: bool) -> ApiError {
         let leases = LeaseService::new(self.consensus.clone());
         if !renews {
             return std::future::pending().await;
@@ -339,20 +349,20 @@ impl<C: Consensus> ClaimService<C> {
         }
     }
 
-    async fn withdraw(&self, claim: &Claim) -> Result<TxnResponse, ApiError> {
-        self.while_leading(Context::of(claim.caller), &claim.leader(), delete(&claim.key))
+    async fn delete_claim_key(&self, claim: &ClaimKey) -> Result<TxnResponse, ApiError> {
+        self.execute_if_key_owned(Context::of(claim.caller), &claim.to_leader_key(), delete_op(&claim.key))
             .await
     }
 
     /// Executes an operation if the key is still the one that was written.
-    fn while_leading(
+    fn execute_if_key_owned(
         &self,
         context: Context,
         leader: &LeaderKey,
         operation: RequestOp,
     ) -> impl Future<Output = Result<TxnResponse, ApiError>> + Send {
         let request = TxnRequest {
-            compare: vec![created_at(&leader.key, leader.rev)],
+            compare: vec![create_revision_equals(&leader.key, leader.rev)],
             success: vec![operation],
             failure: Vec::new(),
         };
@@ -360,8 +370,8 @@ impl<C: Consensus> ClaimService<C> {
     }
 }
 
-impl Claim {
-    fn leader(&self) -> LeaderKey {
+impl ClaimKey {
+    fn to_leader_key(&self) -> LeaderKey {
         LeaderKey {
             name: Bytes::new(),
             key: self.key.clone(),
@@ -371,7 +381,7 @@ impl Claim {
     }
 }
 
-fn missing_leader() -> ApiError {
+fn missing_leader_error() -> ApiError {
     ApiError::new(Code::Unknown, r#""leader" field must be provided"#)
 }
 
@@ -396,7 +406,7 @@ fn oldest_key_request(prefix: &Bytes, created_max: i64) -> RangeRequest {
     }
 }
 
-fn created_at(key: &Bytes, revision: i64) -> Compare {
+fn create_revision_equals(key: &Bytes, revision: i64) -> Compare {
     Compare {
         result: CompareResult::Equal as i32,
         target: CompareTarget::Create as i32,
@@ -406,12 +416,12 @@ fn created_at(key: &Bytes, revision: i64) -> Compare {
     }
 }
 
-fn operation(request: Request) -> RequestOp {
+fn to_request_op(request: Request) -> RequestOp {
     RequestOp { request: Some(request) }
 }
 
-fn put(leader: &LeaderKey, value: Bytes) -> RequestOp {
-    operation(Request::RequestPut(PutRequest {
+fn put_op(leader: &LeaderKey, value: Bytes) -> RequestOp {
+    to_request_op(Request::RequestPut(PutRequest {
         key: leader.key.clone(),
         value,
         lease: leader.lease,
@@ -419,8 +429,8 @@ fn put(leader: &LeaderKey, value: Bytes) -> RequestOp {
     }))
 }
 
-fn delete(key: &Bytes) -> RequestOp {
-    operation(Request::RequestDeleteRange(DeleteRangeRequest {
+fn delete_op(key: &Bytes) -> RequestOp {
+    to_request_op(Request::RequestDeleteRange(DeleteRangeRequest {
         key: key.clone(),
         ..DeleteRangeRequest::default()
     }))

@@ -34,9 +34,9 @@ impl<C: Consensus> ClusterService<C> {
             self.consensus.read_barrier(context).await?;
         }
         self.consensus.with_state(|kv| kv.auth().check_known(context.caller))?;
-        let members = self.consensus.members().into_iter().map(member).collect();
+        let members = self.consensus.members().into_iter().map(member_to_proto).collect();
         Ok(MemberListResponse {
-            header: Some(header::of_member(&self.consensus)),
+            header: Some(header::without_revision(&self.consensus)),
             members,
         })
     }
@@ -48,14 +48,14 @@ impl<C: Consensus> ClusterService<C> {
     /// also [`Consensus::change_members`].
     pub async fn member_add(&self, context: Context, request: MemberAddRequest) -> Result<MemberAddResponse, ApiError> {
         let change = MemberChange::Add {
-            peer_urls: urls(request.peer_ur_ls)?,
+            peer_urls: validate_urls(request.peer_ur_ls)?,
             learner: request.is_learner,
         };
-        let changed = self.change(context, change).await?;
-        let members: Vec<Member> = changed.members.into_iter().map(member).collect();
+        let changed = self.change_members(context, change).await?;
+        let members: Vec<Member> = changed.members.into_iter().map(member_to_proto).collect();
         let added = members.iter().find(|member| Some(member.id) == changed.added);
         Ok(MemberAddResponse {
-            header: Some(header::of_member(&self.consensus)),
+            header: Some(header::without_revision(&self.consensus)),
             member: added.cloned(),
             members,
         })
@@ -71,11 +71,11 @@ impl<C: Consensus> ClusterService<C> {
         request: MemberRemoveRequest,
     ) -> Result<MemberRemoveResponse, ApiError> {
         let changed = self
-            .change(context, MemberChange::Remove { member: request.id })
+            .change_members(context, MemberChange::Remove { member: request.id })
             .await?;
         Ok(MemberRemoveResponse {
-            header: Some(header::of_member(&self.consensus)),
-            members: changed.members.into_iter().map(member).collect(),
+            header: Some(header::without_revision(&self.consensus)),
+            members: changed.members.into_iter().map(member_to_proto).collect(),
         })
     }
 
@@ -90,12 +90,12 @@ impl<C: Consensus> ClusterService<C> {
     ) -> Result<MemberUpdateResponse, ApiError> {
         let change = MemberChange::Update {
             member: request.id,
-            peer_urls: urls(request.peer_ur_ls)?,
+            peer_urls: validate_urls(request.peer_ur_ls)?,
         };
-        let changed = self.change(context, change).await?;
+        let changed = self.change_members(context, change).await?;
         Ok(MemberUpdateResponse {
-            header: Some(header::of_member(&self.consensus)),
-            members: changed.members.into_iter().map(member).collect(),
+            header: Some(header::without_revision(&self.consensus)),
+            members: changed.members.into_iter().map(member_to_proto).collect(),
         })
     }
 
@@ -109,14 +109,14 @@ impl<C: Consensus> ClusterService<C> {
         request: MemberPromoteRequest,
     ) -> Result<MemberPromoteResponse, ApiError> {
         let change = MemberChange::Promote { member: request.id };
-        let changed = self.change(context, change).await?;
+        let changed = self.change_members(context, change).await?;
         Ok(MemberPromoteResponse {
-            header: Some(header::of_member(&self.consensus)),
-            members: changed.members.into_iter().map(member).collect(),
+            header: Some(header::without_revision(&self.consensus)),
+            members: changed.members.into_iter().map(member_to_proto).collect(),
         })
     }
 
-    async fn change(&self, context: Context, change: MemberChange) -> Result<ChangedMembers, ApiError> {
+    async fn change_members(&self, context: Context, change: MemberChange) -> Result<ChangedMembers, ApiError> {
         if self.consensus.status().is_learner {
             return Err(ApiError::not_supported_for_learner());
         }
@@ -125,7 +125,7 @@ impl<C: Consensus> ClusterService<C> {
     }
 }
 
-fn member(info: MemberInfo) -> Member {
+fn member_to_proto(info: MemberInfo) -> Member {
     Member {
         id: info.id.0,
         name: info.name,
@@ -141,7 +141,7 @@ const URLS_MAX: usize = 32;
 const URL_BYTES_MAX: usize = 300;
 
 /// Checks URLs like etcd's `types.NewURLs`: each has a scheme, a host and a port; at least one is needed.
-fn urls(urls: Vec<String>) -> Result<Vec<String>, ApiError> {
+fn validate_urls(urls: Vec<String>) -> Result<Vec<String>, ApiError> {
     let is_right = |url: &String| {
         if url.len() > URL_BYTES_MAX {
             return false;
@@ -178,12 +178,12 @@ mod tests {
             ("host:2380", false),
             ("", false),
         ] {
-            assert_eq!(urls(vec![url.to_owned()]).is_ok(), is_right, "{url:?}");
+            assert_eq!(validate_urls(vec![url.to_owned()]).is_ok(), is_right, "{url:?}");
         }
         let long = |host: usize| format!("http://{}:2380", "h".repeat(host));
-        assert!(urls(vec![long(253); URLS_MAX]).is_ok());
-        assert!(urls(vec![long(300)]).is_err());
-        assert!(urls(vec![long(1); URLS_MAX + 1]).is_err());
-        assert_eq!(urls(vec![]), Err(ApiError::bad_member_urls()));
+        assert!(validate_urls(vec![long(253); URLS_MAX]).is_ok());
+        assert!(validate_urls(vec![long(300)]).is_err());
+        assert!(validate_urls(vec![long(1); URLS_MAX + 1]).is_err());
+        assert_eq!(validate_urls(vec![]), Err(ApiError::bad_member_urls()));
     }
 }

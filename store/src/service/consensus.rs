@@ -11,7 +11,7 @@ use tribunal_proto::peer;
 use crate::auth::Caller;
 use crate::bolt::Pages;
 use crate::defect::Defect;
-use crate::kv::{Access, Kv, Record};
+use crate::kv::{Kv, Record, StateAccess};
 use crate::metrics::Metrics;
 use crate::service::RequestLimits;
 use crate::service::error::ApiError;
@@ -314,7 +314,7 @@ pub trait Consensus: Clone + Send + Sync + 'static {
 /// A member's applied state, for reads in slices.
 pub(super) struct LocalState<'a, C>(pub &'a C);
 
-impl<C: Consensus> Access for LocalState<'_, C> {
+impl<C: Consensus> StateAccess for LocalState<'_, C> {
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         self.0.with_state(read)
     }

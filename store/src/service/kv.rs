@@ -38,20 +38,20 @@ impl<C: Consensus> KvService<C> {
     /// The request is invalid; its revision is compacted or in the future; there is no leader, or no response in time.
     pub async fn range(&self, context: Context, request: RangeRequest) -> Result<RangeResponse, ApiError> {
         validate::range(&request)?;
-        let barrier = self.barrier(context, request.serializable).await?;
+        let barrier = self.await_read_barrier(context, request.serializable).await?;
 
         // A large read pauses between slices. It starts over if a snapshot has replaced the state meanwhile.
         let (mut response, revision) = loop {
-            let mut session = Session::checked(self.state(), |kv| kv.check_range(context.caller, &request))?;
+            let mut session = Session::new_checked(self.state(), |kv| kv.check_range(context.caller, &request))?;
             let response = session.range(&request).await;
-            if session.is_intact() {
+            if session.is_view_valid() {
                 break (response?, Revision(session.revision()));
             }
         };
 
         // Write the evidence of the read before the client can see the response.
         self.consensus.reading(context, barrier, revision).await?;
-        header::fill(&self.consensus, &mut response.header);
+        header::fill_member_fields(&self.consensus, &mut response.header);
         Ok(response)
     }
 
@@ -66,10 +66,10 @@ impl<C: Consensus> KvService<C> {
 
         match self.propose(context, command::Request::Put(request)).await? {
             Response::Put(mut response) => {
-                header::fill(&self.consensus, &mut response.header);
+                header::fill_member_fields(&self.consensus, &mut response.header);
                 Ok(response)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response_error(&other)),
         }
     }
 
@@ -87,10 +87,10 @@ impl<C: Consensus> KvService<C> {
 
         match self.propose(context, command::Request::DeleteRange(request)).await? {
             Response::DeleteRange(mut response) => {
-                header::fill(&self.consensus, &mut response.header);
+                header::fill_member_fields(&self.consensus, &mut response.header);
                 Ok(response)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response_error(&other)),
         }
     }
 
@@ -107,16 +107,19 @@ impl<C: Consensus> KvService<C> {
             self.read_txn(context, &request).await?
         } else {
             // A transaction without permission is refused when it is applied.
-            if let Ok(mut session) = Session::checked(self.state(), |kv| kv.check_txn(context.caller, &request)) {
-                session.measure(&request).await.map_err(|_| ApiError::too_large())?;
+            if let Ok(mut session) = Session::new_checked(self.state(), |kv| kv.check_txn(context.caller, &request)) {
+                session
+                    .check_response_size(&request)
+                    .await
+                    .map_err(|_| ApiError::too_large())?;
             }
             match self.propose(context, command::Request::Txn(request)).await? {
                 Response::Txn(response) => response,
-                other => return Err(unexpected(&other)),
+                other => return Err(unexpected_response_error(&other)),
             }
         };
 
-        header::fill(&self.consensus, &mut response.header);
+        header::fill_member_fields(&self.consensus, &mut response.header);
         Ok(response)
     }
 
@@ -127,21 +130,21 @@ impl<C: Consensus> KvService<C> {
     pub async fn compact(&self, context: Context, request: CompactionRequest) -> Result<CompactionResponse, ApiError> {
         match self.propose(context, command::Request::Compact(request)).await? {
             Response::Compact(mut response) => {
-                header::fill(&self.consensus, &mut response.header);
+                header::fill_member_fields(&self.consensus, &mut response.header);
                 Ok(response)
             }
-            other => Err(unexpected(&other)),
+            other => Err(unexpected_response_error(&other)),
         }
     }
 
     async fn read_txn(&self, context: Context, request: &TxnRequest) -> Result<TxnResponse, ApiError> {
-        let barrier = self.barrier(context, is_serializable(request)).await?;
+        let barrier = self.await_read_barrier(context, is_serializable(request)).await?;
 
         // A large read pauses between slices. It starts over if a snapshot has replaced the state meanwhile.
         let (response, revision) = loop {
-            let mut session = Session::checked(self.state(), |kv| kv.check_txn(context.caller, request))?;
+            let mut session = Session::new_checked(self.state(), |kv| kv.check_txn(context.caller, request))?;
             let response = session.read_txn(request).await;
-            if session.is_intact() {
+            if session.is_view_valid() {
                 break (response?, Revision(session.revision()));
             }
         };
@@ -156,7 +159,7 @@ impl<C: Consensus> KvService<C> {
     }
 
     /// Waits until the local state is recent enough for a linearizable read.
-    async fn barrier(&self, context: Context, serializable: bool) -> Result<Option<Barrier>, ApiError> {
+    async fn await_read_barrier(&self, context: Context, serializable: bool) -> Result<Option<Barrier>, ApiError> {
         if serializable {
             return Ok(None);
         }
@@ -199,7 +202,7 @@ fn is_serializable(txn: &TxnRequest) -> bool {
 }
 
 /// Another member's reply is of the wrong kind; the request may have taken effect.
-pub(super) fn unexpected(response: &Response) -> ApiError {
+pub(super) fn unexpected_response_error(response: &Response) -> ApiError {
     let kind = match response {
         Response::Error(_) => "an error",
         Response::Put(_) => "a put",

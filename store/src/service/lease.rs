@@ -43,10 +43,10 @@ impl<C: Consensus> LeaseService<C> {
         request.ttl = request.ttl.max(self.consensus.lease_ttl_min());
         match self.propose(context, command::Request::LeaseGrant(request)).await? {
             Response::LeaseGrant(mut response) => {
-                header::fill(&self.consensus, &mut response.header);
+                header::fill_member_fields(&self.consensus, &mut response.header);
                 Ok(response)
             }
-            other => Err(super::kv::unexpected(&other)),
+            other => Err(super::kv::unexpected_response_error(&other)),
         }
     }
 
@@ -57,10 +57,10 @@ impl<C: Consensus> LeaseService<C> {
     pub async fn revoke(&self, context: Context, request: LeaseRevokeRequest) -> Result<LeaseRevokeResponse, ApiError> {
         match self.propose(context, command::Request::LeaseRevoke(request)).await? {
             Response::LeaseRevoke(mut response) => {
-                header::fill(&self.consensus, &mut response.header);
+                header::fill_member_fields(&self.consensus, &mut response.header);
                 Ok(response)
             }
-            other => Err(super::kv::unexpected(&other)),
+            other => Err(super::kv::unexpected_response_error(&other)),
         }
     }
 
@@ -76,7 +76,7 @@ impl<C: Consensus> LeaseService<C> {
         self.consensus
             .with_state(|kv| kv.check_lease_of(context.caller, Access::Write, request.id))?;
         // Taken before the renewal, so that a later revocation has a later revision.
-        let header = header::of_state(&self.consensus);
+        let header = header::with_current_revision(&self.consensus);
         let ttl = self.consensus.renew_lease(context, request.id).await?;
         Ok(LeaseKeepAliveResponse {
             header: Some(header),
@@ -108,7 +108,7 @@ impl<C: Consensus> LeaseService<C> {
             Ok::<_, KvError>((kv.lease_ttl(request.id), keys.collect()))
         });
         let (granted_ttl, keys) = read?;
-        let header = Some(header::of_state(&self.consensus));
+        let header = Some(header::with_current_revision(&self.consensus));
         Ok(match left.zip(granted_ttl) {
             Some((ttl, granted_ttl)) => LeaseTimeToLiveResponse {
                 header,
@@ -143,7 +143,7 @@ impl<C: Consensus> LeaseService<C> {
             Ok::<_, KvError>(kv.leases().map(|(id, _)| LeaseStatus { id }).collect())
         })?;
         Ok(LeaseLeasesResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             leases,
         })
     }

@@ -36,7 +36,7 @@ impl Default for RequestLimits {
 impl RequestLimits {
     /// Maximum size of a gRPC message. As in etcd it has some slack, so that a request that is slightly too large gets
     /// etcd's error instead of gRPC's.
-    pub(crate) fn message_bytes(self) -> usize {
+    pub(crate) fn max_message_bytes(self) -> usize {
         self.request_bytes + (512 << 10)
     }
 

@@ -46,7 +46,7 @@ impl<C: Consensus> MaintenanceService<C> {
         let alarm = |alarm: AlarmMember| format!("memberID:{} alarm:{} ", alarm.member_id, alarm.alarm().as_str_name());
         let alarms = self.alarms().into_iter().map(alarm);
         Ok(StatusResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             version: ETCD_VERSION.to_owned(),
             db_size: status.size_bytes as i64,
             leader: status.leader.map_or(0, |leader| leader.0),
@@ -70,7 +70,7 @@ impl<C: Consensus> MaintenanceService<C> {
         self.check_admin(context)?;
         let hash = self.hash_up_to(request.revision).await?;
         Ok(HashKvResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             hash: hash.hash,
             compact_revision: hash.compacted,
             hash_revision: hash.revision.0,
@@ -85,7 +85,7 @@ impl<C: Consensus> MaintenanceService<C> {
         self.check_admin(context)?;
         let hash = self.hash_up_to(0).await?;
         Ok(HashResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             hash: hash.hash,
         })
     }
@@ -111,7 +111,7 @@ impl<C: Consensus> MaintenanceService<C> {
         }
         self.consensus.move_leader(context, to).await?;
         Ok(MoveLeaderResponse {
-            header: Some(header::of_member(&self.consensus)),
+            header: Some(header::without_revision(&self.consensus)),
         })
     }
 
@@ -137,7 +137,7 @@ impl<C: Consensus> MaintenanceService<C> {
         self.check_admin(context)?;
         self.consensus.defragment(context).await?;
         Ok(DefragmentResponse {
-            header: Some(header::of_member(&self.consensus)),
+            header: Some(header::without_revision(&self.consensus)),
         })
     }
 
@@ -188,7 +188,7 @@ impl<C: Consensus> MaintenanceService<C> {
             }
         }
         Ok(AlarmResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             alarms,
         })
     }
@@ -197,7 +197,7 @@ impl<C: Consensus> MaintenanceService<C> {
         loop {
             let mut session = Session::new(LocalState(&self.consensus));
             let hash = session.hash(revision).await;
-            if session.is_intact() {
+            if session.is_view_valid() {
                 return hash;
             }
         }
@@ -223,7 +223,7 @@ impl<C: Consensus> MaintenanceService<C> {
         let kv = KvService::new(self.consensus.clone());
         match kv.propose(context, command::Request::Alarm(request)).await? {
             command_reply::Response::Alarm(response) => Ok(response.alarms),
-            other => Err(super::kv::unexpected(&other)),
+            other => Err(super::kv::unexpected_response_error(&other)),
         }
     }
 

@@ -7,7 +7,7 @@ use super::consensus::Consensus;
 use crate::defect::Defect;
 
 /// Returns the events of a response, as one response or several.
-pub(super) fn responses(consensus: &impl Consensus, mut events: Vec<Event>) -> Vec<Vec<Event>> {
+pub(super) fn split_events_with_defects(consensus: &impl Consensus, mut events: Vec<Event>) -> Vec<Vec<Event>> {
     let key = |event: &Event| event.kv.as_ref().map(|kv| kv.key.clone());
     let revision = |event: &Event| event.kv.as_ref().map_or(0, |kv| kv.mod_revision);
     if consensus.has_defect(Defect::CompactedDeleteNotTold) {

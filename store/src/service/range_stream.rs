@@ -93,7 +93,7 @@ impl<C: Consensus> RangeCursor<C> {
                 revision: self.revision,
                 ..Default::default()
             });
-            header::fill(self.service.consensus(), &mut head);
+            header::fill_member_fields(self.service.consensus(), &mut head);
             let before = self.sent - response.kvs.len() as i64;
             let last = RangeResponse {
                 header: head,
@@ -101,7 +101,7 @@ impl<C: Consensus> RangeCursor<C> {
                 count: before + response.count,
                 ..response
             };
-            return Ok((part(last), None));
+            return Ok((to_stream_response(last), None));
         }
         let size = response.encoded_len();
         if let Some(last) = response.kvs.last() {
@@ -120,11 +120,11 @@ impl<C: Consensus> RangeCursor<C> {
             kvs,
             ..RangeResponse::default()
         };
-        Ok((part(next), Some(self)))
+        Ok((to_stream_response(next), Some(self)))
     }
 }
 
-fn part(response: RangeResponse) -> RangeStreamResponse {
+fn to_stream_response(response: RangeResponse) -> RangeStreamResponse {
     RangeStreamResponse {
         range_response: Some(response),
     }

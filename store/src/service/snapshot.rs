@@ -25,7 +25,7 @@ impl SnapshotFile {
         }
     }
 
-    fn message(&self, blob: Bytes) -> SnapshotResponse {
+    fn blob_response(&self, blob: Bytes) -> SnapshotResponse {
         SnapshotResponse {
             header: None,
             remaining_bytes: self.left,
@@ -47,10 +47,10 @@ impl Iterator for SnapshotFile {
         }
         if blob.is_empty() {
             let hash = self.hash.take()?.finalize();
-            return Some(self.message(Bytes::copy_from_slice(&hash)));
+            return Some(self.blob_response(Bytes::copy_from_slice(&hash)));
         }
         self.hash.as_mut()?.update(&blob);
         self.left -= blob.len() as u64;
-        Some(self.message(blob.freeze()))
+        Some(self.blob_response(blob.freeze()))
     }
 }

@@ -82,13 +82,13 @@ pub fn txn(request: &TxnRequest) -> Result<(), ApiError> {
 
 /// Like [`txn`], with a configured limit on operations. The limit on the total grows with it.
 pub(super) fn txn_with_limit(request: &TxnRequest, operations_max: usize) -> Result<(), ApiError> {
-    operations(request, operations_max, TXN_DEPTH_MAX)?;
+    check_operations(request, operations_max, TXN_DEPTH_MAX)?;
     let total_max = operations_max.saturating_mul(TXN_OPERATIONS_TOTAL_MAX / TXN_OPERATIONS_MAX);
     if kv::count_operations(request) > total_max.max(TXN_OPERATIONS_TOTAL_MAX) {
         return Err(ApiError::too_many_operations());
     }
-    Changes::of(&request.success)?;
-    Changes::of(&request.failure)?;
+    WriteSet::from_operations(&request.success)?;
+    WriteSet::from_operations(&request.failure)?;
     Ok(())
 }
 
@@ -101,7 +101,7 @@ pub fn size(request: &impl Message) -> Result<(), ApiError> {
 }
 
 /// Checks operations. Nested transactions share the limit with the enclosing ones.
-fn operations(request: &TxnRequest, max: usize, depth: usize) -> Result<(), ApiError> {
+fn check_operations(request: &TxnRequest, max: usize, depth: usize) -> Result<(), ApiError> {
     let depth = depth.checked_sub(1).ok_or_else(ApiError::too_many_operations)?;
     let count = request
         .compare
@@ -117,7 +117,7 @@ fn operations(request: &TxnRequest, max: usize, depth: usize) -> Result<(), ApiE
             Some(Request::RequestRange(request)) => range(request)?,
             Some(Request::RequestPut(request)) => put(request)?,
             Some(Request::RequestDeleteRange(request)) => delete_range(request)?,
-            Some(Request::RequestTxn(request)) => operations(request, left, depth)?,
+            Some(Request::RequestTxn(request)) => check_operations(request, left, depth)?,
             None => return Err(ApiError::key_not_found()),
         }
     }
@@ -126,15 +126,15 @@ fn operations(request: &TxnRequest, max: usize, depth: usize) -> Result<(), ApiE
 
 /// Keys that a list of operations puts and deletes (etcd's `checkIntervals`).
 #[derive(Default)]
-struct Changes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
-    deletes: Keys<'a>,
+    deletes: KeyRangeSet<'a>,
 }
 
-impl<'a> Changes<'a> {
+impl<'a> WriteSet<'a> {
     /// Collects the changes. Fails if a key would be put twice, or put and deleted. The branches of a nested
     /// transaction may put the same key, since only one is executed.
-    fn of(operations: &'a [RequestOp]) -> Result<Self, ApiError> {
+    fn from_operations(operations: &'a [RequestOp]) -> Result<Self, ApiError> {
         let mut all = Self::default();
         let requests = || operations.iter().filter_map(|operation| operation.request.as_ref());
         for request in requests() {
@@ -144,8 +144,8 @@ impl<'a> Changes<'a> {
         }
         for request in requests() {
             if let Request::RequestTxn(request) = request {
-                let success = Self::of(&request.success)?;
-                let failure = Self::of(&request.failure)?;
+                let success = Self::from_operations(&request.success)?;
+                let failure = Self::from_operations(&request.failure)?;
                 for key in &success.puts {
                     all.put(key)?;
                 }
@@ -174,13 +174,13 @@ impl<'a> Changes<'a> {
 
 /// A set of keys: single ones, and disjoint intervals, so that a lookup is fast however many there are.
 #[derive(Default)]
-struct Keys<'a> {
+struct KeyRangeSet<'a> {
     single: BTreeSet<&'a [u8]>,
     /// Exclusive ends by inclusive beginnings.
     intervals: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
-impl<'a> Keys<'a> {
+impl<'a> KeyRangeSet<'a> {
     /// Adds the keys of a delete. A range that ends before it begins is empty. So is one to the end of all keys, whose
     /// end is written `"\0"`: etcd allows a put after such a delete, and then both happen, in order.
     fn insert(&mut self, request: &'a DeleteRangeRequest) {
@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_range_needs_a_key_and_a_known_order() {
+    fn range_requires_key_and_valid_sort_options() {
         let good = RangeRequest {
             key: bytes("k"),
             ..RangeRequest::default()
@@ -479,7 +479,7 @@ mod tests {
 
     /// Each branch of a tree is within the limit, but all together are not.
     #[test]
-    fn nesting_multiplies_operations_up_to_a_limit() {
+    fn limits_total_operations_in_nested_transactions() {
         let tree = |width: usize| {
             let leaves = vec![op_get("a"); width];
             let inner = vec![op_txn(leaves, vec![]); width];
@@ -493,7 +493,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_has_at_most_one_and_a_half_mebibytes() {
+    fn rejects_request_above_size_limit() {
         let request = |length| PutRequest {
             value: vec![0; length].into(),
             ..PutRequest::default()

@@ -39,8 +39,8 @@ use crate::auth::{Access, Caller};
 use crate::defect::Defect;
 use crate::kv::{KeyRange, Kv};
 use interests::{Subscription, WatchedRanges};
-use intervals::Intervals;
-use read::{Read, read_events};
+use intervals::IntervalTree;
+use read::{ReadOutcome, read_events};
 
 /// The id that stands for all watches of a stream, or for none.
 const NO_WATCH: i64 = -1;
@@ -86,7 +86,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn wants(&self, event: &Event) -> bool {
+    fn passes_filters(&self, event: &Event) -> bool {
         !self.without[usize::from(event.r#type == EventType::Delete as i32)]
     }
 
@@ -136,8 +136,8 @@ impl<C: Consensus> WatchService<C> {
         E: Send,
     {
         let consensus = self.consensus.clone();
-        let (delivered, users) = consensus.with_state(|kv| (kv.revision().0, AuthVersion::of(kv)));
-        let watches = Watches {
+        let (delivered, users) = consensus.with_state(|kv| (kv.revision().0, AuthVersion::from_kv(kv)));
+        let watches = StreamWatches {
             delivered,
             users,
             subscription: self.interests.subscribe(&consensus),
@@ -147,14 +147,14 @@ impl<C: Consensus> WatchService<C> {
             settings,
             next_id: 0,
             watches: BTreeMap::new(),
-            current: Intervals::default(),
+            current: IntervalTree::default(),
             behind: Vec::new(),
             progress_wanted: false,
             period_ended: false,
             ready: VecDeque::new(),
         };
         futures_util::stream::unfold((watches, Some(requests)), |(mut watches, mut requests)| async move {
-            let next = watches.next(&mut requests).await?;
+            let next = watches.next_response(&mut requests).await?;
             // The stream ends after an error.
             let requests = if next.is_err() { None } else { requests };
             Some((next, (watches, requests)))
@@ -170,7 +170,7 @@ struct AuthVersion {
 }
 
 impl AuthVersion {
-    fn of(kv: &Kv) -> Self {
+    fn from_kv(kv: &Kv) -> Self {
         Self {
             are_in_force: kv.auth().is_enabled(),
             revision: kv.auth().revision(),
@@ -179,7 +179,7 @@ impl AuthVersion {
 }
 
 /// The watches of a stream.
-struct Watches<C> {
+struct StreamWatches<C> {
     consensus: C,
     settings: WatchSettings,
     /// Every watch that is not behind has received everything up to here.
@@ -192,7 +192,7 @@ struct Watches<C> {
     next_id: i64,
     watches: BTreeMap<i64, Watch>,
     /// The watches that are not behind, by their keys.
-    current: Intervals<i64>,
+    current: IntervalTree<i64>,
     /// Watches that began in the past and have not caught up.
     behind: Vec<i64>,
     progress_wanted: bool,
@@ -229,9 +229,9 @@ enum WakeReason<T> {
     Leader,
 }
 
-impl<C: Consensus> Watches<C> {
+impl<C: Consensus> StreamWatches<C> {
     /// Returns the next message, or `None` once the client is gone.
-    async fn next<R, E>(&mut self, requests: &mut Option<R>) -> Option<Result<WatchResponse, ApiError>>
+    async fn next_response<R, E>(&mut self, requests: &mut Option<R>) -> Option<Result<WatchResponse, ApiError>>
     where
         R: Stream<Item = Result<CheckedRequest, E>> + Unpin,
     {
@@ -270,7 +270,7 @@ impl<C: Consensus> Watches<C> {
                 self.notify_idle_watches();
                 continue;
             }
-            match self.wait(requests).await {
+            match self.wait_for_wakeup(requests).await {
                 WakeReason::Request(Some(Ok(request))) => self.handle_request(request),
                 WakeReason::Request(Some(Err(_))) => return None,
                 WakeReason::Request(None) => *requests = None,
@@ -288,7 +288,7 @@ impl<C: Consensus> Watches<C> {
         }
     }
 
-    async fn wait<R: Stream + Unpin>(&mut self, requests: &mut Option<R>) -> WakeReason<Option<R::Item>> {
+    async fn wait_for_wakeup<R: Stream + Unpin>(&mut self, requests: &mut Option<R>) -> WakeReason<Option<R::Item>> {
         let request = async {
             match requests {
                 Some(requests) => requests.next().await,
@@ -303,7 +303,7 @@ impl<C: Consensus> Watches<C> {
             }
         };
         let request = pin!(request);
-        let changed = pin!(self.subscription.changed());
+        let changed = pin!(self.subscription.wait_for_change());
         let leader = pin!(leader);
         match select(request, select(changed, select(&mut self.progress_due, leader))).await {
             Either::Left((request, _)) => WakeReason::Request(request),
@@ -319,7 +319,7 @@ impl<C: Consensus> Watches<C> {
             Some(RequestUnion::CancelRequest(request)) if self.remove(request.watch_id) => {
                 let response = WatchResponse {
                     canceled: true,
-                    ..self.response(request.watch_id)
+                    ..self.empty_response(request.watch_id)
                 };
                 self.ready.push_back(response);
             }
@@ -333,14 +333,14 @@ impl<C: Consensus> Watches<C> {
     }
 
     fn create(&mut self, request: WatchCreateRequest, caller: Option<Result<Caller, ApiError>>) {
-        let id = match self.check(&request, caller) {
+        let id = match self.validate_create_request(&request, caller) {
             Ok(id) => id,
             Err(why) => {
                 let response = WatchResponse {
                     created: true,
                     canceled: true,
                     cancel_reason: why.to_string(),
-                    ..self.response(NO_WATCH)
+                    ..self.empty_response(NO_WATCH)
                 };
                 self.ready.push_back(response);
                 return;
@@ -348,7 +348,7 @@ impl<C: Consensus> Watches<C> {
         };
         let created = WatchResponse {
             created: true,
-            ..self.response(id)
+            ..self.empty_response(id)
         };
         let now = created.header.as_ref().map_or(0, |header| header.revision);
         self.ready.push_back(created);
@@ -386,7 +386,7 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Returns the id of a new watch, or the reason for its refusal.
-    fn check(
+    fn validate_create_request(
         &mut self,
         request: &WatchCreateRequest,
         caller: Option<Result<Caller, ApiError>>,
@@ -442,7 +442,7 @@ impl<C: Consensus> Watches<C> {
                 let permitted = self.check_permission(kv, &watch.key, &watch.range_end);
                 permitted.err().map(|why| (*id, why))
             });
-            (AuthVersion::of(kv), refused.collect::<Vec<_>>())
+            (AuthVersion::from_kv(kv), refused.collect::<Vec<_>>())
         });
         self.users = users;
         for (id, why) in refused {
@@ -450,7 +450,7 @@ impl<C: Consensus> Watches<C> {
             let response = WatchResponse {
                 canceled: true,
                 cancel_reason: why.to_string(),
-                ..self.response(id)
+                ..self.empty_response(id)
             };
             self.ready.push_back(response);
         }
@@ -468,7 +468,7 @@ impl<C: Consensus> Watches<C> {
 
     /// Skips changes that do not concern this stream.
     fn skip_unrelated_changes(&mut self) {
-        let news = self.subscription.news();
+        let news = self.subscription.take_pending_changes();
         if !self.has_unread {
             self.has_unread = news.changed.is_some();
             self.delivered = self
@@ -494,7 +494,7 @@ impl<C: Consensus> Watches<C> {
         if !self.has_unread {
             return false;
         }
-        let find = |key: &[u8], found: &mut dyn FnMut(i64)| self.current.find(key, found);
+        let find = |key: &[u8], found: &mut dyn FnMut(i64)| self.current.for_each_containing(key, found);
         match read_events(
             &self.consensus,
             &self.watches,
@@ -504,19 +504,19 @@ impl<C: Consensus> Watches<C> {
         )
         .await
         {
-            Read::Nothing => {
+            ReadOutcome::Nothing => {
                 self.has_unread = false;
                 return false;
             }
-            Read::UsersChanged => self.recheck_permissions(),
-            Read::Events(to, events) => {
+            ReadOutcome::UsersChanged => self.recheck_permissions(),
+            ReadOutcome::Events(to, events) => {
                 self.delivered = to;
                 for (id, events) in events {
-                    self.send(id, to, events);
+                    self.send_events(id, to, events);
                 }
             }
             // The state was replaced, or this client has not read for long. Some of its watches may begin later.
-            Read::Compacted(compacted) => {
+            ReadOutcome::Compacted(compacted) => {
                 self.delivered = compacted - 1;
                 for id in self.watches.keys().copied().collect::<Vec<_>>() {
                     self.cancel_compacted(id, compacted);
@@ -537,13 +537,13 @@ impl<C: Consensus> Watches<C> {
         };
         let revisions = (watch.next, self.delivered);
         let (to, mut events) = match read_events(&self.consensus, &self.watches, self.users, revisions, find).await {
-            Read::UsersChanged => {
+            ReadOutcome::UsersChanged => {
                 self.behind.push(id);
                 return self.recheck_permissions();
             }
-            Read::Compacted(compacted) => return self.cancel_compacted(id, compacted),
-            Read::Nothing => (self.delivered, BTreeMap::new()),
-            Read::Events(to, events) => (to, events),
+            ReadOutcome::Compacted(compacted) => return self.cancel_compacted(id, compacted),
+            ReadOutcome::Nothing => (self.delivered, BTreeMap::new()),
+            ReadOutcome::Events(to, events) => (to, events),
         };
         let watch = self.watches.get_mut(&id).expect("it was there");
         watch.next = to + 1;
@@ -552,7 +552,7 @@ impl<C: Consensus> Watches<C> {
         } else {
             self.current.insert(&watch.key, &watch.range_end, id);
         }
-        self.send(id, to, events.remove(&id).unwrap_or_default());
+        self.send_events(id, to, events.remove(&id).unwrap_or_default());
     }
 
     /// Cancels a watch whose next revision is compacted.
@@ -565,19 +565,19 @@ impl<C: Consensus> Watches<C> {
         let response = WatchResponse {
             canceled: true,
             compact_revision: compacted,
-            ..self.response(id)
+            ..self.empty_response(id)
         };
         self.ready.push_back(response);
     }
 
-    fn send(&mut self, id: i64, revision: i64, events: Vec<Event>) {
+    fn send_events(&mut self, id: i64, revision: i64, events: Vec<Event>) {
         if events.is_empty() {
             return;
         }
         let header = self.header(revision);
         let Some(watch) = self.watches.get_mut(&id) else { return };
         watch.is_quiet = false;
-        for events in planted::responses(&self.consensus, events) {
+        for events in planted::split_events_with_defects(&self.consensus, events) {
             let response = WatchResponse {
                 header: Some(header),
                 watch_id: id,
@@ -586,7 +586,7 @@ impl<C: Consensus> Watches<C> {
             };
             if watch.in_fragments {
                 let bytes_max = self.consensus.request_limits().request_bytes;
-                self.ready.extend(fragments(response, bytes_max));
+                self.ready.extend(split_into_fragments(response, bytes_max));
             } else {
                 self.ready.push_back(response);
             }
@@ -621,9 +621,9 @@ impl<C: Consensus> Watches<C> {
     }
 
     /// Creates a message without events, with the newest revision.
-    fn response(&self, id: i64) -> WatchResponse {
+    fn empty_response(&self, id: i64) -> WatchResponse {
         WatchResponse {
-            header: Some(header::of_state(&self.consensus)),
+            header: Some(header::with_current_revision(&self.consensus)),
             watch_id: id,
             ..WatchResponse::default()
         }
@@ -632,13 +632,13 @@ impl<C: Consensus> Watches<C> {
     fn header(&self, revision: i64) -> ResponseHeader {
         ResponseHeader {
             revision,
-            ..header::of_member(&self.consensus)
+            ..header::without_revision(&self.consensus)
         }
     }
 }
 
 /// Splits a message that is larger than `bytes_max` into parts with at least one event each.
-fn fragments(response: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
+fn split_into_fragments(response: WatchResponse, bytes_max: usize) -> Vec<WatchResponse> {
     if response.encoded_len() < bytes_max {
         return vec![response];
     }

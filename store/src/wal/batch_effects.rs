@@ -30,7 +30,7 @@ pub(super) enum BatchKind {
 
 impl BatchKind {
     /// Returns the fault points before and after the sync.
-    pub(super) fn points(self) -> (Point, Option<Point>) {
+    pub(super) fn fault_points(self) -> (Point, Option<Point>) {
         match self {
             Self::Entries | Self::Flush => (points::APPEND_BEFORE_SYNC, Some(points::APPEND_AFTER_SYNC)),
             Self::Purge => (points::PURGE_BEFORE_SYNC, None),
@@ -41,7 +41,7 @@ impl BatchKind {
 }
 
 impl BatchEffects {
-    pub(super) fn fail(self, error: &WalError) {
+    pub(super) fn fail_callbacks(self, error: &WalError) {
         for done in self.callbacks {
             done(Err(error.clone()));
         }

@@ -204,7 +204,7 @@ fn scan_batches(bytes: &[u8], first_batch: u64, is_last_segment: bool) -> (Scan,
                         scan.records.truncate(records_before);
                         // Only the final write can be torn. A bad batch before a valid one was durable, so it is
                         // damage.
-                        if is_last_segment && !batch_follows(bytes, end, number) && may_be_torn(bytes, body, end) {
+                        if is_last_segment && !has_later_batch(bytes, end, number) && may_be_torn(bytes, body, end) {
                             scan.torn = true;
                             break;
                         }
@@ -219,7 +219,7 @@ fn scan_batches(bytes: &[u8], first_batch: u64, is_last_segment: bool) -> (Scan,
             None => {
                 // Without a valid head the batch's length is unknown, so a later batch may begin at any byte.
                 let looks_torn = may_be_torn(bytes, start, start + BATCH_HEAD_BYTES);
-                if is_last_segment && looks_torn && !batch_follows(bytes, start + 1, scan.next_batch) {
+                if is_last_segment && looks_torn && !has_later_batch(bytes, start + 1, scan.next_batch) {
                     scan.torn = true;
                     break;
                 }
@@ -289,7 +289,7 @@ fn may_be_torn(bytes: &[u8], start: usize, end: usize) -> bool {
 }
 
 /// Returns true if a batch with a higher number than `number` begins at or after `from`.
-fn batch_follows(bytes: &[u8], from: usize, number: u64) -> bool {
+fn has_later_batch(bytes: &[u8], from: usize, number: u64) -> bool {
     let from = from.min(bytes.len());
     bytes[from..]
         .windows(BATCH_MAGIC.len())

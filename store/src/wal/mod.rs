@@ -139,7 +139,7 @@ impl WalError {
     }
 
     /// Describes the error, with advice if the disk is full.
-    pub(crate) fn with_advice(&self) -> String {
+    pub(crate) fn message_with_advice(&self) -> String {
         if self.is_out_of_space() {
             return format!("{self}. The data is intact; free some disk space");
         }

@@ -7,7 +7,7 @@ use tribunal_env::{Disk as _, Env, OpenMode};
 use tribunal_history::LogIndex;
 
 use super::frame::{self, Head};
-use super::recovery::{path_of, read_all};
+use super::recovery::{read_all, segment_path};
 use super::{Entry, FOLDER, Position, Record, Wal, WalError};
 
 /// Finds entries by their position. It keeps the last segment that it has read, since readers move forward.
@@ -18,7 +18,7 @@ pub(crate) struct EntryReader {
 
 impl EntryReader {
     /// Returns the payload of an entry that was written and not purged.
-    pub async fn payload<E: Env>(&mut self, env: &E, wal: &Wal<E>, position: Position) -> Result<Bytes, WalError> {
+    pub async fn read_payload<E: Env>(&mut self, env: &E, wal: &Wal<E>, position: Position) -> Result<Bytes, WalError> {
         let mut segments = wal.segments_reaching(position.index).into_iter();
         loop {
             // After a truncation, several records have the same index. The hash chain tells them apart.
@@ -42,7 +42,7 @@ impl EntryReader {
 }
 
 async fn read_segment<E: Env>(env: &E, segment: u64) -> Result<BTreeMap<LogIndex, Entry>, WalError> {
-    let path = path_of(segment);
+    let path = segment_path(segment);
     let file = env.disk().open(&path, OpenMode::Read).await;
     let file = file.map_err(|error| WalError::io("open", &path, &error))?;
     let bytes = read_all(&file, &path).await?;

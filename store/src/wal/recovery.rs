@@ -64,7 +64,7 @@ impl LogImage {
                     chain: found,
                 } = entry.position;
                 let before = self.last.map(|last| last.chain).unwrap_or_default();
-                self.advance(entry.position)?;
+                self.advance_end(entry.position)?;
                 if chain(before, term, index, &entry.payload) != found {
                     return Err(format!("the hash chain breaks at entry {index}"));
                 }
@@ -133,7 +133,7 @@ impl LogImage {
     /// Like [`LogImage::apply`], for a node with planted defects.
     fn apply_with_defects(&mut self, record: Record, defects: &Defects) -> Result<(), String> {
         match record {
-            Record::Entry(entry) if defects.contains(&Defect::TruncationNotLogged) => self.replace(entry),
+            Record::Entry(entry) if defects.contains(&Defect::TruncationNotLogged) => self.overwrite_entry(entry),
             Record::Entry(entry) if defects.contains(&Defect::TornRecordAccepted) => self.append_unchecked(entry),
             Record::State(state) if defects.contains(&Defect::TruncationNotLogged) && self.last.is_some() => {
                 self.vote = state.vote;
@@ -147,7 +147,7 @@ impl LogImage {
 
     /// Planted defect `truncation-not-logged`: an entry replaces the one with its index, and leaves the later ones in
     /// place.
-    fn replace(&mut self, entry: Entry) -> Result<(), String> {
+    fn overwrite_entry(&mut self, entry: Entry) -> Result<(), String> {
         let index = entry.position.index;
         let taken = self.entries.iter_mut().find(|other| other.position.index == index);
         match taken {
@@ -159,7 +159,7 @@ impl LogImage {
     }
 
     /// Moves the log's end to the next entry.
-    pub(super) fn advance(&mut self, to: Position) -> Result<(), String> {
+    pub(super) fn advance_end(&mut self, to: Position) -> Result<(), String> {
         if let Some(last) = self.last
             && to.index.0 != last.index.0 + 1
         {
@@ -171,13 +171,13 @@ impl LogImage {
 
     /// Planted defect `torn-record-accepted`: appends an entry without checking its hash chain.
     fn append_unchecked(&mut self, entry: Entry) -> Result<(), String> {
-        self.advance(entry.position)?;
+        self.advance_end(entry.position)?;
         self.entries.push_back(entry);
         Ok(())
     }
 
     /// Describes the gap between the last purged entry and the first one in the log, left by missing segments.
-    fn missing_prefix(&self) -> Option<String> {
+    fn describe_missing_prefix(&self) -> Option<String> {
         let next = self.purged.map_or(0, |purged| purged.index.0 + 1);
         let first = match self.entries.front() {
             Some(entry) => entry.position.index.0,
@@ -189,7 +189,7 @@ impl LogImage {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Segment {
+pub(super) struct SegmentInfo {
     /// Number of the segment.
     pub number: u64,
     /// The highest entry in the segment.
@@ -203,7 +203,7 @@ pub(super) struct RecoveredLog<F> {
     /// The state and entries.
     pub image: LogImage,
     /// All segments, the active one last; empty for an empty log.
-    pub segments: Vec<Segment>,
+    pub segments: Vec<SegmentInfo>,
     /// File, size, and offset of the next batch.
     pub active: Option<(F, u64, u64)>,
     /// Number of the next batch.
@@ -212,7 +212,7 @@ pub(super) struct RecoveredLog<F> {
     pub mark: u32,
 }
 
-pub(super) fn path_of(segment: u64) -> String {
+pub(super) fn segment_path(segment: u64) -> String {
     format!("{FOLDER}/{segment:016x}.wal")
 }
 
@@ -248,7 +248,7 @@ pub(super) async fn recover<E: Env>(
     }
 
     for (index, &number) in numbers.iter().enumerate() {
-        let path = path_of(number);
+        let path = segment_path(number);
         let corrupt = |offset: usize, what: String| WalError::Corrupt {
             path: path.clone(),
             offset: offset as u64,
@@ -317,7 +317,7 @@ pub(super) async fn recover<E: Env>(
         recovered.next_batch = scan.next_batch;
 
         // Replay the segment's records.
-        let mut segment = Segment {
+        let mut segment = SegmentInfo {
             number,
             index_max: None,
             size,
@@ -339,7 +339,7 @@ pub(super) async fn recover<E: Env>(
         if is_last {
             let end = scan.end as u64;
             if scan.torn {
-                points::pass(env, points::RECOVERY_BEFORE_REPAIR);
+                points::maybe_crash(env, points::RECOVERY_BEFORE_REPAIR);
                 let repair = async {
                     // Shrinking and regrowing zeroes the torn bytes, so that they cannot mix with the next batch.
                     file.set_len(end).await?;
@@ -364,9 +364,9 @@ pub(super) async fn recover<E: Env>(
     }
 
     // This check needs the whole log: the purge that explains a missing prefix may be in any segment.
-    if let Some(what) = recovered.image.missing_prefix() {
+    if let Some(what) = recovered.image.describe_missing_prefix() {
         let first = numbers.first().copied().unwrap_or_default();
-        let path = path_of(first);
+        let path = segment_path(first);
         return Err(WalError::Corrupt { path, offset: 0, what });
     }
 
@@ -422,7 +422,7 @@ async fn pop_torn_segment<D: Disk>(disk: &D, numbers: &mut Vec<u64>) -> Result<O
         return Ok(None);
     };
 
-    let path = path_of(number);
+    let path = segment_path(number);
     let file = disk
         .open(&path, OpenMode::Read)
         .await

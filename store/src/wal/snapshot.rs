@@ -60,11 +60,11 @@ pub type ContentId = u128;
 /// A whole snapshot, open for reading. It stays readable while this value lives, even after a newer one replaced it.
 pub struct StoredSnapshot<E: Env> {
     name: Arc<str>,
-    content: Arc<Content<E>>,
+    content: Arc<SnapshotContent<E>>,
 }
 
 /// The part that does not depend on the name; shared, since consensus clones snapshots.
-struct Content<E: Env> {
+struct SnapshotContent<E: Env> {
     /// `None` for [`StoredSnapshot::placeholder`].
     file: Option<<E::Disk as Disk>::File>,
     meta: Bytes,
@@ -94,7 +94,7 @@ impl<E: Env> SnapshotStore<E> {
         let begun = Arc::new(AtomicU64::new(0));
         let current = match newest {
             None => None,
-            Some(name) => Some(check(env, name, &begun).await?),
+            Some(name) => Some(open_and_verify(env, name, &begun).await?),
         };
         // The previous process may not have synced this name. The log may soon be purged because of the snapshot, so it
         // must be durable.
@@ -148,7 +148,7 @@ impl<E: Env> SnapshotStore<E> {
     /// Begins a file that is received in pieces.
     pub async fn receive(&self) -> Result<SnapshotReceiver<E>, WalError> {
         let name = format!("{UNFINISHED}{}", self.begun.fetch_add(1, Ordering::Relaxed));
-        let path = path_of(&name);
+        let path = snapshot_path(&name);
         let file = self.env.disk().open(&path, OpenMode::Create).await;
         Ok(SnapshotReceiver {
             env: self.env.clone(),
@@ -188,11 +188,11 @@ impl<E: Env> SnapshotStore<E> {
             remove(disk, &stored.name).await?;
             return Ok(false);
         }
-        let path = path_of(&name);
+        let path = snapshot_path(&name);
         let rename = async {
-            points::pass(&self.env, points::SNAPSHOT_SAVE_BEFORE_RENAME);
-            disk.rename(&path_of(&stored.name), &path).await?;
-            points::pass(&self.env, points::SNAPSHOT_SAVE_BEFORE_DIR_SYNC);
+            points::maybe_crash(&self.env, points::SNAPSHOT_SAVE_BEFORE_RENAME);
+            disk.rename(&snapshot_path(&stored.name), &path).await?;
+            points::maybe_crash(&self.env, points::SNAPSHOT_SAVE_BEFORE_DIR_SYNC);
             disk.sync_dir(FOLDER).await
         };
         rename.await.map_err(|e| WalError::io("rename to", &path, &e))?;
@@ -209,7 +209,7 @@ impl<E: Env> SnapshotStore<E> {
                 current.replace(stored)
             }
         };
-        points::pass(&self.env, points::SNAPSHOT_SAVE_BEFORE_REMOVE);
+        points::maybe_crash(&self.env, points::SNAPSHOT_SAVE_BEFORE_REMOVE);
         match before {
             None => Ok(true),
             Some(before) => {
@@ -240,7 +240,7 @@ impl<E: Env> SnapshotStore<E> {
 impl<E: Env> StoredSnapshot<E> {
     /// Returns a snapshot without a file, which cannot be read.
     pub(crate) fn placeholder() -> Self {
-        let content = Content {
+        let content = SnapshotContent {
             file: None,
             meta: Bytes::new(),
             id: 0,
@@ -254,7 +254,7 @@ impl<E: Env> StoredSnapshot<E> {
     }
 
     fn file(&self) -> Result<&<E::Disk as Disk>::File, WalError> {
-        let missing = || WalError::io("read", &path_of(&self.name), &io::ErrorKind::NotFound.into());
+        let missing = || WalError::io("read", &snapshot_path(&self.name), &io::ErrorKind::NotFound.into());
         self.content.file.as_ref().ok_or_else(missing)
     }
 
@@ -280,11 +280,11 @@ impl<E: Env> StoredSnapshot<E> {
 
     /// Returns at most `bytes_max` bytes of the file from `offset`.
     pub async fn piece(&self, offset: u64, bytes_max: usize) -> Result<Bytes, WalError> {
-        let path = path_of(&self.name);
+        let path = snapshot_path(&self.name);
         let piece = self.file()?.read_at(offset, bytes_max).await;
         let piece = piece.map_err(|e| WalError::io("read", &path, &e))?;
         if piece.is_empty() && offset < self.length() {
-            return Err(corrupt(&path, offset, "it has become shorter"));
+            return Err(corruption_error(&path, offset, "it has become shorter"));
         }
         Ok(piece)
     }
@@ -307,7 +307,7 @@ pub struct Chunks<E: Env> {
 impl<E: Env> Chunks<E> {
     /// Returns the next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<Bytes>, WalError> {
-        let (_, content) = read_frame(self.stored.file()?, &path_of(&self.stored.name), self.at).await?;
+        let (_, content) = read_frame(self.stored.file()?, &snapshot_path(&self.stored.name), self.at).await?;
         self.at += FRAME_HEAD_BYTES + content.len() as u64;
         Ok((!content.is_empty()).then_some(content))
     }
@@ -378,15 +378,15 @@ impl<E: Env> SnapshotReceiver<E> {
             .is_some_and(|free| free < needed)
         {
             let error = io::Error::new(io::ErrorKind::StorageFull, "the disk is almost full");
-            return Err(WalError::io("write", &path_of(&self.name), &error));
+            return Err(WalError::io("write", &snapshot_path(&self.name), &error));
         }
 
         let written = self.file.write_at(self.length, piece).await;
-        written.map_err(|e| WalError::io("write", &path_of(&self.name), &e))?;
+        written.map_err(|e| WalError::io("write", &snapshot_path(&self.name), &e))?;
         self.length += length;
         if self.length - self.synced >= SYNC_BYTES {
             let synced = self.file.sync_data().await;
-            synced.map_err(|e| WalError::io("sync", &path_of(&self.name), &e))?;
+            synced.map_err(|e| WalError::io("sync", &snapshot_path(&self.name), &e))?;
             self.synced = self.length;
         }
         Ok(())
@@ -394,13 +394,13 @@ impl<E: Env> SnapshotReceiver<E> {
 
     /// Makes the file durable and checks that it is complete.
     pub async fn finish(self) -> Result<StoredSnapshot<E>, WalError> {
-        let path = path_of(&self.name);
-        points::linger(&self.env, points::SNAPSHOT_SAVE_BEFORE_SYNC).await;
+        let path = snapshot_path(&self.name);
+        points::maybe_crash_or_delay(&self.env, points::SNAPSHOT_SAVE_BEFORE_SYNC).await;
         self.file
             .sync_data()
             .await
             .map_err(|e| WalError::io("sync", &path, &e))?;
-        check(&self.env, &self.name, &self.home).await
+        open_and_verify(&self.env, &self.name, &self.home).await
     }
 }
 
@@ -450,14 +450,14 @@ fn parse_file_name(name: &str) -> Option<[u64; 3]> {
 }
 
 /// Reads a whole file and checks it.
-async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<StoredSnapshot<E>, WalError> {
-    let path = path_of(name);
+async fn open_and_verify<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<StoredSnapshot<E>, WalError> {
+    let path = snapshot_path(name);
     let file = env.disk().open(&path, OpenMode::Read).await;
     let file = file.map_err(|e| WalError::io("open", &path, &e))?;
     let length = file.len().await.map_err(|e| WalError::io("measure", &path, &e))?;
-    let head = read(&file, &path, 0, MAGIC.len()).await?;
+    let head = read_exact_at(&file, &path, 0, MAGIC.len()).await?;
     if head[..7] != MAGIC[..7] {
-        return Err(corrupt(&path, 0, "it is not a snapshot"));
+        return Err(corruption_error(&path, 0, "it is not a snapshot"));
     }
     if head[7] != MAGIC[7] {
         let found = head[7];
@@ -480,15 +480,15 @@ async fn check<E: Env>(env: &E, name: &str, home: &Arc<AtomicU64>) -> Result<Sto
         }
         meta.get_or_insert(content);
     }
-    let end = read(&file, &path, at, HASH_BYTES as usize).await?;
+    let end = read_exact_at(&file, &path, at, HASH_BYTES as usize).await?;
     let id = u128::from_le_bytes(end[..].try_into().unwrap_or_default());
     if id != hash.digest128() {
-        return Err(corrupt(&path, at, "its hash is wrong"));
+        return Err(corruption_error(&path, at, "its hash is wrong"));
     }
     if at + HASH_BYTES != length {
-        return Err(corrupt(&path, at + HASH_BYTES, "something follows its end"));
+        return Err(corruption_error(&path, at + HASH_BYTES, "something follows its end"));
     }
-    let content = Content {
+    let content = SnapshotContent {
         file: Some(file),
         meta: meta.unwrap_or_default(),
         id,
@@ -512,34 +512,34 @@ fn put_frame(out: &mut BytesMut, content: &[u8]) {
 
 /// Reads the head and the content of the frame at an offset.
 async fn read_frame(file: &impl DiskFile, path: &str, at: u64) -> Result<(Bytes, Bytes), WalError> {
-    let head = read(file, path, at, FRAME_HEAD_BYTES as usize).await?;
+    let head = read_exact_at(file, path, at, FRAME_HEAD_BYTES as usize).await?;
     let length = u32::from_le_bytes([head[0], head[1], head[2], head[3]]);
     let checksum = u32::from_le_bytes([head[4], head[5], head[6], head[7]]);
     if length > FRAME_BYTES_MAX {
-        return Err(corrupt(path, at, "the length of a frame is out of range"));
+        return Err(corruption_error(path, at, "the length of a frame is out of range"));
     }
-    let content = read(file, path, at + FRAME_HEAD_BYTES, length as usize).await?;
+    let content = read_exact_at(file, path, at + FRAME_HEAD_BYTES, length as usize).await?;
     if crc32c::crc32c(&content) != checksum {
-        return Err(corrupt(path, at, "the checksum of a frame is wrong"));
+        return Err(corruption_error(path, at, "the checksum of a frame is wrong"));
     }
     Ok((head, content))
 }
 
-async fn read(file: &impl DiskFile, path: &str, at: u64, length: usize) -> Result<Bytes, WalError> {
+async fn read_exact_at(file: &impl DiskFile, path: &str, at: u64, length: usize) -> Result<Bytes, WalError> {
     if length == 0 {
         return Ok(Bytes::new());
     }
     let bytes = file.read_at(at, length).await;
     let bytes = bytes.map_err(|e| WalError::io("read", path, &e))?;
     if bytes.len() != length {
-        return Err(corrupt(path, at, "it is cut"));
+        return Err(corruption_error(path, at, "it is cut"));
     }
     Ok(bytes)
 }
 
 /// Removes a file; it may be gone already. A removal that a crash undoes is repeated at the next start.
 async fn remove<D: Disk>(disk: &D, name: &str) -> Result<(), WalError> {
-    let path = path_of(name);
+    let path = snapshot_path(name);
     match disk.remove(&path).await {
         Ok(()) => Ok(()),
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -547,7 +547,7 @@ async fn remove<D: Disk>(disk: &D, name: &str) -> Result<(), WalError> {
     }
 }
 
-fn corrupt(path: &str, offset: u64, what: &str) -> WalError {
+fn corruption_error(path: &str, offset: u64, what: &str) -> WalError {
     WalError::Corrupt {
         path: path.to_owned(),
         offset,
@@ -555,6 +555,6 @@ fn corrupt(path: &str, offset: u64, what: &str) -> WalError {
     }
 }
 
-fn path_of(name: &str) -> String {
+fn snapshot_path(name: &str) -> String {
     format!("{FOLDER}/{name}")
 }

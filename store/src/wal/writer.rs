@@ -25,7 +25,7 @@ use tribunal_history::{Evidence, LogIndex, Term};
 
 use super::batch_effects::{BatchEffects, BatchKind, push_persist_evidence};
 use super::frame::{self, SEGMENT_HEAD_BYTES};
-use super::recovery::{self, LogImage, Segment, path_of, term_of};
+use super::recovery::{self, LogImage, SegmentInfo, segment_path, term_of};
 use super::{Ballot, Entry, FOLDER, Position, Record, Settings, WalError};
 use crate::defect::Defect;
 use crate::folder::{DurablePoint, Watermark};
@@ -54,7 +54,7 @@ type WatchSender<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>
 type WatchReceiver<E, T> = <<<E as Env>::Runtime as AsyncRuntime>::Watch as Watch>::Receiver<T>;
 
 /// The list of segments as of its last change, so the highest entry of the active one may be outdated.
-type PublishedSegments = Arc<Mutex<Vec<Segment>>>;
+type PublishedSegments = Arc<Mutex<Vec<SegmentInfo>>>;
 
 /// A request in the writer's queue. Each variant corresponds to a method of [`Wal`].
 enum Job {
@@ -266,12 +266,12 @@ impl<E: Env> Wal<E> {
             let error = self
                 .failure()
                 .unwrap_or_else(|| WalError::Stopped("its writer is gone".to_owned()));
-            fail(unsent.0, &error);
+            fail_job(unsent.0, &error);
         }
     }
 }
 
-fn fail(job: Job, error: &WalError) {
+fn fail_job(job: Job, error: &WalError) {
     match job {
         Job::Append(_, done)
         | Job::Vote(_, done)
@@ -291,7 +291,7 @@ struct Writer<E: Env> {
     settings: Settings,
     /// The result of all records so far, without entries.
     state: LogImage,
-    segments: Vec<Segment>,
+    segments: Vec<SegmentInfo>,
     /// File, size, and offset of the next batch.
     active: Option<(<E::Disk as Disk>::File, u64, u64)>,
     next_batch: u64,
@@ -321,7 +321,7 @@ impl<E: Env> Writer<E> {
             // Remove one purged segment per iteration, so that requests do not wait for the whole purge.
             if self.is_purging {
                 if let Err(error) = self.remove_purged().await {
-                    self.stop(error, waiting, requests).await;
+                    self.fail_all_jobs(error, waiting, requests).await;
                     return;
                 }
                 match requests.try_recv() {
@@ -352,7 +352,7 @@ impl<E: Env> Writer<E> {
             let (effects, written) = self.write_next_batch(&mut waiting).await;
             let result = match written {
                 Err(error) => {
-                    effects.fail(&error);
+                    effects.fail_callbacks(&error);
                     Err(error)
                 }
                 // Three planted defects act here: the requests are answered before the batch is durable.
@@ -375,7 +375,7 @@ impl<E: Env> Writer<E> {
             };
 
             if let Err(error) = result {
-                self.stop(error, waiting, requests).await;
+                self.fail_all_jobs(error, waiting, requests).await;
                 return;
             }
         }
@@ -472,7 +472,7 @@ impl<E: Env> Writer<E> {
             return (effects, Ok(()));
         }
 
-        let written = self.write(batch, before, index_max).await;
+        let written = self.write_batch(batch, before, index_max).await;
         (effects, written)
     }
 
@@ -503,7 +503,7 @@ impl<E: Env> Writer<E> {
     /// Applies a record to the state. The hash chain of an entry was just computed, so it is not checked.
     fn apply_record(&mut self, record: Record) {
         let folded = match record {
-            Record::Entry(entry) => self.state.advance(entry.position),
+            Record::Entry(entry) => self.state.advance_end(entry.position),
             record => self.state.apply(record),
         };
         assert_eq!(folded, Ok(()), "consensus requested an impossible change of the log");
@@ -511,7 +511,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Ends a batch and writes it, in a new segment if it does not fit. `before` is the state before the batch.
-    async fn write(
+    async fn write_batch(
         &mut self,
         mut batch: Vec<u8>,
         before: super::record::State,
@@ -565,25 +565,25 @@ impl<E: Env> Writer<E> {
             return Ok(());
         }
 
-        let (before, after) = effects.kind.points();
-        points::linger(&self.env, before).await;
+        let (before, after) = effects.kind.fault_points();
+        points::maybe_crash_or_delay(&self.env, before).await;
         let path = self.active_path();
         // A failed sync is never retried: the kernel may have dropped the dirty pages and would then report success.
         if let Some((file, _, _)) = &self.active
             && let Err(error) = file.sync_data().await
         {
             let error = WalError::io("sync", &path, &error);
-            effects.fail(&error);
+            effects.fail_callbacks(&error);
             return Err(error);
         }
         if let Some(after) = after {
-            points::pass(&self.env, after);
+            points::maybe_crash(&self.env, after);
         }
 
         // Raise the watermark before the callbacks, so that recovery can detect the loss of an acknowledged batch.
         // The watermark is usually not synced here, so a power failure may leave an older value there.
         if let Err(error) = self.raise_watermark(effects.kind == BatchKind::Flush).await {
-            effects.fail(&error);
+            effects.fail_callbacks(&error);
             return Err(error);
         }
 
@@ -627,7 +627,7 @@ impl<E: Env> Writer<E> {
     /// Starts a segment with room for a batch of `bytes`; its first record is the current state.
     async fn add_segment(&mut self, bytes: u64) -> Result<(), WalError> {
         let number = self.segments.last().map_or(1, |segment| segment.number + 1);
-        let path = path_of(number);
+        let path = segment_path(number);
 
         let mut content = frame::segment_head(number, self.next_batch).to_vec();
         let start = frame::begin_batch(&mut content);
@@ -645,13 +645,13 @@ impl<E: Env> Writer<E> {
             file.set_len(size).await?;
             file.write_at(0, content.into()).await?;
             file.sync_data().await?;
-            points::pass(&self.env, points::SEGMENT_BEFORE_DIR_SYNC);
+            points::maybe_crash(&self.env, points::SEGMENT_BEFORE_DIR_SYNC);
 
             // Without this sync, a power failure could lose the file's name and with it acknowledged entries.
             if syncs_folder {
                 disk.sync_dir(FOLDER).await?;
             }
-            points::pass(&self.env, points::SEGMENT_AFTER_DIR_SYNC);
+            points::maybe_crash(&self.env, points::SEGMENT_AFTER_DIR_SYNC);
             Ok(file)
         };
         let file = create.await.map_err(|e| WalError::io("create", &path, &e))?;
@@ -660,7 +660,7 @@ impl<E: Env> Writer<E> {
         self.active = Some((file, size, offset));
         self.next_batch += 1;
         self.last_checksum = checksum;
-        self.segments.push(Segment {
+        self.segments.push(SegmentInfo {
             number,
             index_max: None,
             size,
@@ -675,7 +675,7 @@ impl<E: Env> Writer<E> {
         let mut batch = Vec::new();
         frame::begin_batch(&mut batch);
         Record::State(self.state.state()).encode(&mut batch);
-        self.write(batch, self.state.state(), None).await?;
+        self.write_batch(batch, self.state.state(), None).await?;
 
         let path = self.active_path();
         if let Some((file, _, _)) = &self.active {
@@ -693,16 +693,16 @@ impl<E: Env> Writer<E> {
     /// gap can appear. A large log has many segments: an append in between waits for one removal, not for all.
     async fn remove_purged(&mut self) -> Result<(), WalError> {
         let upto = self.state.purged.map(|position| position.index);
-        let is_purged = |segment: &Segment| segment.index_max <= upto;
+        let is_purged = |segment: &SegmentInfo| segment.index_max <= upto;
         self.is_purging = self.segments.len() > 1 && upto.is_some() && is_purged(&self.segments[0]);
         if self.is_purging {
-            let path = path_of(self.segments.remove(0).number);
+            let path = segment_path(self.segments.remove(0).number);
             let disk = self.env.disk();
-            points::pass(&self.env, points::PURGE_BEFORE_REMOVE);
+            points::maybe_crash(&self.env, points::PURGE_BEFORE_REMOVE);
             disk.remove(&path)
                 .await
                 .map_err(|e| WalError::io("remove", &path, &e))?;
-            points::pass(&self.env, points::PURGE_BEFORE_DIR_SYNC);
+            points::maybe_crash(&self.env, points::PURGE_BEFORE_DIR_SYNC);
             disk.sync_dir(FOLDER)
                 .await
                 .map_err(|e| WalError::io("sync", FOLDER, &e))?;
@@ -713,7 +713,7 @@ impl<E: Env> Writer<E> {
     }
 
     /// Fails permanently: answers all pending and future requests with the error.
-    async fn stop(self, error: WalError, waiting: VecDeque<Job>, mut requests: Receiver<E, Job>) {
+    async fn fail_all_jobs(self, error: WalError, waiting: VecDeque<Job>, mut requests: Receiver<E, Job>) {
         self.env.record(Evidence::SyncFailed {
             error: error.to_string(),
         });
@@ -722,10 +722,10 @@ impl<E: Env> Writer<E> {
 
         let _ = self.failed.send(Some(error.clone()));
         for job in waiting {
-            fail(job, &error);
+            fail_job(job, &error);
         }
         while let Some(job) = requests.recv().await {
-            fail(job, &error);
+            fail_job(job, &error);
         }
     }
 
@@ -757,7 +757,7 @@ impl<E: Env> Writer<E> {
     }
 
     fn active_path(&self) -> String {
-        path_of(self.segments.last().map_or(0, |segment| segment.number))
+        segment_path(self.segments.last().map_or(0, |segment| segment.number))
     }
 }
 

@@ -59,7 +59,7 @@ fn correct_store_passes() {
 
 #[test]
 #[ignore = "full tier: a pass needs a whole tour"]
-fn tour_knows_the_leader_with_a_slow_probe() {
+fn crash_test_finds_leader_despite_slow_probe() {
     let Some(dir) = store("timeouts.leader = '3s'") else {
         return;
     };
@@ -68,7 +68,7 @@ fn tour_knows_the_leader_with_a_slow_probe() {
 }
 
 #[test]
-fn finds_a_bug_that_needs_a_quorum_without_the_leader() {
+fn finds_follower_that_skips_sync() {
     let Some(dir) = store("") else { return };
     let output = finding(dir.path(), "follower-skips-sync");
     assert!(
@@ -78,7 +78,7 @@ fn finds_a_bug_that_needs_a_quorum_without_the_leader() {
 }
 
 #[test]
-fn finds_an_unsynced_snapshot_and_reruns_its_state_on_the_private_network() {
+fn finds_and_reruns_unsynced_snapshot_on_the_private_network() {
     let Some(dir) = store("") else { return };
     if !crate::network::has_private_network() {
         return;
@@ -107,7 +107,7 @@ fn finds_an_unsynced_snapshot_and_reruns_its_state_on_the_private_network() {
 
 #[test]
 #[ignore = "full tier: a crash test for each bug"]
-fn finds_the_other_bugs_of_the_recovery_paths() {
+fn finds_planted_raft_recovery_bugs() {
     let Some(dir) = store("") else { return };
     for (bug, words) in [
         ("compact-before-snapshot", "entries are missing"),
@@ -121,7 +121,7 @@ fn finds_the_other_bugs_of_the_recovery_paths() {
 
 #[test]
 #[ignore = "full tier: a pass needs a whole tour"]
-fn store_without_syncs_passes_if_it_promises_only_kills() {
+fn store_without_fsync_passes_if_power_failures_are_excluded() {
     let Some(dir) = store("search.tolerates.power_failures = false\nnemesis.exclude = ['isolate:leader']") else {
         return;
     };
@@ -132,7 +132,7 @@ fn store_without_syncs_passes_if_it_promises_only_kills() {
 
 #[test]
 #[ignore = "full tier: a pass needs a whole tour"]
-fn store_that_needs_all_nodes_passes() {
+fn store_unavailable_with_bare_quorum_still_passes() {
     let Some(dir) = store("timeouts.recovery = '8s'") else {
         return;
     };
@@ -144,7 +144,7 @@ fn store_that_needs_all_nodes_passes() {
 /// Only n1 of this toy has data, so one of its quorums never serves.
 #[test]
 #[ignore = "full tier: a pass needs a whole tour"]
-fn plain_kill_keeps_stores_to_mapped_memory() {
+fn process_kill_preserves_mmap_writes() {
     let Some(dir) = store("") else { return };
     tribunal(dir.path(), 0, "init toy --lang python");
     let mapping = "os.ftruncate(log, 1 << 20); memory = __import__('mmap').mmap(os.open(path, os.O_RDWR), 0); memory.seek(len(intact))";

@@ -135,7 +135,7 @@ async fn unresponsive_node_times_out_and_is_killed() {
 }
 
 #[tokio::test]
-async fn a_run_directory_that_cannot_be_made_is_an_error_with_its_path() {
+async fn run_directory_creation_error_includes_path() {
     let directory = tempfile::tempdir().expect("a directory");
     let system = fake_etcd(directory.path(), "exit 3");
     let file = directory.path().join("file");
@@ -429,7 +429,7 @@ async fn heal_undoes_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn nodes_without_links_cannot_be_isolated() {
+async fn isolation_is_unsupported_without_link_proxies() {
     let Some(system) = etcd() else { return };
     let directory = tempfile::tempdir().expect("a directory");
     let mut config = config(system, 3, directory.path());

@@ -129,7 +129,7 @@ impl Running {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_is_down_or_cut_off_accepts_no_put_until_the_fault_ends() {
+async fn kill_pause_and_partition_block_puts_until_healed() {
     let mut run = start().await;
     for fault in [
         Fault::Kill { select: ANY },
@@ -148,7 +148,7 @@ async fn a_node_that_is_down_or_cut_off_accepts_no_put_until_the_fault_ends() {
 
 /// With halves of all five nodes, the three members would stay connected.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_bridge_divides_the_members_although_there_are_spare_nodes() {
+async fn bridge_partitions_members_despite_spare_nodes() {
     let mut run = start_with(builtin(tribunal()), |config| config.spares = 2).await;
     let fault = Fault::Bridge { select: ANY };
     run.target.start(&fault, &[N1]).await.expect("it begins");
@@ -162,7 +162,7 @@ async fn a_bridge_divides_the_members_although_there_are_spare_nodes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_bad_links_accepts_no_put_until_the_fault_ends() {
+async fn link_faults_block_puts_until_healed() {
     let mut run = start().await;
     for effect in [
         LinkEffect::Delay {
@@ -189,7 +189,7 @@ async fn a_node_with_bad_links_accepts_no_put_until_the_fault_ends() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_with_a_bad_disk_accepts_no_put_until_the_fault_ends() {
+async fn disk_faults_block_puts_until_healed() {
     if let Err(reason) = try_own_disks(&tribunal()) {
         crate::support::skip(reason);
         return;
@@ -250,7 +250,7 @@ async fn blocking_responses_applies_put_and_blocking_requests_delays_it() {
 /// The times that a skewed process reads are tested in `worlds/process/agent/src/vdso.rs`.
 #[cfg(target_arch = "x86_64")]
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
+async fn clock_fault_restarts_node_only_if_monotonic_time_would_regress() {
     let mut run = start().await;
     for (effect, is_restarted) in [
         (ClockEffect::WallJump { by_ms: 60_000 }, false),
@@ -281,7 +281,7 @@ async fn a_node_is_restarted_only_if_its_monotonic_clock_would_go_back() {
 /// Otherwise a node whose clocks are ahead would seem to sync entries after they were acknowledged.
 #[cfg(target_arch = "x86_64")]
 #[tokio::test(flavor = "multi_thread")]
-async fn the_evidence_of_a_skewed_node_has_the_time_of_the_machine() {
+async fn evidence_timestamps_ignore_node_clock_skew() {
     use tribunal_env::Clock as _;
     use tribunal_history::evidence;
     use tribunal_store::real::RealClock;
@@ -309,7 +309,7 @@ async fn the_evidence_of_a_skewed_node_has_the_time_of_the_machine() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn maintenance_moves_the_leader_drops_revisions_and_writes_a_snapshot() {
+async fn leader_transfer_compaction_and_snapshot_take_effect() {
     let mut run = start().await;
     run.succeeds(N1, put("k")).await;
     let is_compacted = async || format!("{:?}", run.call(N1, get("k", 2), BOUND).await).contains("has been compacted");

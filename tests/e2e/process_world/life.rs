@@ -127,7 +127,7 @@ async fn rolling_restart_and_slowdown_take_effect_and_end() {
 
 /// During an upgrade, a node runs another program on the same data, and afterwards its own again.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_runs_another_version_for_a_while() {
+async fn upgrade_fault_swaps_binary_until_undone() {
     let folder = tempfile::tempdir().expect("a folder");
     let other = folder.path().join("tribunal-of-tomorrow");
     std::fs::copy(tribunal(), &other).expect("copied");
@@ -154,7 +154,7 @@ async fn a_node_runs_another_version_for_a_while() {
 
 /// Synced data of the store survives a kill of all nodes, even if each has a disk of its own that may fail.
 #[tokio::test(flavor = "multi_thread")]
-async fn synced_writes_survive_on_a_disk_that_forgets() {
+async fn synced_writes_survive_kill_on_volatile_disk() {
     if let Err(reason) = try_own_disks(&tribunal()) {
         crate::support::skip(reason);
         return;
@@ -188,7 +188,7 @@ async fn synced_writes_survive_on_a_disk_that_forgets() {
 
 /// However a node reacts to a damaged log, all nodes serve again after the fault is undone.
 #[tokio::test(flavor = "multi_thread")]
-async fn corrupt_node_files_are_rejected_or_served_and_repaired() {
+async fn cluster_recovers_after_bit_rot_is_undone() {
     let mut run = start(None).await;
     let rot = Fault::Disk {
         select: select(&[N1]),

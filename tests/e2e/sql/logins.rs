@@ -148,7 +148,7 @@ async fn postgresql_login_agrees_with_psql() {
 }
 
 #[tokio::test]
-async fn mariadb_accepts_every_form_and_sees_no_aborted_connection() {
+async fn mariadb_login_variants_work_without_aborted_connections() {
     let Some(server) = Server::start(Product::Mariadb) else {
         return;
     };

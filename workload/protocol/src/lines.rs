@@ -81,14 +81,14 @@ impl Lines {
     pub fn push(&mut self, bytes: &[u8]) {
         let mut rest = bytes;
         while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
-            self.extend(&rest[..end]);
+            self.extend_current_line(&rest[..end]);
             rest = &rest[end + 1..];
             let line = std::mem::take(&mut self.open);
             if !std::mem::take(&mut self.is_skipping) && !line.trim_ascii().is_empty() {
                 self.ready.push_back(Ok(line));
             }
         }
-        self.extend(rest);
+        self.extend_current_line(rest);
     }
 
     /// Ends the output and returns its incomplete last line, which is not a message even if it looks like one.
@@ -100,7 +100,7 @@ impl Lines {
     /// Returns the next complete line as a message and as its original text. Forwarding the text loses nothing, such as
     /// the last digits of a number longer than 64 bits.
     pub fn next_with_text(&mut self) -> Option<Result<(Message, String), BadLine>> {
-        Some(self.ready.pop_front()?.and_then(read))
+        Some(self.ready.pop_front()?.and_then(parse_line))
     }
 
     /// Returns the next complete line without parsing it.
@@ -108,7 +108,7 @@ impl Lines {
         self.ready.pop_front()
     }
 
-    fn extend(&mut self, bytes: &[u8]) {
+    fn extend_current_line(&mut self, bytes: &[u8]) {
         if self.is_skipping {
             return;
         }
@@ -131,7 +131,7 @@ impl Iterator for Lines {
     }
 }
 
-fn read(line: Vec<u8>) -> Result<(Message, String), BadLine> {
+fn parse_line(line: Vec<u8>) -> Result<(Message, String), BadLine> {
     let text = String::from_utf8(line).map_err(|error| BadLine::NotUtf8 {
         shown: excerpt(error.as_bytes()),
     })?;

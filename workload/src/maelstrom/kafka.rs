@@ -8,17 +8,17 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Fields, Value};
 use tribunal_maelstrom::{Body, json};
 
-use super::{Convergence, Keys, WorkloadState, malformed, request};
+use super::{ActiveKeys, Convergence, WorkloadState, build_op, malformed_reply_error};
 use crate::classify::Access::{self, Read, Write};
 use crate::generator::{BadReply, Op};
-use crate::rpc::field;
+use crate::rpc::required_field;
 
 /// An offset for each key.
 type Offsets = BTreeMap<String, i64>;
 
 /// Sends messages and polls logs.
-pub(super) struct Logs {
-    keys: Keys,
+pub(super) struct KafkaWorkload {
+    keys: ActiveKeys,
     /// The highest acknowledged offset of each key that was sent to.
     ends: BTreeMap<String, Option<i64>>,
     consumers: BTreeMap<u32, Consumer>,
@@ -33,8 +33,8 @@ struct Consumer {
     uncommitted: Offsets,
 }
 
-impl Logs {
-    pub fn new(keys: Keys) -> Self {
+impl KafkaWorkload {
+    pub fn new(keys: ActiveKeys) -> Self {
         Self {
             keys,
             ends: BTreeMap::new(),
@@ -43,14 +43,14 @@ impl Logs {
     }
 }
 
-fn with_offsets(access: Access, function: &'static str, offsets: &Offsets) -> Op {
+fn offsets_op(access: Access, function: &'static str, offsets: &Offsets) -> Op {
     let recorded = offsets.iter().map(|(key, offset)| (key.as_str(), Value::Int(*offset)));
     let input = Value::map([("offsets", Value::Map(recorded.collect()))]);
-    request(access, function, input, |body| body.with("offsets", json!(offsets)))
+    build_op(access, function, input, |body| body.with("offsets", json!(offsets)))
 }
 
 /// Returns the entries of a map, without those that are null. Go encodes empty maps and slices as null.
-fn entries(value: &Value) -> Option<Fields> {
+fn non_null_entries(value: &Value) -> Option<Fields> {
     match value {
         Value::Null => Some(Fields::new()),
         Value::Map(fields) => {
@@ -62,7 +62,7 @@ fn entries(value: &Value) -> Option<Fields> {
 }
 
 /// Returns the offsets in a list of `[offset, message]` pairs.
-pub fn offsets(pairs: &Value) -> Option<Vec<i64>> {
+pub fn parse_offsets(pairs: &Value) -> Option<Vec<i64>> {
     let offset = |pair: &Value| match pair.as_elements()? {
         [offset, _] => offset.as_int(),
         _ => None,
@@ -71,17 +71,17 @@ pub fn offsets(pairs: &Value) -> Option<Vec<i64>> {
 }
 
 /// Returns the field `msgs` of a response.
-pub fn polled(op: &Op, body: &Body) -> Result<Fields, BadReply> {
-    let entries = entries(&field(op, body, "msgs")?);
-    let valid = entries.filter(|entries| entries.iter().all(|(_, pairs)| offsets(pairs).is_some()));
-    valid.ok_or_else(|| malformed(op, "a list of [offset, message] for each key in `msgs`"))
+pub fn parse_polled_messages(op: &Op, body: &Body) -> Result<Fields, BadReply> {
+    let entries = non_null_entries(&required_field(op, body, "msgs")?);
+    let valid = entries.filter(|entries| entries.iter().all(|(_, pairs)| parse_offsets(pairs).is_some()));
+    valid.ok_or_else(|| malformed_reply_error(op, "a list of [offset, message] for each key in `msgs`"))
 }
 
-impl WorkloadState for Logs {
+impl WorkloadState for KafkaWorkload {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         let consumer = self.consumers.entry(client).or_default();
         if !consumer.uncommitted.is_empty() {
-            return with_offsets(Write, "commit_offsets", &std::mem::take(&mut consumer.uncommitted));
+            return offsets_op(Write, "commit_offsets", &std::mem::take(&mut consumer.uncommitted));
         }
         match rng.random_range(0..16) {
             0..8 => {
@@ -89,9 +89,9 @@ impl WorkloadState for Logs {
                 let key = key.to_string();
                 self.ends.entry(key.clone()).or_default();
                 let input = Value::map([("key", key.as_str().into()), ("message", message.into())]);
-                request(Write, "send", input, |body| body.with("key", key).with("msg", message))
+                build_op(Write, "send", input, |body| body.with("key", key).with("msg", message))
             }
-            8..15 if !consumer.next.is_empty() => with_offsets(Read, "poll", &consumer.next),
+            8..15 if !consumer.next.is_empty() => offsets_op(Read, "poll", &consumer.next),
             _ => {
                 let keys: BTreeSet<String> = self.keys.in_use.iter().map(|(key, _)| key.to_string()).collect();
                 let count = rng.random_range(1..=keys.len());
@@ -99,7 +99,7 @@ impl WorkloadState for Logs {
                 let keys: Vec<String> = keys.into_iter().skip(skipped).take(count).collect();
                 let recorded = Value::List(keys.iter().map(|key| key.as_str().into()).collect());
                 let input = Value::map([("keys", recorded)]);
-                request(Read, "list_committed_offsets", input, |body| body.with("keys", keys))
+                build_op(Read, "list_committed_offsets", input, |body| body.with("keys", keys))
             }
         }
     }
@@ -107,20 +107,20 @@ impl WorkloadState for Logs {
     fn read(&self, client: u32, _: &str) -> Op {
         let next = |key| self.consumers.get(&client)?.next.get(key).copied();
         let offsets = self.ends.keys().map(|key| (key.clone(), next(key).unwrap_or(0)));
-        with_offsets(Read, "poll", &offsets.collect())
+        offsets_op(Read, "poll", &offsets.collect())
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
         Ok(match op.function {
-            "send" => match field(op, body, "offset")? {
+            "send" => match required_field(op, body, "offset")? {
                 offset @ Value::Int(_) => Value::map([("offset", offset)]),
-                _ => return Err(malformed(op, "an integer as `offset`")),
+                _ => return Err(malformed_reply_error(op, "an integer as `offset`")),
             },
-            "poll" => Value::map([("messages", Value::Map(polled(op, body)?))]),
+            "poll" => Value::map([("messages", Value::Map(parse_polled_messages(op, body)?))]),
             "list_committed_offsets" => {
-                let entries = entries(&field(op, body, "offsets")?);
+                let entries = non_null_entries(&required_field(op, body, "offsets")?);
                 let valid = entries.filter(|entries| entries.iter().all(|(_, offset)| offset.as_int().is_some()));
-                let offsets = valid.ok_or_else(|| malformed(op, "an integer for each key in `offsets`"))?;
+                let offsets = valid.ok_or_else(|| malformed_reply_error(op, "an integer for each key in `offsets`"))?;
                 Value::map([("offsets", Value::Map(offsets))])
             }
             _ => Value::Null,
@@ -146,7 +146,9 @@ impl WorkloadState for Logs {
             let mut is_complete = true;
             for (key, from) in requested.iter() {
                 let from = from.as_int().unwrap_or(0);
-                let last = messages.get(key).and_then(|pairs| offsets(pairs)?.into_iter().max());
+                let last = messages
+                    .get(key)
+                    .and_then(|pairs| parse_offsets(pairs)?.into_iter().max());
                 if let Some(last) = last.filter(|last| *last >= from) {
                     consumer.next.insert(key.to_owned(), last.saturating_add(1));
                     consumer.uncommitted.insert(key.to_owned(), last);

@@ -7,35 +7,35 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_maelstrom::{Body, ErrorCode, json};
 
-use super::{Convergence, Keys, WorkloadState, malformed, request};
+use super::{ActiveKeys, Convergence, WorkloadState, build_op, malformed_reply_error};
 use crate::classify::Access::{Read, Write};
 use crate::generator::{BadReply, Op};
-use crate::rpc::field;
+use crate::rpc::required_field;
 
 /// Returns the key that messages use for a key of the history.
-fn number(key: &str) -> i64 {
+fn key_number(key: &str) -> i64 {
     key.parse().unwrap_or_default()
 }
 
 /// Reads, writes and compares registers.
-pub struct Registers {
-    keys: Keys,
+pub struct RegisterWorkload {
+    keys: ActiveKeys,
     /// The last known value of each key, so that comparisons can succeed.
     known: BTreeMap<i64, i64>,
 }
 
-impl Registers {
-    pub fn new(keys: Keys) -> Self {
+impl RegisterWorkload {
+    pub fn new(keys: ActiveKeys) -> Self {
         let known = BTreeMap::new();
         Self { keys, known }
     }
 }
 
-impl WorkloadState for Registers {
+impl WorkloadState for RegisterWorkload {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         let drawn = rng.random_range(0..3);
         if drawn == 0 {
-            return self.read(client, &self.keys.any(rng).to_string());
+            return self.read(client, &self.keys.random_key(rng).to_string());
         }
         let (number, value) = self.keys.fresh_value(rng);
         let key = number.to_string();
@@ -45,11 +45,11 @@ impl WorkloadState for Registers {
             Some(&expect) if drawn == 1 => {
                 let input = Value::map([name, ("expect", expect.into()), written]);
                 let fields = |body: Body| body.with("key", number).with("from", expect).with("to", value);
-                request(Write, "cas", input, fields)
+                build_op(Write, "cas", input, fields)
             }
             _ => {
                 let fields = |body: Body| body.with("key", number).with("value", value);
-                request(Write, "write", Value::map([name, written]), fields)
+                build_op(Write, "write", Value::map([name, written]), fields)
             }
         };
         Op { key, ..op }
@@ -59,13 +59,13 @@ impl WorkloadState for Registers {
         let input = Value::map([("key", key.into())]);
         Op {
             key: key.to_owned(),
-            ..request(Read, "read", input, |body| body.with("key", number(key)))
+            ..build_op(Read, "read", input, |body| body.with("key", key_number(key)))
         }
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
         match op.function {
-            "read" => field(op, body, "value"),
+            "read" => required_field(op, body, "value"),
             "cas" => Ok(Value::map([("swapped", true.into())])),
             _ => Ok(Value::Null),
         }
@@ -84,22 +84,22 @@ impl WorkloadState for Registers {
     fn observe(&mut self, _: u32, op: &Op, output: &Value) -> Convergence {
         if output.get("swapped") != Some(&Value::Bool(false)) {
             let value = op.input.get("value").unwrap_or(output).as_int();
-            self.known.extend(value.map(|value| (number(&op.key), value)));
+            self.known.extend(value.map(|value| (key_number(&op.key), value)));
         }
         Convergence::Complete
     }
 }
 
 /// Sends transactions over lists or registers.
-pub struct Transactions {
+pub struct TxnWorkload {
     /// The step that writes: `append` or `w`.
     write: &'static str,
-    keys: Keys,
+    keys: ActiveKeys,
     length_max: u32,
 }
 
-impl Transactions {
-    pub fn new(write: &'static str, keys: Keys, length_max: u32) -> Self {
+impl TxnWorkload {
+    pub fn new(write: &'static str, keys: ActiveKeys, length_max: u32) -> Self {
         Self {
             write,
             keys,
@@ -122,40 +122,40 @@ impl Transactions {
     }
 }
 
-fn transaction(steps: &[(&str, i64, Option<i64>)]) -> Op {
+fn txn_op(steps: &[(&str, i64, Option<i64>)]) -> Op {
     let recorded = steps.iter();
     let recorded = recorded.map(|&(function, key, value)| Value::List(vec![function.into(), key.into(), value.into()]));
     let writes = steps.iter().any(|(.., value)| value.is_some());
     let access = if writes { Write } else { Read };
     let input = Value::List(recorded.collect());
-    request(access, "txn", input, |body| body.with("txn", json!(steps)))
+    build_op(access, "txn", input, |body| body.with("txn", json!(steps)))
 }
 
-impl WorkloadState for Transactions {
+impl WorkloadState for TxnWorkload {
     fn next(&mut self, _: u32, rng: &mut ChaCha8Rng) -> Op {
         let steps = (0..rng.random_range(1..=self.length_max.max(1))).map(|_| match rng.random() {
-            true => ("r", self.keys.any(rng), None),
+            true => ("r", self.keys.random_key(rng), None),
             false => {
                 let (key, value) = self.keys.fresh_value(rng);
                 (self.write, key, Some(value))
             }
         });
-        transaction(&steps.collect::<Vec<_>>())
+        txn_op(&steps.collect::<Vec<_>>())
     }
 
     fn read(&self, _: u32, key: &str) -> Op {
-        transaction(&[("r", number(key), None)])
+        txn_op(&[("r", key_number(key), None)])
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        let output = field(op, body, "txn")?;
+        let output = required_field(op, body, "txn")?;
         let [requested, steps] = [&op.input, &output].map(|steps| steps.as_elements().unwrap_or_default());
         let mut pairs = requested.iter().zip(steps);
         if requested.len() == steps.len() && pairs.all(|(requested, step)| self.is_possible_result(requested, step)) {
             return Ok(output);
         }
         let expected = "the requested steps as `txn`, with the result of each read; an unwritten key must read as null";
-        Err(malformed(op, expected))
+        Err(malformed_reply_error(op, expected))
     }
 
     fn final_read_keys(&self, op: &Op) -> Vec<String> {

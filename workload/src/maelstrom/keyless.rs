@@ -7,10 +7,10 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
 use tribunal_maelstrom::Body;
 
-use super::{Convergence, OBJECT, WorkloadState, malformed, request};
+use super::{Convergence, OBJECT, WorkloadState, build_op, malformed_reply_error};
 use crate::classify::Access::{Read, Write};
 use crate::generator::{BadReply, Op};
-use crate::rpc::field;
+use crate::rpc::required_field;
 
 /// Sends texts that nodes must return.
 pub struct Echo;
@@ -19,11 +19,11 @@ impl WorkloadState for Echo {
     fn next(&mut self, _: u32, rng: &mut ChaCha8Rng) -> Op {
         let text = format!("Please echo {}", rng.random_range(0..128));
         let input = Value::map([("value", text.as_str().into())]);
-        request(Write, "echo", input, |body| body.with("echo", text))
+        build_op(Write, "echo", input, |body| body.with("echo", text))
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        field(op, body, "echo")
+        required_field(op, body, "echo")
     }
 
     fn final_read_keys(&self, _: &Op) -> Vec<String> {
@@ -36,12 +36,12 @@ pub struct UniqueIds;
 
 impl WorkloadState for UniqueIds {
     fn next(&mut self, _: u32, _: &mut ChaCha8Rng) -> Op {
-        request(Write, "generate", Value::Null, |body| body)
+        build_op(Write, "generate", Value::Null, |body| body)
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
-        match field(op, body, "id")? {
-            Value::Null => Err(malformed(op, "an `id` that is not null")),
+        match required_field(op, body, "id")? {
+            Value::Null => Err(malformed_reply_error(op, "an `id` that is not null")),
             id => Ok(id),
         }
     }
@@ -56,7 +56,7 @@ impl WorkloadState for UniqueIds {
 const ELEMENTS_READ_MAX: usize = 5_000_000;
 
 /// Adds numbers to a set and reads it.
-pub struct Set {
+pub struct SetWorkload {
     /// The function that adds an element.
     add: &'static str,
     /// The field with the element in a request.
@@ -70,7 +70,7 @@ pub struct Set {
     sizes: BTreeMap<u32, usize>,
 }
 
-impl Set {
+impl SetWorkload {
     pub fn new(add: &'static str, element: &'static str, elements: &'static str) -> Self {
         Self {
             add,
@@ -84,7 +84,7 @@ impl Set {
     }
 }
 
-impl WorkloadState for Set {
+impl WorkloadState for SetWorkload {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         if self.elements_read < ELEMENTS_READ_MAX && rng.random() {
             return self.read(client, OBJECT);
@@ -92,18 +92,18 @@ impl WorkloadState for Set {
         let element = self.next;
         self.next += 1;
         let input = Value::map([("value", element.into())]);
-        request(Write, self.add, input, |body| body.with(self.element, element))
+        build_op(Write, self.add, input, |body| body.with(self.element, element))
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
         if op.access == Write {
             return Ok(Value::Null);
         }
-        match field(op, body, self.elements)? {
+        match required_field(op, body, self.elements)? {
             // Go encodes an empty slice as null.
             Value::Null => Ok(Value::List(Vec::new())),
             list @ Value::List(_) => Ok(list),
-            _ => Err(malformed(op, &format!("a list as `{}`", self.elements))),
+            _ => Err(malformed_reply_error(op, &format!("a list as `{}`", self.elements))),
         }
     }
 
@@ -126,7 +126,7 @@ impl WorkloadState for Set {
 }
 
 /// Adds to a counter and reads it.
-pub struct Counter {
+pub struct CounterWorkload {
     delta_min: i64,
     /// The sum of the acknowledged additions.
     sum: i64,
@@ -134,7 +134,7 @@ pub struct Counter {
     values: BTreeMap<u32, i64>,
 }
 
-impl Counter {
+impl CounterWorkload {
     pub fn new(delta_min: i64) -> Self {
         Self {
             delta_min,
@@ -144,22 +144,22 @@ impl Counter {
     }
 }
 
-impl WorkloadState for Counter {
+impl WorkloadState for CounterWorkload {
     fn next(&mut self, client: u32, rng: &mut ChaCha8Rng) -> Op {
         if rng.random() {
             return self.read(client, OBJECT);
         }
         let delta = rng.random_range(self.delta_min..5);
         let input = Value::map([("value", delta.into())]);
-        request(Write, "add", input, |body| body.with("delta", delta))
+        build_op(Write, "add", input, |body| body.with("delta", delta))
     }
 
     fn output(&self, op: &Op, body: &Body) -> Result<Value, BadReply> {
         match op.access {
             Write => Ok(Value::Null),
-            Read => match field(op, body, "value")? {
+            Read => match required_field(op, body, "value")? {
                 value @ Value::Int(_) => Ok(value),
-                _ => Err(malformed(op, "an integer as `value`")),
+                _ => Err(malformed_reply_error(op, "an integer as `value`")),
             },
         }
     }

@@ -101,25 +101,25 @@ impl MaelstromWorkload {
     /// Creates the workload. `keys` are in use at a time (`None` for the default), and a new one replaces each after
     /// `writes_per_key` writes. A transaction has up to `txn_length_max` steps.
     pub fn new(kind: Kind, keys: Option<u32>, writes_per_key: u32, txn_length_max: u32) -> Self {
-        fn shared(traffic: impl WorkloadState) -> Arc<Mutex<dyn WorkloadState>> {
+        fn share_state(traffic: impl WorkloadState) -> Arc<Mutex<dyn WorkloadState>> {
             Arc::new(Mutex::new(traffic))
         }
-        let keys = |default| Keys::new(keys.unwrap_or(default), writes_per_key);
-        let transactions = |write| keyed::Transactions::new(write, keys(10), txn_length_max);
+        let keys = |default| ActiveKeys::new(keys.unwrap_or(default), writes_per_key);
+        let transactions = |write| keyed::TxnWorkload::new(write, keys(10), txn_length_max);
         Self {
             kind,
             recovery_time: Duration::ZERO,
             traffic: match kind {
-                Kind::Echo => shared(keyless::Echo),
-                Kind::UniqueIds => shared(keyless::UniqueIds),
-                Kind::Broadcast => shared(keyless::Set::new("broadcast", "message", "messages")),
-                Kind::GSet => shared(keyless::Set::new("add", "element", "value")),
-                Kind::GCounter => shared(keyless::Counter::new(0)),
-                Kind::PnCounter => shared(keyless::Counter::new(-5)),
-                Kind::LinKv => shared(keyed::Registers::new(keys(5))),
-                Kind::TxnListAppend => shared(transactions("append")),
-                Kind::TxnRwRegister => shared(transactions("w")),
-                Kind::Kafka => shared(kafka::Logs::new(keys(4))),
+                Kind::Echo => share_state(keyless::Echo),
+                Kind::UniqueIds => share_state(keyless::UniqueIds),
+                Kind::Broadcast => share_state(keyless::SetWorkload::new("broadcast", "message", "messages")),
+                Kind::GSet => share_state(keyless::SetWorkload::new("add", "element", "value")),
+                Kind::GCounter => share_state(keyless::CounterWorkload::new(0)),
+                Kind::PnCounter => share_state(keyless::CounterWorkload::new(-5)),
+                Kind::LinKv => share_state(keyed::RegisterWorkload::new(keys(5))),
+                Kind::TxnListAppend => share_state(transactions("append")),
+                Kind::TxnRwRegister => share_state(transactions("w")),
+                Kind::Kafka => share_state(kafka::KafkaWorkload::new(keys(4))),
             },
         }
     }
@@ -186,7 +186,7 @@ trait WorkloadState: Send + 'static {
 
     /// Returns a client's next final read of `key`.
     fn read(&self, _client: u32, _key: &str) -> Op {
-        request(Access::Read, "read", Value::Null, |body| body)
+        build_op(Access::Read, "read", Value::Null, |body| body)
     }
 
     /// Returns the output in a successful response.
@@ -242,18 +242,18 @@ struct ClientGenerator {
 }
 
 impl ClientGenerator {
-    fn traffic(&self) -> MutexGuard<'_, dyn WorkloadState> {
+    fn lock_state(&self) -> MutexGuard<'_, dyn WorkloadState> {
         self.traffic.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Generator for ClientGenerator {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        self.traffic().next(self.client, rng)
+        self.lock_state().next(self.client, rng)
     }
 
     fn read(&self, key: &str) -> Op {
-        self.traffic().read(self.client, key)
+        self.lock_state().read(self.client, key)
     }
 
     /// Only the liveness phase calls this, and these workloads have none.
@@ -262,16 +262,16 @@ impl Generator for ClientGenerator {
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
-        self.traffic().output(op, rpc::success(op, response)?)
+        self.lock_state().output(op, rpc::expect_ok_body(op, response)?)
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
-        rpc::proceed(self, op, responses, |code| self.traffic().output_of_error(op, code))
+        rpc::complete_single_request(self, op, responses, |code| self.lock_state().output_of_error(op, code))
     }
 
     fn observe(&mut self, op: &Op, completion: &Completion) {
         let Completion::Ok(reply) = completion else { return };
-        let last = self.traffic().observe(self.client, op, &reply.output);
+        let last = self.lock_state().observe(self.client, op, &reply.output);
         self.last = last;
         self.unchanged = if last == Convergence::Unchanged {
             self.unchanged + 1
@@ -293,7 +293,7 @@ impl Generator for ClientGenerator {
     }
 
     fn touched(&self, op: &Op) -> Vec<String> {
-        self.traffic().final_read_keys(op)
+        self.lock_state().final_read_keys(op)
     }
 
     fn keys(&self) -> Vec<String> {
@@ -305,7 +305,7 @@ impl Generator for ClientGenerator {
 const OBJECT: &str = "object";
 
 /// Creates an operation. `fields` adds the arguments to its request.
-fn request(access: Access, function: &'static str, input: Value, fields: impl FnOnce(Body) -> Body) -> Op {
+fn build_op(access: Access, function: &'static str, input: Value, fields: impl FnOnce(Body) -> Body) -> Op {
     Op {
         function,
         input,
@@ -316,19 +316,19 @@ fn request(access: Access, function: &'static str, input: Value, fields: impl Fn
 }
 
 /// Returns the error for a response that is not as `expected`.
-fn malformed(op: &Op, expected: &str) -> BadReply {
+fn malformed_reply_error(op: &Op, expected: &str) -> BadReply {
     BadReply(format!("{}_ok must have {expected}", op.function))
 }
 
 /// The keys in use. A new key replaces one that has had its writes, so that the history of each key stays short.
-struct Keys {
+struct ActiveKeys {
     /// Each key in use, with the number of values that were written to it.
     in_use: Vec<(i64, i64)>,
     next: i64,
     writes_max: i64,
 }
 
-impl Keys {
+impl ActiveKeys {
     fn new(count: u32, writes_max: u32) -> Self {
         let next = i64::from(count.max(1));
         Self {
@@ -338,7 +338,7 @@ impl Keys {
         }
     }
 
-    fn any(&self, rng: &mut ChaCha8Rng) -> i64 {
+    fn random_key(&self, rng: &mut ChaCha8Rng) -> i64 {
         self.in_use[rng.random_range(0..self.in_use.len())].0
     }
 

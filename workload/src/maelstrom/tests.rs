@@ -84,7 +84,7 @@ fn a_poll_never_starts_at_a_negative_offset() {
 }
 
 #[test]
-fn final_reads_repeat_until_a_node_has_everything_or_stops_changing() {
+fn final_reads_repeat_until_complete_or_stable() {
     for (results, reads) in [([0, 0, 1, 1, 1], 3), ([0; 5], 4)] {
         let [mut writer, mut reader] = clients(Kind::GSet);
         let add = first(&mut *writer, "add");

@@ -142,7 +142,7 @@ impl Requests {
             _ => {}
         }
         if !request.ignore_value {
-            let value = self.values.fresh().to_string();
+            let value = self.values.next_value().to_string();
             self.written.insert(key.clone(), value.clone());
             request.value = value.into();
         }
@@ -222,20 +222,20 @@ impl Generator for Requests {
             88..95 => Call::DeleteRange(self.random_delete(rng)),
             95..99 => {
                 let input = recorded::compaction(self.random_recent_revision(rng), rng.random_bool(0.3));
-                return Op::of_service(function::COMPACT, input, Access::Write);
+                return Op::for_service(function::COMPACT, input, Access::Write);
             }
-            _ => return Op::of_service(function::DEFRAGMENT, Value::map([]), Access::Read),
+            _ => return Op::for_service(function::DEFRAGMENT, Value::map([]), Access::Read),
         };
-        op(String::new(), call)
+        op_from_call(String::new(), call)
     }
 
     fn read(&self, key: &str) -> Op {
-        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
+        op_from_call(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
-        let request = etcd::put(key.to_owned(), self.values.fresh().to_string());
-        op(key.to_owned(), Call::Put(request))
+        let request = etcd::put(key.to_owned(), self.values.next_value().to_string());
+        op_from_call(key.to_owned(), Call::Put(request))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -275,13 +275,13 @@ impl Generator for Requests {
 }
 
 /// Makes an operation of one request.
-pub(crate) fn op(key: String, call: Call) -> Op {
+pub(crate) fn op_from_call(key: String, call: Call) -> Op {
     let (function, input) = recorded::input(&call);
     Op::new(function, key, input, call)
 }
 
 /// Makes a read of all keys of the workload.
-pub(crate) fn list() -> Call {
+pub(crate) fn list_keys_call() -> Call {
     Call::Range(pb::RangeRequest {
         range_end: END.into(),
         ..etcd::get(key_name(0))
@@ -382,7 +382,7 @@ mod tests {
     #[test]
     fn rejects_response_of_wrong_kind() {
         let generator = Requests::new(NonZeroU32::MIN, ClientIndex { index: 0, count: 1 });
-        let compaction = Op::of_service(function::COMPACT, recorded::compaction(7, false), Access::Write);
+        let compaction = Op::for_service(function::COMPACT, recorded::compaction(7, false), Access::Write);
         let request = pb::CompactionRequest {
             revision: 7,
             physical: false,

@@ -66,9 +66,9 @@ pub fn input(call: &Call) -> (&'static str, Value) {
 
 /// Returns the recorded input of a compaction.
 pub fn compaction(revision: i64, physical: bool) -> Value {
-    let mut fields = Fields::default();
-    fields.number("revision", revision);
-    fields.flag("physical", physical);
+    let mut fields = FieldsBuilder::default();
+    fields.add_number("revision", revision);
+    fields.add_flag("physical", physical);
     fields.into()
 }
 
@@ -76,8 +76,8 @@ pub fn compaction(revision: i64, physical: bool) -> Value {
 pub fn service(function: &str, input: &Value) -> Option<Service> {
     match function {
         function::COMPACT => Some(Service::Compact(pb::CompactionRequest {
-            revision: number(input, "revision"),
-            physical: flag(input, "physical"),
+            revision: number_field(input, "revision"),
+            physical: flag_field(input, "physical"),
         })),
         function::DEFRAGMENT => Some(Service::Defragment(pb::DefragmentRequest {})),
         _ => None,
@@ -111,41 +111,41 @@ pub fn output(call: &Call, response: &Response) -> Result<Value, BadReply> {
 
 /// Named fields; those with default values are omitted.
 #[derive(Default)]
-pub(crate) struct Fields(Vec<(&'static str, Value)>);
+pub(crate) struct FieldsBuilder(Vec<(&'static str, Value)>);
 
-impl Fields {
-    pub(crate) fn value(&mut self, name: &'static str, value: Value) {
+impl FieldsBuilder {
+    pub(crate) fn add_value(&mut self, name: &'static str, value: Value) {
         self.0.push((name, value));
     }
 
-    pub(crate) fn text(&mut self, name: &'static str, bytes: &[u8]) {
+    pub(crate) fn add_text(&mut self, name: &'static str, bytes: &[u8]) {
         if !bytes.is_empty() {
-            self.0.push((name, text(bytes)));
+            self.0.push((name, encode_text(bytes)));
         }
     }
 
-    pub(crate) fn number(&mut self, name: &'static str, number: i64) {
+    pub(crate) fn add_number(&mut self, name: &'static str, number: i64) {
         if number != 0 {
             self.0.push((name, number.into()));
         }
     }
 
-    pub(crate) fn flag(&mut self, name: &'static str, is_set: bool) {
+    pub(crate) fn add_flag(&mut self, name: &'static str, is_set: bool) {
         if is_set {
             self.0.push((name, true.into()));
         }
     }
 
     /// Adds the name of a number, or the number itself if it has no name.
-    fn named(&mut self, name: &'static str, number: i32, names: &[&str]) {
+    fn add_enum(&mut self, name: &'static str, number: i32, names: &[&str]) {
         if number != 0 {
             self.0.push((name, encode_enum(number, names)));
         }
     }
 }
 
-impl From<Fields> for Value {
-    fn from(fields: Fields) -> Self {
+impl From<FieldsBuilder> for Value {
+    fn from(fields: FieldsBuilder) -> Self {
         Self::Map(fields.0.into_iter().collect())
     }
 }
@@ -155,44 +155,44 @@ fn encode_enum(number: i32, names: &[&str]) -> Value {
     known.map_or_else(|| i64::from(number).into(), |name| (*name).into())
 }
 
-pub(crate) fn text(bytes: &[u8]) -> Value {
+pub(crate) fn encode_text(bytes: &[u8]) -> Value {
     Value::Text(String::from_utf8_lossy(bytes).into_owned())
 }
 
 fn encode_range(request: &pb::RangeRequest) -> Value {
-    let mut fields = Fields::default();
-    fields.text("key", &request.key);
-    fields.text("end", &request.range_end);
-    fields.number("revision", request.revision);
-    fields.number("limit", request.limit);
-    fields.named("order", request.sort_order, &ORDERS);
-    fields.named("by", request.sort_target, &TARGETS);
-    fields.flag("serializable", request.serializable);
-    fields.flag("keys_only", request.keys_only);
-    fields.flag("count_only", request.count_only);
-    fields.number("min_mod", request.min_mod_revision);
-    fields.number("max_mod", request.max_mod_revision);
-    fields.number("min_create", request.min_create_revision);
-    fields.number("max_create", request.max_create_revision);
+    let mut fields = FieldsBuilder::default();
+    fields.add_text("key", &request.key);
+    fields.add_text("end", &request.range_end);
+    fields.add_number("revision", request.revision);
+    fields.add_number("limit", request.limit);
+    fields.add_enum("order", request.sort_order, &ORDERS);
+    fields.add_enum("by", request.sort_target, &TARGETS);
+    fields.add_flag("serializable", request.serializable);
+    fields.add_flag("keys_only", request.keys_only);
+    fields.add_flag("count_only", request.count_only);
+    fields.add_number("min_mod", request.min_mod_revision);
+    fields.add_number("max_mod", request.max_mod_revision);
+    fields.add_number("min_create", request.min_create_revision);
+    fields.add_number("max_create", request.max_create_revision);
     fields.into()
 }
 
 fn encode_put(request: &pb::PutRequest) -> Value {
-    let mut fields = Fields::default();
-    fields.text("key", &request.key);
-    fields.text("value", &request.value);
-    fields.number("lease", request.lease);
-    fields.flag("prev", request.prev_kv);
-    fields.flag("ignore_value", request.ignore_value);
-    fields.flag("ignore_lease", request.ignore_lease);
+    let mut fields = FieldsBuilder::default();
+    fields.add_text("key", &request.key);
+    fields.add_text("value", &request.value);
+    fields.add_number("lease", request.lease);
+    fields.add_flag("prev", request.prev_kv);
+    fields.add_flag("ignore_value", request.ignore_value);
+    fields.add_flag("ignore_lease", request.ignore_lease);
     fields.into()
 }
 
 fn encode_delete(request: &pb::DeleteRangeRequest) -> Value {
-    let mut fields = Fields::default();
-    fields.text("key", &request.key);
-    fields.text("end", &request.range_end);
-    fields.flag("prev", request.prev_kv);
+    let mut fields = FieldsBuilder::default();
+    fields.add_text("key", &request.key);
+    fields.add_text("end", &request.range_end);
+    fields.add_flag("prev", request.prev_kv);
     fields.into()
 }
 
@@ -214,7 +214,7 @@ fn encode_operation(operation: &pb::RequestOp) -> Value {
         Some(Request::RequestPut(request)) => Value::map([(function::PUT, encode_put(request))]),
         Some(Request::RequestDeleteRange(request)) => Value::map([(function::DELETE, encode_delete(request))]),
         Some(Request::RequestTxn(request)) => Value::map([(function::TXN, encode_txn(request))]),
-        None => Fields::default().into(),
+        None => FieldsBuilder::default().into(),
     }
 }
 
@@ -226,12 +226,12 @@ fn encode_condition(condition: &pb::Compare) -> Value {
             | TargetUnion::ModRevision(number)
             | TargetUnion::Lease(number),
         ) => Value::Int(*number),
-        Some(TargetUnion::Value(value)) => text(value),
+        Some(TargetUnion::Value(value)) => encode_text(value),
         None => Value::Null,
     };
-    let mut fields = Fields::default();
-    fields.text("key", &condition.key);
-    fields.text("end", &condition.range_end);
+    let mut fields = FieldsBuilder::default();
+    fields.add_text("key", &condition.key);
+    fields.add_text("end", &condition.range_end);
     fields.0.extend([
         ("of", encode_enum(condition.target, &COMPARED)),
         ("is", encode_enum(condition.result, &RESULTS)),
@@ -240,10 +240,10 @@ fn encode_condition(condition: &pb::Compare) -> Value {
     fields.into()
 }
 
-pub(crate) fn kv(kv: &KeyValue) -> Value {
+pub(crate) fn encode_key_value(kv: &KeyValue) -> Value {
     Value::List(vec![
-        text(&kv.key),
-        text(&kv.value),
+        encode_text(&kv.key),
+        encode_text(&kv.value),
         kv.create_revision.into(),
         kv.mod_revision.into(),
         kv.version.into(),
@@ -252,22 +252,25 @@ pub(crate) fn kv(kv: &KeyValue) -> Value {
 }
 
 fn encode_range_response(response: &pb::RangeResponse) -> Value {
-    let mut fields = Fields(vec![
-        ("kvs", Value::List(response.kvs.iter().map(kv).collect())),
+    let mut fields = FieldsBuilder(vec![
+        ("kvs", Value::List(response.kvs.iter().map(encode_key_value).collect())),
         ("count", response.count.into()),
     ]);
-    fields.flag("more", response.more);
+    fields.add_flag("more", response.more);
     fields.into()
 }
 
 fn encode_put_response(response: &pb::PutResponse) -> Value {
-    response.prev_kv.as_ref().map_or(Value::Null, kv)
+    response.prev_kv.as_ref().map_or(Value::Null, encode_key_value)
 }
 
 fn encode_delete_response(response: &pb::DeleteRangeResponse) -> Value {
     Value::map([
         ("deleted", response.deleted.into()),
-        ("prev", Value::List(response.prev_kvs.iter().map(kv).collect())),
+        (
+            "prev",
+            Value::List(response.prev_kvs.iter().map(encode_key_value).collect()),
+        ),
     ])
 }
 
@@ -306,16 +309,16 @@ fn encode_txn_response(request: &pb::TxnRequest, response: &pb::TxnResponse) -> 
     ]))
 }
 
-pub(crate) fn bytes(input: &Value, name: &str) -> Bytes {
+pub(crate) fn bytes_field(input: &Value, name: &str) -> Bytes {
     let text = input.get(name).and_then(Value::as_text).unwrap_or_default();
     Bytes::copy_from_slice(text.as_bytes())
 }
 
-pub(crate) fn number(input: &Value, name: &str) -> i64 {
+pub(crate) fn number_field(input: &Value, name: &str) -> i64 {
     input.get(name).and_then(Value::as_int).unwrap_or_default()
 }
 
-pub(crate) fn flag(input: &Value, name: &str) -> bool {
+pub(crate) fn flag_field(input: &Value, name: &str) -> bool {
     input.get(name).and_then(Value::as_bool).unwrap_or_default()
 }
 
@@ -334,38 +337,38 @@ fn decode_enum(input: &Value, name: &str, names: &[&str]) -> Option<i32> {
 
 fn decode_range(input: &Value) -> Option<pb::RangeRequest> {
     Some(pb::RangeRequest {
-        key: bytes(input, "key"),
-        range_end: bytes(input, "end"),
-        limit: number(input, "limit"),
-        revision: number(input, "revision"),
+        key: bytes_field(input, "key"),
+        range_end: bytes_field(input, "end"),
+        limit: number_field(input, "limit"),
+        revision: number_field(input, "revision"),
         sort_order: decode_enum(input, "order", &ORDERS)?,
         sort_target: decode_enum(input, "by", &TARGETS)?,
-        serializable: flag(input, "serializable"),
-        keys_only: flag(input, "keys_only"),
-        count_only: flag(input, "count_only"),
-        min_mod_revision: number(input, "min_mod"),
-        max_mod_revision: number(input, "max_mod"),
-        min_create_revision: number(input, "min_create"),
-        max_create_revision: number(input, "max_create"),
+        serializable: flag_field(input, "serializable"),
+        keys_only: flag_field(input, "keys_only"),
+        count_only: flag_field(input, "count_only"),
+        min_mod_revision: number_field(input, "min_mod"),
+        max_mod_revision: number_field(input, "max_mod"),
+        min_create_revision: number_field(input, "min_create"),
+        max_create_revision: number_field(input, "max_create"),
     })
 }
 
 fn decode_put(input: &Value) -> Option<pb::PutRequest> {
     matches!(input, Value::Map(_)).then(|| pb::PutRequest {
-        key: bytes(input, "key"),
-        value: bytes(input, "value"),
-        lease: number(input, "lease"),
-        prev_kv: flag(input, "prev"),
-        ignore_value: flag(input, "ignore_value"),
-        ignore_lease: flag(input, "ignore_lease"),
+        key: bytes_field(input, "key"),
+        value: bytes_field(input, "value"),
+        lease: number_field(input, "lease"),
+        prev_kv: flag_field(input, "prev"),
+        ignore_value: flag_field(input, "ignore_value"),
+        ignore_lease: flag_field(input, "ignore_lease"),
     })
 }
 
 fn decode_delete(input: &Value) -> Option<pb::DeleteRangeRequest> {
     matches!(input, Value::Map(_)).then(|| pb::DeleteRangeRequest {
-        key: bytes(input, "key"),
-        range_end: bytes(input, "end"),
-        prev_kv: flag(input, "prev"),
+        key: bytes_field(input, "key"),
+        range_end: bytes_field(input, "end"),
+        prev_kv: flag_field(input, "prev"),
     })
 }
 
@@ -408,8 +411,8 @@ fn decode_condition(input: &Value) -> Option<pb::Compare> {
     Some(pb::Compare {
         result: decode_enum(input, "is", &RESULTS)?,
         target,
-        key: bytes(input, "key"),
-        range_end: bytes(input, "end"),
+        key: bytes_field(input, "key"),
+        range_end: bytes_field(input, "end"),
         target_union,
     })
 }

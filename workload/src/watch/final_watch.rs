@@ -10,12 +10,12 @@ use tribunal_history::Value;
 use tribunal_proto::etcdserverpb as pb;
 
 use super::recorded::{Plan, WATCH};
-use super::{last_revision, responses};
+use super::{last_revision, recorded_responses};
 use crate::classify::Access;
 use crate::generator::{Op, key_name};
 use crate::recorder::Completion;
-use crate::requests::recorded::number;
-use crate::requests::{END, list, op};
+use crate::requests::recorded::number_field;
+use crate::requests::{END, list_keys_call, op_from_call};
 
 /// The name under which the final reads request this watch. It sorts after every key, so the watch comes last.
 pub(crate) const FINAL_WATCH: &str = "watch of all keys";
@@ -45,9 +45,9 @@ impl FinalWatch {
     }
 
     /// Returns the next operation.
-    pub(crate) fn op(&self) -> Op {
+    pub(crate) fn next_op(&self) -> Op {
         let Some(until) = self.until else {
-            return op(FINAL_WATCH.to_owned(), list());
+            return op_from_call(FINAL_WATCH.to_owned(), list_keys_call());
         };
         let plan = Plan {
             watches: vec![pb::WatchCreateRequest {
@@ -66,11 +66,11 @@ impl FinalWatch {
         }
         Op {
             key: FINAL_WATCH.to_owned(),
-            ..Op::of_service(WATCH, input, Access::Read)
+            ..Op::for_service(WATCH, input, Access::Read)
         }
     }
 
-    /// Records the result of an operation. Operations that [`FinalWatch::op`] did not return are ignored.
+    /// Records the result of an operation. Operations that [`FinalWatch::next_op`] did not return are ignored.
     pub(crate) fn observe(&mut self, op: &Op, completion: &Completion) {
         let Completion::Ok(reply) = completion else { return };
         if op.key != FINAL_WATCH {
@@ -81,8 +81,8 @@ impl FinalWatch {
             return;
         };
         let before = self.next;
-        for response in responses(&reply.output) {
-            let compacted = number(response, "compacted");
+        for response in recorded_responses(&reply.output) {
+            let compacted = number_field(response, "compacted");
             // A compaction that was still in flight may be newer than the list.
             *until = compacted.max(*until);
             let after = last_revision(response).map_or(0, |last| last.saturating_add(1));
@@ -115,10 +115,10 @@ mod tests {
                 revision: Some(Revision(9)),
                 ..Reply::default()
             };
-            watch.observe(&watch.op(), &Completion::Ok(reply));
-            let next = watch.op().input;
+            watch.observe(&watch.next_op(), &Completion::Ok(reply));
+            let next = watch.next_op().input;
             let plan = Plan::of(&next).expect("a watch");
-            assert_eq!(number(&next, "until"), 9);
+            assert_eq!(number_field(&next, "until"), 9);
             (
                 plan.watches[0].start_revision,
                 plan.listens.as_millis(),

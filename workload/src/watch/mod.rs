@@ -29,8 +29,8 @@ use crate::client::{Call, Response, Service, ServiceResponse};
 use crate::etcd;
 use crate::generator::{BadReply, ClientIndex, Generator, Op, UniqueValues, key_name};
 use crate::recorder::Completion;
-use crate::requests::recorded::{self as requests, function, number};
-use crate::requests::{END, list, op};
+use crate::requests::recorded::{self as requests, function, number_field};
+use crate::requests::{END, list_keys_call, op_from_call};
 use final_watch::{FINAL_WATCH, FinalWatch};
 use recorded::{Plan, WATCH};
 pub use stream::{WatchRequests, WatchResult, WatchStream, listen};
@@ -86,11 +86,11 @@ impl Watches {
     }
 
     fn put(&mut self, key: Bytes) -> pb::PutRequest {
-        etcd::put(key, self.values.fresh().to_string())
+        etcd::put(key, self.values.next_value().to_string())
     }
 
     /// Makes a transaction that changes several different keys.
-    fn txn(&mut self, rng: &mut ChaCha8Rng) -> Call {
+    fn random_txn(&mut self, rng: &mut ChaCha8Rng) -> Call {
         let first = rng.random_range(0..self.keys.get());
         let count = rng.random_range(1..=4).min(self.keys.get());
         let mut success = Vec::new();
@@ -99,7 +99,7 @@ impl Watches {
             let request = if rng.random_bool(0.7) {
                 Request::RequestPut(self.put(key))
             } else {
-                Request::RequestDeleteRange(delete(key, Bytes::new()))
+                Request::RequestDeleteRange(delete_request(key, Bytes::new()))
             };
             success.push(request);
         }
@@ -179,11 +179,11 @@ impl Watches {
             return;
         };
         for response in responses {
-            let revision = number(response, "revision");
-            let compacted = number(response, "compacted");
+            let revision = number_field(response, "revision");
+            let compacted = number_field(response, "compacted");
             self.newest = self.newest.max(revision);
             self.compacted = self.compacted.max(compacted);
-            if number(response, "watch") == 1 {
+            if number_field(response, "watch") == 1 {
                 if compacted > 0 {
                     // The remaining history begins there.
                     first.start_revision = compacted;
@@ -213,7 +213,7 @@ pub(crate) fn last_revision(response: &Value) -> Option<i64> {
 }
 
 /// Returns the responses of a recorded watch stream.
-pub(crate) fn responses(output: &Value) -> &[Value] {
+pub(crate) fn recorded_responses(output: &Value) -> &[Value] {
     match output.get("responses") {
         Some(Value::List(responses)) => responses,
         _ => &[],
@@ -221,15 +221,15 @@ pub(crate) fn responses(output: &Value) -> &[Value] {
 }
 
 /// Returns the request that a recorded operation sends if it is not a key-value request.
-pub(crate) fn service(op: &Op) -> Option<Service> {
+pub(crate) fn service_request(op: &Op) -> Option<Service> {
     match op.function {
         WATCH => Plan::of(&op.input).map(|plan| Service::Watch(plan.watching())),
         _ => requests::service(op.function, &op.input),
     }
 }
 
-/// Returns the output of an operation that sends a [`service`] request.
-pub(crate) fn served(op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
+/// Returns the output of an operation that sends a [`service_request`] request.
+pub(crate) fn parse_service_response(op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
     match (op.function, answer) {
         (WATCH, ServiceResponse::Watch(watched)) => Ok(recorded::output(watched)),
         (function::COMPACT, ServiceResponse::Compact(_)) => Ok(Value::Null),
@@ -238,7 +238,7 @@ pub(crate) fn served(op: &Op, answer: &ServiceResponse) -> Result<Value, BadRepl
 }
 
 /// Makes a delete that returns the deleted keys, so that each of its events is known.
-pub(crate) fn delete(key: Bytes, range_end: Bytes) -> pb::DeleteRangeRequest {
+pub(crate) fn delete_request(key: Bytes, range_end: Bytes) -> pb::DeleteRangeRequest {
     pb::DeleteRangeRequest {
         key,
         range_end,
@@ -250,30 +250,30 @@ impl Generator for Watches {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let key = self.random_key(rng);
         let call = match rng.random_range(0..100) {
-            0..22 => return Op::of_service(WATCH, self.draw_plan(rng).input(), Access::Read),
+            0..22 => return Op::for_service(WATCH, self.draw_plan(rng).input(), Access::Read),
             22..25 => {
                 let input = requests::compaction(self.draw_compaction_revision(rng), rng.random_bool(0.3));
-                return Op::of_service(function::COMPACT, input, Access::Write);
+                return Op::for_service(function::COMPACT, input, Access::Write);
             }
             25..50 => Call::Put(self.put(key)),
-            50..66 => Call::DeleteRange(delete(key, Bytes::new())),
-            66..70 => Call::DeleteRange(delete(key, self.random_key(rng))),
-            70..90 => self.txn(rng),
-            _ => list(),
+            50..66 => Call::DeleteRange(delete_request(key, Bytes::new())),
+            66..70 => Call::DeleteRange(delete_request(key, self.random_key(rng))),
+            70..90 => self.random_txn(rng),
+            _ => list_keys_call(),
         };
-        op(String::new(), call)
+        op_from_call(String::new(), call)
     }
 
     fn read(&self, key: &str) -> Op {
         if key == FINAL_WATCH {
-            return self.final_watch.op();
+            return self.final_watch.next_op();
         }
-        op(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
+        op_from_call(key.to_owned(), Call::Range(etcd::get(key.to_owned())))
     }
 
     fn write(&mut self, key: &str) -> Op {
         let request = self.put(Bytes::copy_from_slice(key.as_bytes()));
-        op(key.to_owned(), Call::Put(request))
+        op_from_call(key.to_owned(), Call::Put(request))
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -281,11 +281,11 @@ impl Generator for Watches {
     }
 
     fn service(&self, op: &Op) -> Option<Service> {
-        service(op)
+        service_request(op)
     }
 
     fn served(&self, op: &Op, answer: &ServiceResponse) -> Result<Value, BadReply> {
-        served(op, answer)
+        parse_service_response(op, answer)
     }
 
     fn is_read_out(&self, key: &str) -> bool {
@@ -310,10 +310,10 @@ impl Generator for Watches {
         match op.function {
             WATCH => {
                 if let Some(plan) = Plan::of(&op.input) {
-                    self.observe_watch(plan, responses(&reply.output));
+                    self.observe_watch(plan, recorded_responses(&reply.output));
                 }
             }
-            function::COMPACT => self.compacted = self.compacted.max(number(&op.input, "revision")),
+            function::COMPACT => self.compacted = self.compacted.max(number_field(&op.input, "revision")),
             _ => {}
         }
     }
@@ -389,7 +389,7 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_is_resumed_after_the_last_event_or_at_the_compacted_revision() {
+    fn watch_resumes_after_last_event_or_at_compacted_revision() {
         let mut generator = generator();
         let plan = Plan {
             watches: vec![pb::WatchCreateRequest {
@@ -399,7 +399,7 @@ mod tests {
             }],
             ..Plan::default()
         };
-        let op = Op::of_service(WATCH, plan.input(), Access::Read);
+        let op = Op::for_service(WATCH, plan.input(), Access::Read);
         let mut hear = |response| {
             let reply = Reply {
                 output: Value::map([("responses", Value::List(vec![response]))]),

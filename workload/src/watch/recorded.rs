@@ -29,7 +29,7 @@ use tribunal_proto::mvccpb::Event;
 use tribunal_proto::mvccpb::event::EventType;
 
 use super::stream::{WatchRequests, WatchResult};
-use crate::requests::recorded::{Fields, bytes, flag, kv, number, text};
+use crate::requests::recorded::{FieldsBuilder, bytes_field, encode_key_value, encode_text, flag_field, number_field};
 
 /// The name of the function in histories.
 pub const WATCH: &str = "watch";
@@ -57,12 +57,12 @@ pub struct Plan {
 impl Plan {
     /// Returns the recorded form of the plan.
     pub fn input(&self) -> Value {
-        let mut fields = Fields::default();
+        let mut fields = FieldsBuilder::default();
         let watches = self.watches.iter().map(encode_watch).collect();
-        fields.value("watches", Value::List(watches));
-        fields.number("progress", self.progress);
-        fields.flag("cancel", self.cancels);
-        fields.number("ms", i64::try_from(self.listens.as_millis()).unwrap_or(i64::MAX));
+        fields.add_value("watches", Value::List(watches));
+        fields.add_number("progress", self.progress);
+        fields.add_flag("cancel", self.cancels);
+        fields.add_number("ms", i64::try_from(self.listens.as_millis()).unwrap_or(i64::MAX));
         fields.into()
     }
 
@@ -73,9 +73,9 @@ impl Plan {
         };
         Some(Self {
             watches: watches.iter().map(decode_watch).collect::<Option<_>>()?,
-            progress: number(input, "progress"),
-            cancels: flag(input, "cancel"),
-            listens: Duration::from_millis(u64::try_from(number(input, "ms")).ok()?),
+            progress: number_field(input, "progress"),
+            cancels: flag_field(input, "cancel"),
+            listens: Duration::from_millis(u64::try_from(number_field(input, "ms")).ok()?),
         })
     }
 
@@ -109,18 +109,18 @@ impl Plan {
 }
 
 fn encode_watch(request: &pb::WatchCreateRequest) -> Value {
-    let mut fields = Fields::default();
-    fields.text("key", &request.key);
-    fields.text("end", &request.range_end);
-    fields.number("revision", request.start_revision);
-    fields.flag("prev", request.prev_kv);
+    let mut fields = FieldsBuilder::default();
+    fields.add_text("key", &request.key);
+    fields.add_text("end", &request.range_end);
+    fields.add_number("revision", request.start_revision);
+    fields.add_flag("prev", request.prev_kv);
     if !request.filters.is_empty() {
         let name = |filter: &i32| usize::try_from(*filter).ok().and_then(|filter| FILTERS.get(filter));
         let names = request.filters.iter().filter_map(name).map(|name| (*name).into());
-        fields.value("without", Value::List(names.collect()));
+        fields.add_value("without", Value::List(names.collect()));
     }
-    fields.flag("fragment", request.fragment);
-    fields.flag("notify", request.progress_notify);
+    fields.add_flag("fragment", request.fragment);
+    fields.add_flag("notify", request.progress_notify);
     fields.into()
 }
 
@@ -130,43 +130,43 @@ fn decode_watch(input: &Value) -> Option<pb::WatchCreateRequest> {
         i32::try_from(index).ok()
     };
     Some(pb::WatchCreateRequest {
-        key: bytes(input, "key"),
-        range_end: bytes(input, "end"),
-        start_revision: number(input, "revision"),
-        progress_notify: flag(input, "notify"),
+        key: bytes_field(input, "key"),
+        range_end: bytes_field(input, "end"),
+        start_revision: number_field(input, "revision"),
+        progress_notify: flag_field(input, "notify"),
         filters: match input.get("without") {
             None => Vec::new(),
             Some(Value::List(names)) => names.iter().map(filter).collect::<Option<_>>()?,
             Some(_) => return None,
         },
-        prev_kv: flag(input, "prev"),
-        fragment: flag(input, "fragment"),
+        prev_kv: flag_field(input, "prev"),
+        fragment: flag_field(input, "fragment"),
         watch_id: 0,
     })
 }
 
 /// Returns the recorded form of the responses.
 pub fn output(watched: &WatchResult) -> Value {
-    let mut fields = Fields::default();
+    let mut fields = FieldsBuilder::default();
     let responses = watched.responses.iter().map(encode_response).collect();
-    fields.value("responses", Value::List(responses));
+    fields.add_value("responses", Value::List(responses));
     if let Some(why) = &watched.broken {
-        fields.value("broken", why.as_str().into());
+        fields.add_value("broken", why.as_str().into());
     }
     fields.into()
 }
 
 fn encode_response(response: &pb::WatchResponse) -> Value {
-    let mut fields = Fields::default();
-    fields.number("watch", response.watch_id);
-    fields.number("revision", response.header.as_ref().map_or(0, |header| header.revision));
-    fields.flag("created", response.created);
-    fields.flag("canceled", response.canceled);
-    fields.number("compacted", response.compact_revision);
-    fields.text("why", response.cancel_reason.as_bytes());
-    fields.flag("fragment", response.fragment);
+    let mut fields = FieldsBuilder::default();
+    fields.add_number("watch", response.watch_id);
+    fields.add_number("revision", response.header.as_ref().map_or(0, |header| header.revision));
+    fields.add_flag("created", response.created);
+    fields.add_flag("canceled", response.canceled);
+    fields.add_number("compacted", response.compact_revision);
+    fields.add_text("why", response.cancel_reason.as_bytes());
+    fields.add_flag("fragment", response.fragment);
     if !response.events.is_empty() {
-        fields.value(
+        fields.add_value(
             "events",
             Value::List(response.events.iter().map(encode_event).collect()),
         );
@@ -175,15 +175,18 @@ fn encode_response(response: &pb::WatchResponse) -> Value {
 }
 
 fn encode_event(event: &Event) -> Value {
-    let mut fields = Fields::default();
+    let mut fields = FieldsBuilder::default();
     let now = event.kv.clone().unwrap_or_default();
     if event.r#type == EventType::Delete as i32 {
-        fields.value("delete", Value::List(vec![text(&now.key), now.mod_revision.into()]));
+        fields.add_value(
+            "delete",
+            Value::List(vec![encode_text(&now.key), now.mod_revision.into()]),
+        );
     } else {
-        fields.value("put", kv(&now));
+        fields.add_value("put", encode_key_value(&now));
     }
     if let Some(before) = &event.prev_kv {
-        fields.value("prev", kv(before));
+        fields.add_value("prev", encode_key_value(before));
     }
     fields.into()
 }

@@ -85,7 +85,7 @@ pub async fn listen<E: Env>(
             }
             Err(failure) if watched.responses.is_empty() => return Err(failure),
             Err(failure) => {
-                watched.broken = Some(reason(failure));
+                watched.broken = Some(failure_text(failure));
                 break;
             }
         }
@@ -93,7 +93,7 @@ pub async fn listen<E: Env>(
     Ok(watched)
 }
 
-fn reason(failure: Failure) -> String {
+fn failure_text(failure: Failure) -> String {
     match failure {
         Failure::NotSent(why) | Failure::Broken(why) => why,
         Failure::Deadline => "timed out".to_owned(),

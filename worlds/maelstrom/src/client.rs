@@ -32,7 +32,7 @@ impl Client for NodeClient {
         let Call::Message(body) = call else {
             return Err(Failure::NotSent("Maelstrom's nodes only accept messages".to_owned()));
         };
-        let request = self.nodes.network.request(self.number, self.node, body);
+        let request = self.nodes.network.send_request(self.number, self.node, body);
         match tokio::time::timeout(within, request.response()).await {
             Ok(Some(body)) => of_message(body),
             Ok(None) => Err(Failure::Broken(format!("{} is down", self.node))),

@@ -26,7 +26,7 @@ impl Faults {
 
 impl Target for Faults {
     fn nodes(&self) -> Vec<NodeId> {
-        self.nodes.names().iter().copied().sorted().collect()
+        self.nodes.node_ids().iter().copied().sorted().collect()
     }
 
     fn abilities(&self) -> BTreeSet<FaultKind> {
@@ -79,8 +79,8 @@ impl Target for Faults {
 
     async fn heal(&mut self) -> Result<(), FaultError> {
         self.nodes.network.partition(BTreeSet::new());
-        self.nodes.set_paused(self.nodes.names(), false);
-        let restarted = self.nodes.restart(self.nodes.names());
+        self.nodes.set_paused(self.nodes.node_ids(), false);
+        let restarted = self.nodes.restart(self.nodes.node_ids());
         restarted.map_err(|error| FaultError(error.to_string()))
     }
 }

@@ -45,7 +45,7 @@ pub(crate) struct Entry {
 
 impl Entry {
     /// Creates the entry for a message.
-    pub fn of(message: &Message, text: &str, sent_ns: u64, received_ns: Option<u64>) -> Self {
+    pub fn from_message(message: &Message, text: &str, sent_ns: u64, received_ns: Option<u64>) -> Self {
         Self {
             sent_ns,
             received_ns,
@@ -101,7 +101,7 @@ impl Journal {
     }
 
     /// Writes the entry of a message, unless the file is full or closed.
-    pub fn note(&mut self, entry: &Entry) {
+    pub fn append_entry(&mut self, entry: &Entry) {
         if self.error.is_none() && self.written < BYTES_MAX {
             let line = serde_json::to_string(entry).unwrap_or_default() + "\n";
             self.written += line.len() as u64;
@@ -190,13 +190,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_and_the_last_messages_of_a_span_are_found() {
+    fn journal_returns_first_and_last_messages_in_time_range() {
         let dir = tempfile::tempdir().expect("a directory");
         let mut journal = Journal::create(dir.path()).expect("a file");
         for number in 0..10 {
             let message = Message::new("c1", "n1", Body::of_type("read").with("msg_id", number));
             let text = message.to_line();
-            journal.note(&Entry::of(&message, &text, number, Some(number)));
+            journal.append_entry(&Entry::from_message(&message, &text, number, Some(number)));
         }
         journal.close().expect("written");
         let found = messages_around(dir.path(), 3..=8, 2, 2, &[]).expect("read");

@@ -88,7 +88,7 @@ impl Cluster {
         let cluster = Self {
             nodes: Nodes::new(config, dir, clients, network.clone(), recorder)?,
             delivery: Harness::current()
-                .spawn("the network", network.deliver())
+                .spawn("the network", network.run_delivery_loop())
                 .abort_handle(),
             env,
         };
@@ -98,7 +98,7 @@ impl Cluster {
 
     /// Waits until every node has acknowledged `init`. The error says which node did not, and why.
     pub async fn ready(&self) -> Result<(), String> {
-        self.nodes.ready().await.map_err(|error| error.to_string())
+        self.nodes.wait_until_ready().await.map_err(|error| error.to_string())
     }
 
     /// Watches the logs of the nodes, and returns when a node has exited or filled its log.
@@ -131,7 +131,7 @@ impl World for Cluster {
     type Target = Faults;
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.nodes.names().to_vec()
+        self.nodes.node_ids().to_vec()
     }
 
     fn env(&self) -> &ToolEnv {

@@ -52,7 +52,7 @@ named_enum! {
 
 impl Distribution {
     /// Returns a latency in nanoseconds.
-    fn draw(self, mean: Duration, rng: &mut ChaCha8Rng) -> u64 {
+    fn sample_ns(self, mean: Duration, rng: &mut ChaCha8Rng) -> u64 {
         let factor = match self {
             Self::Constant => 1.0,
             Self::Uniform => 2.0 * rng.random::<f64>(),
@@ -116,7 +116,7 @@ pub struct Inbox(mpsc::UnboundedReceiver<String>, Arc<AtomicUsize>);
 
 impl Inbox {
     /// Returns the next lines, or `None` once the node is disconnected.
-    pub async fn take(&mut self) -> Option<String> {
+    pub async fn next_lines(&mut self) -> Option<String> {
         let mut lines = Vec::new();
         self.0.recv_many(&mut lines, LINES_AT_ONCE).await;
         self.1.fetch_sub(lines.iter().map(String::len).sum(), Ordering::Relaxed);
@@ -134,7 +134,7 @@ struct Client {
 }
 
 impl Client {
-    fn abandon(&mut self) {
+    fn abandon_request(&mut self) {
         if self.waiting.take().is_some() {
             self.abandoned.insert(self.last_id);
             if self.abandoned.len() > ABANDONED_MAX {
@@ -145,13 +145,13 @@ impl Client {
 }
 
 /// A request that was sent.
-pub struct Request(oneshot::Receiver<String>);
+pub struct PendingRequest(oneshot::Receiver<String>);
 
-impl Request {
+impl PendingRequest {
     /// Waits for the body of the response. Returns `None` if the node goes down first.
     pub async fn response(self) -> Option<Body> {
         let line = self.0.await.ok()?;
-        let mut message: Value = serde_json::from_str(&numbers::exact(&line)).unwrap_or_default();
+        let mut message: Value = serde_json::from_str(&numbers::preserve_number_precision(&line)).unwrap_or_default();
         Some(match message.get_mut("body").map(Value::take) {
             Some(Value::Object(body)) => Body(body),
             _ => Body::default(),
@@ -192,12 +192,12 @@ impl Network {
     }
 
     /// Gives a node a new inbox, whose first message is the request `init` of a client.
-    pub fn connect(&self, client: u32, node: NodeId, init: Body) -> (Inbox, Request) {
+    pub fn connect(&self, client: u32, node: NodeId, init: Body) -> (Inbox, PendingRequest) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let bytes = Arc::default();
         let mut state = lock(&self.0);
         state.inboxes.insert(node, (sender, Arc::clone(&bytes)));
-        (Inbox(receiver, bytes), state.request(client, node, init))
+        (Inbox(receiver, bytes), state.send_request(client, node, init))
     }
 
     /// Drops all further messages to a node, and ends the requests that wait for it.
@@ -205,18 +205,22 @@ impl Network {
         let mut state = lock(&self.0);
         state.inboxes.remove(&node);
         let waits = |client: &&mut Client| client.waiting.as_ref().is_some_and(|(asked, _)| *asked == node);
-        state.clients.values_mut().filter(waits).for_each(Client::abandon);
+        state
+            .clients
+            .values_mut()
+            .filter(waits)
+            .for_each(Client::abandon_request);
     }
 
     /// Sends a client's request, and abandons its previous one.
-    pub fn request(&self, client: u32, node: NodeId, body: Body) -> Request {
-        lock(&self.0).request(client, node, body)
+    pub fn send_request(&self, client: u32, node: NodeId, body: Body) -> PendingRequest {
+        lock(&self.0).send_request(client, node, body)
     }
 
     /// Sends a message that a node wrote.
     pub fn send_from(&self, node: NodeId, message: Message, text: String) {
         let mut state = lock(&self.0);
-        match state.address(&message.dest) {
+        match state.resolve_address(&message.dest) {
             Some(to) => state.send(Address::Node(node), to, message, Some(text)),
             None => {
                 let name = excerpt(message.dest.as_bytes());
@@ -235,7 +239,7 @@ impl Network {
         state.blocked = blocked;
     }
 
-    pub fn protocol_error(&self, what: String) {
+    pub fn record_protocol_error(&self, what: String) {
         lock(&self.0).statistics.protocol_errors.note(what);
     }
 
@@ -247,7 +251,7 @@ impl Network {
     }
 
     /// Delivers messages when they are due. Never returns.
-    pub async fn deliver(self) {
+    pub async fn run_delivery_loop(self) {
         let earlier = Arc::clone(&lock(&self.0).earlier);
         loop {
             let wait = lock(&self.0).deliver_due();
@@ -262,7 +266,7 @@ impl State {
         u64::try_from(self.clock.monotonic().saturating_sub(self.origin).as_nanos()).unwrap_or(u64::MAX)
     }
 
-    fn address(&self, name: &str) -> Option<Address> {
+    fn resolve_address(&self, name: &str) -> Option<Address> {
         if let Some(service) = Service::ALL.into_iter().find(|service| service.name() == name) {
             return Some(Address::Service(service));
         }
@@ -273,10 +277,10 @@ impl State {
         self.config.nodes.contains(&node).then_some(Address::Node(node))
     }
 
-    fn request(&mut self, number: u32, node: NodeId, body: Body) -> Request {
+    fn send_request(&mut self, number: u32, node: NodeId, body: Body) -> PendingRequest {
         let (sender, response) = oneshot::channel();
         let client = self.clients.entry(number).or_default();
-        client.abandon();
+        client.abandon_request();
         client.last_id += 1;
         client.waiting = self.inboxes.contains_key(&node).then_some((node, sender));
         let message = Message::new(
@@ -285,7 +289,7 @@ impl State {
             body.with("msg_id", client.last_id),
         );
         self.send(Address::Client(number), Address::Node(node), message, None);
-        Request(response)
+        PendingRequest(response)
     }
 
     /// Puts a message in transit. `text` is the line that a node wrote.
@@ -302,15 +306,15 @@ impl State {
         }
         if matches!((from, to), (Address::Client(_), _) | (_, Address::Client(_))) {
             self.statistics.clients += 1;
-            return self.arrive(packet);
+            return self.deliver_packet(packet);
         }
         self.statistics.servers += 1;
         if self.config.loss > 0.0 && self.rng.random::<f64>() < self.config.loss {
-            return self.record(&packet, None);
+            return self.record_in_journal(&packet, None);
         }
-        let delay_ns = self.config.distribution.draw(self.config.latency, &mut self.rng);
+        let delay_ns = self.config.distribution.sample_ns(self.config.latency, &mut self.rng);
         if delay_ns == 0 {
-            return self.arrive(packet);
+            return self.deliver_packet(packet);
         }
         if self.in_transit_bytes + packet.text.len() > HELD_BYTES_MAX {
             return self
@@ -337,27 +341,27 @@ impl State {
         while let Some(due) = self.in_transit.first_entry().filter(|next| next.key().0 <= now_ns) {
             let packet = due.remove();
             self.in_transit_bytes -= packet.text.len();
-            self.arrive(packet);
+            self.deliver_packet(packet);
         }
         let next = self.in_transit.keys().next();
         let wait = next.map(|(next_ns, _)| Duration::from_nanos(next_ns.saturating_sub(self.now_ns())));
         wait.unwrap_or(Duration::from_secs(3_600))
     }
 
-    fn record(&mut self, packet: &Packet, received_ns: Option<u64>) {
-        let entry = Entry::of(&packet.message, &packet.text, packet.sent_ns, received_ns);
-        self.journal.note(&entry);
+    fn record_in_journal(&mut self, packet: &Packet, received_ns: Option<u64>) {
+        let entry = Entry::from_message(&packet.message, &packet.text, packet.sent_ns, received_ns);
+        self.journal.append_entry(&entry);
     }
 
     /// Delivers a message, unless its link is blocked or its receiver is down.
-    fn arrive(&mut self, packet: Packet) {
+    fn deliver_packet(&mut self, packet: Packet) {
         match (packet.from, packet.to) {
             (Address::Node(from), Address::Node(to)) if self.blocked.contains(&(from, to)) => {
                 self.statistics.dropped += 1;
-                return self.record(&packet, None);
+                return self.record_in_journal(&packet, None);
             }
-            (_, Address::Node(to)) if !self.inboxes.contains_key(&to) => return self.record(&packet, None),
-            _ => self.record(&packet, Some(self.now_ns())),
+            (_, Address::Node(to)) if !self.inboxes.contains_key(&to) => return self.record_in_journal(&packet, None),
+            _ => self.record_in_journal(&packet, Some(self.now_ns())),
         }
         if let Some(print) = self.config.log_received {
             print(&format!("receive {}", truncate_chars(&packet.text, PRINTED_CHARS_MAX)));
@@ -368,9 +372,11 @@ impl State {
             Address::Service(service) => {
                 let Message { src, body, .. } = &packet.message;
                 let Some(id) = body.msg_id() else { return };
-                let response = self.services.answer(service, src, body, &mut self.rng);
+                let response = self.services.handle_request(service, src, body, &mut self.rng);
                 // A node may send a request in the name of another node, which then gets the response.
-                let named = self.address(src).filter(|named| matches!(named, Address::Node(_)));
+                let named = self
+                    .resolve_address(src)
+                    .filter(|named| matches!(named, Address::Node(_)));
                 let response = packet.message.reply(response.with("in_reply_to", id));
                 self.send(packet.to, named.unwrap_or(packet.from), response, None);
             }

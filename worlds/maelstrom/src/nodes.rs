@@ -20,7 +20,7 @@ use tribunal_world::ClusterRecorder;
 use tribunal_world_process::supervisor::{ChildError, ChildOutput, SupervisedChild};
 use tribunal_world_process::{Harness, Launch, Spawner, helper, log_tail};
 
-use crate::network::{Inbox, Network, Request};
+use crate::network::{Inbox, Network, PendingRequest};
 use crate::{Config, Printer, lock};
 
 /// Time limit for the first response of a node: enough to start a JVM on a busy machine.
@@ -114,27 +114,27 @@ impl Nodes {
         }))
     }
 
-    pub fn names(&self) -> &[NodeId] {
+    pub fn node_ids(&self) -> &[NodeId] {
         &self.config.nodes
     }
 
-    fn log(&self, node: NodeId) -> PathBuf {
+    fn log_path(&self, node: NodeId) -> PathBuf {
         self.logs.join(format!("{node}.log"))
     }
 
     /// Starts a process for each of `nodes`, and initializes it in the background.
     pub fn start(self: &Arc<Self>, nodes: &[NodeId]) -> io::Result<()> {
         // Every inbox has its `init` before any of these nodes can send to it.
-        let all = (self.first_client..).zip(self.names().iter().copied());
+        let all = (self.first_client..).zip(self.node_ids().iter().copied());
         let connected = all.filter(|(_, node)| nodes.contains(node)).map(|(client, node)| {
-            let init = Body::init(&node.to_string(), self.names().iter().map(NodeId::to_string));
+            let init = Body::init(&node.to_string(), self.node_ids().iter().map(NodeId::to_string));
             (client, node, self.network.connect(client, node, init))
         });
         for (client, node, (inbox, init)) in connected.collect_vec() {
             let launch = Launch {
                 program: self.config.program.clone(),
                 arguments: self.config.arguments.clone(),
-                log: self.log(node),
+                log: self.log_path(node),
             };
             let started = SupervisedChild::start(&self.spawner, launch, None);
             let (child, input, mut output) = started.map_err(io::Error::other)?;
@@ -152,8 +152,11 @@ impl Nodes {
             processes.insert(node, process);
             self.recorder.node(node, incarnation, NodeState::Started, "");
             let harness = Harness::current();
-            harness.spawn("the input of a node", write(input, inbox));
-            harness.spawn("the output of a node", Arc::clone(self).read(node, incarnation, output));
+            harness.spawn("the input of a node", write_inbox_to_stdin(input, inbox));
+            harness.spawn(
+                "the output of a node",
+                Arc::clone(self).read_output(node, incarnation, output),
+            );
             harness.spawn(
                 "the start of a node",
                 Arc::clone(self).initialize(client, node, incarnation, init),
@@ -174,56 +177,61 @@ impl Nodes {
     }
 
     /// Calls `change` if this process of the node is still up.
-    fn while_up<T>(&self, node: NodeId, incarnation: Incarnation, change: impl FnOnce(&mut Process) -> T) -> Option<T> {
+    fn update_if_up<T>(
+        &self,
+        node: NodeId,
+        incarnation: Incarnation,
+        change: impl FnOnce(&mut Process) -> T,
+    ) -> Option<T> {
         let mut processes = lock(&self.processes);
         let process = processes.get_mut(&node)?;
         (process.incarnation == incarnation && process.is_up()).then(|| change(process))
     }
 
-    async fn initialize(self: Arc<Self>, client: u32, node: NodeId, incarnation: Incarnation, init: Request) {
-        let topology = self.config.topology.map(|topology| topology.neighbors(self.names()));
+    async fn initialize(self: Arc<Self>, client: u32, node: NodeId, incarnation: Incarnation, init: PendingRequest) {
+        let topology = self.config.topology.map(|topology| topology.neighbors(self.node_ids()));
         let topology = topology.map(|neighbors| Body::of_type("topology").with("topology", json!(neighbors)));
         let later = topology
             .into_iter()
-            .map(|body| ("topology", self.network.request(client, node, body)));
+            .map(|body| ("topology", self.network.send_request(client, node, body)));
         for (kind, request) in [("init", init)].into_iter().chain(later) {
-            self.while_up(node, incarnation, |process| process.status = Status::Starting(kind));
+            self.update_if_up(node, incarnation, |process| process.status = Status::Starting(kind));
             let Some(response) = request.response().await else {
                 return;
             };
             if response.kind() != Some(&format!("{kind}_ok")) {
                 let response = excerpt(Value::Object(response.0).to_string().as_bytes());
                 let how = format!("it responded to `{kind}` with {response} instead of `{kind}_ok`");
-                return self.fail(node, incarnation, &how);
+                return self.record_failure_and_kill(node, incarnation, &how);
             }
         }
-        self.while_up(node, incarnation, |process| {
+        self.update_if_up(node, incarnation, |process| {
             process.status = Status::Ready;
             self.recorder.node(node, incarnation, NodeState::Ready, "");
         });
     }
 
     /// Reads the output of a process until it ends.
-    async fn read(self: Arc<Self>, node: NodeId, incarnation: Incarnation, mut output: ChildOutput) {
+    async fn read_output(self: Arc<Self>, node: NodeId, incarnation: Incarnation, mut output: ChildOutput) {
         loop {
             match output.next(Lines::next_with_text).await {
                 Ok((message, text)) => self.network.send_from(node, message, text.trim().to_owned()),
                 // A node that is killed may be in the middle of a line.
                 Err(ChildError::BadLine(bad @ BadLine::Unfinished { .. })) => {
-                    self.while_up(node, incarnation, |_| {
-                        self.network.protocol_error(format!("{node}: {bad}"))
+                    self.update_if_up(node, incarnation, |_| {
+                        self.network.record_protocol_error(format!("{node}: {bad}"))
                     });
                 }
-                Err(ChildError::BadLine(bad)) => self.network.protocol_error(format!("{node} printed {bad}")),
-                Err(error) => return self.fail(node, incarnation, &error.to_string()),
+                Err(ChildError::BadLine(bad)) => self.network.record_protocol_error(format!("{node} printed {bad}")),
+                Err(error) => return self.record_failure_and_kill(node, incarnation, &error.to_string()),
             }
         }
     }
 
     /// Records the failure of a process, and kills it in case it still runs.
-    fn fail(&self, node: NodeId, incarnation: Incarnation, how: &str) {
-        self.while_up(node, incarnation, |process| {
-            process.status = Status::Failed(match log_tail(&self.log(node), TAIL_LINES).trim() {
+    fn record_failure_and_kill(&self, node: NodeId, incarnation: Incarnation, how: &str) {
+        self.update_if_up(node, incarnation, |process| {
+            process.status = Status::Failed(match log_tail(&self.log_path(node), TAIL_LINES).trim() {
                 "" => format!("stopped ({how}); no log"),
                 log => format!("stopped ({how}); the log ends with: {log}"),
             });
@@ -247,9 +255,9 @@ impl Nodes {
         sentences.collect()
     }
 
-    pub async fn ready(&self) -> Result<(), StartError> {
+    pub async fn wait_until_ready(&self) -> Result<(), StartError> {
         let all_ready = async {
-            while !self.names().iter().all(|node| self.is_ready(*node)) {
+            while !self.node_ids().iter().all(|node| self.is_ready(*node)) {
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
         };
@@ -325,7 +333,7 @@ impl Nodes {
 
     /// Kills every node with its process group.
     pub fn shutdown(&self) {
-        self.kill(self.names());
+        self.kill(self.node_ids());
         lock(&self.processes)
             .values()
             .for_each(|process| process.child.lock().kill_and_reap());
@@ -335,7 +343,7 @@ impl Nodes {
     fn print_logs(&self) {
         let Some(print) = self.config.log_stderr else { return };
         for (node, process) in lock(&self.processes).iter_mut() {
-            process.printed += print_lines(*node, &self.log(*node), process.printed, print).unwrap_or(0);
+            process.printed += print_lines(*node, &self.log_path(*node), process.printed, print).unwrap_or(0);
         }
     }
 }
@@ -359,8 +367,8 @@ fn print_lines(node: NodeId, log: &Path, start: u64, print: Printer) -> io::Resu
 }
 
 /// Writes the messages for a node to its standard input.
-async fn write(mut input: pipe::Sender, mut inbox: Inbox) {
-    while let Some(lines) = inbox.take().await {
+async fn write_inbox_to_stdin(mut input: pipe::Sender, mut inbox: Inbox) {
+    while let Some(lines) = inbox.next_lines().await {
         if input.write_all(lines.as_bytes()).await.is_err() {
             return;
         }

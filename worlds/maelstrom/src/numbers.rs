@@ -2,7 +2,7 @@
 
 /// Replaces each number that is not a 64-bit integer with its literal in a history, so that it keeps all of its digits:
 /// a 128-bit id must not become equal to its neighbors. `3.0` becomes 3, since JSON has only one kind of number.
-pub fn exact(json: &str) -> String {
+pub fn preserve_number_precision(json: &str) -> String {
     let mut exact = String::with_capacity(json.len());
     let mut rest = json;
     while let Some(at) = rest.find(|c: char| c == '"' || c == '-' || c.is_ascii_digit()) {
@@ -16,7 +16,7 @@ pub fn exact(json: &str) -> String {
         };
         match token.starts_with('"') {
             true => exact.push_str(token),
-            false => exact.push_str(&number(token)),
+            false => exact.push_str(&normalize_number(token)),
         }
         rest = after;
     }
@@ -34,7 +34,7 @@ fn string_length(json: &str) -> usize {
     end.map_or(json.len(), |end| end + 2)
 }
 
-fn number(token: &str) -> String {
+fn normalize_number(token: &str) -> String {
     /// Below this limit, a double represents every integer exactly.
     const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
     if let Ok(whole) = token.parse::<i64>() {
@@ -57,11 +57,11 @@ mod tests {
     use super::*;
 
     fn value(json: &str) -> Option<Value> {
-        serde_json::from_str(&exact(json)).ok()
+        serde_json::from_str(&preserve_number_precision(json)).ok()
     }
 
     #[test]
-    fn numbers_keep_their_digits_and_strings_are_left_alone() {
+    fn json_parsing_preserves_number_precision_and_strings() {
         let read = |json: &str| value(json).expect("a value");
         assert_eq!(
             read("[1, -0, 3.0, 2e2]"),

@@ -29,14 +29,14 @@ named_enum! {
 #[derive(Debug, Default)]
 pub struct Services {
     lin: BTreeMap<String, Value>,
-    seq: Sequential,
-    lww: LastWriteWins,
+    seq: SequentialKv,
+    lww: LastWriteWinsKv,
     timestamp: u64,
 }
 
 impl Services {
     /// Returns the response to a request of `client`, without `in_reply_to`.
-    pub fn answer(&mut self, service: Service, client: &str, request: &Body, rng: &mut ChaCha8Rng) -> Body {
+    pub fn handle_request(&mut self, service: Service, client: &str, request: &Body, rng: &mut ChaCha8Rng) -> Body {
         if service == Service::LinTso {
             if request.kind() != Some("ts") {
                 return not_supported(service, request);
@@ -45,7 +45,7 @@ impl Services {
             self.timestamp += 1;
             return Body::of_type("ts_ok").with("ts", timestamp);
         }
-        let request = match KvRequest::read(service, request) {
+        let request = match KvRequest::parse(service, request) {
             Ok(request) => request,
             Err(refusal) => return refusal,
         };
@@ -57,8 +57,8 @@ impl Services {
                 }
                 answer
             }
-            Service::SeqKv => self.seq.answer(client, request, rng),
-            Service::LwwKv => self.lww.answer(request, rng),
+            Service::SeqKv => self.seq.handle_request(client, request, rng),
+            Service::LwwKv => self.lww.handle_request(request, rng),
         }
     }
 }
@@ -75,25 +75,25 @@ fn not_supported(service: Service, request: &Body) -> Body {
 struct KvRequest {
     /// The key as JSON, since 1 and "1" are different keys.
     key: String,
-    action: Action,
+    action: KvAction,
 }
 
-enum Action {
+enum KvAction {
     Read,
     Write(Value),
     Cas { from: Value, to: Value, creates: bool },
 }
 
 impl KvRequest {
-    fn read(service: Service, request: &Body) -> Result<Self, Body> {
+    fn parse(service: Service, request: &Body) -> Result<Self, Body> {
         let field = |name: &str| {
             let missing = || Body::error(ErrorCode::MALFORMED_REQUEST, format!("the request has no `{name}`"));
             request.get(name).cloned().ok_or_else(missing)
         };
         let action = match request.kind() {
-            Some("read") => Action::Read,
-            Some("write") => Action::Write(field("value")?),
-            Some("cas") => Action::Cas {
+            Some("read") => KvAction::Read,
+            Some("write") => KvAction::Write(field("value")?),
+            Some("cas") => KvAction::Cas {
                 from: field("from")?,
                 to: field("to")?,
                 creates: request.get("create_if_not_exists") == Some(&Value::Bool(true)),
@@ -108,15 +108,17 @@ impl KvRequest {
     fn apply(&self, stored: Option<&Value>) -> (Body, Option<Value>) {
         let absent = || Body::error(ErrorCode::KEY_DOES_NOT_EXIST, "key does not exist");
         match (&self.action, stored) {
-            (Action::Read, Some(value)) => (Body::of_type("read_ok").with("value", value.clone()), None),
-            (Action::Write(value), _) => (Body::of_type("write_ok"), Some(value.clone())),
-            (Action::Cas { from, to, .. }, Some(value)) if from == value => (Body::of_type("cas_ok"), Some(to.clone())),
-            (Action::Cas { from, .. }, Some(value)) => {
+            (KvAction::Read, Some(value)) => (Body::of_type("read_ok").with("value", value.clone()), None),
+            (KvAction::Write(value), _) => (Body::of_type("write_ok"), Some(value.clone())),
+            (KvAction::Cas { from, to, .. }, Some(value)) if from == value => {
+                (Body::of_type("cas_ok"), Some(to.clone()))
+            }
+            (KvAction::Cas { from, .. }, Some(value)) => {
                 let text = format!("current value {value} is not {from}");
                 (Body::error(ErrorCode::PRECONDITION_FAILED, text), None)
             }
-            (Action::Cas { to, creates: true, .. }, None) => (Body::of_type("cas_ok"), Some(to.clone())),
-            (Action::Read | Action::Cas { .. }, None) => (absent(), None),
+            (KvAction::Cas { to, creates: true, .. }, None) => (Body::of_type("cas_ok"), Some(to.clone())),
+            (KvAction::Read | KvAction::Cas { .. }, None) => (absent(), None),
         }
     }
 }
@@ -127,7 +129,7 @@ const STATES: u64 = 32;
 /// Keeps the last states. An operation that changes nothing may see any state that is not older than the last one its
 /// client saw; a change applies to the newest state.
 #[derive(Debug, Default)]
-struct Sequential {
+struct SequentialKv {
     /// Number of the newest state.
     newest: u64,
     /// The last state that each client saw.
@@ -136,8 +138,8 @@ struct Sequential {
     values: BTreeMap<String, VecDeque<(u64, Value)>>,
 }
 
-impl Sequential {
-    fn answer(&mut self, client: &str, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
+impl SequentialKv {
+    fn handle_request(&mut self, client: &str, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
         let oldest = (self.newest + 1).saturating_sub(STATES);
         let seen = self.seen.get(client).copied().unwrap_or(0).max(oldest);
         let state = rng.random_range(seen..=self.newest);
@@ -176,7 +178,7 @@ const REPLICAS: usize = 2;
 /// Replicas with Lamport clocks. Each request goes to a random
 /// replica, after a random one has merged the state of another.
 #[derive(Debug, Default)]
-struct LastWriteWins {
+struct LastWriteWinsKv {
     replicas: [Replica; REPLICAS],
 }
 
@@ -186,8 +188,8 @@ struct Replica {
     values: BTreeMap<String, (u64, Value)>,
 }
 
-impl LastWriteWins {
-    fn answer(&mut self, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
+impl LastWriteWinsKv {
+    fn handle_request(&mut self, request: KvRequest, rng: &mut ChaCha8Rng) -> Body {
         let [from, to, at] = [(); 3].map(|()| rng.random_range(0..REPLICAS));
         if from != to {
             let source = std::mem::take(&mut self.replicas[from]);
@@ -234,7 +236,7 @@ mod tests {
             let Value::Object(request) = request else {
                 panic!("a request is an object");
             };
-            Value::Object(self.0.answer(service, client, &Body(request), &mut self.1).0)
+            Value::Object(self.0.handle_request(service, client, &Body(request), &mut self.1).0)
         }
     }
 

@@ -37,7 +37,7 @@ pub(crate) fn private_address(last: u16) -> Ipv4Addr {
 }
 
 /// Returns the address at which a node serves clients on the private network.
-pub(crate) fn private_client(node: NodeId) -> SocketAddr {
+pub(crate) fn private_client_address(node: NodeId) -> SocketAddr {
     (private_address(node.0), CLIENT_PORTS[0]).into()
 }
 
@@ -118,11 +118,11 @@ impl Addresses {
             _claim: claim,
         };
         for node in (1..=nodes).map(NodeId) {
-            probe(addresses.client(node))?;
-            probe(addresses.peer(node))?;
-            probe(addresses.link(node))?;
-            probe(addresses.second_peer(node))?;
-            probe(addresses.second_link(node))?;
+            check_address_free(addresses.client(node))?;
+            check_address_free(addresses.peer(node))?;
+            check_address_free(addresses.link(node))?;
+            check_address_free(addresses.second_peer(node))?;
+            check_address_free(addresses.second_link(node))?;
         }
         Ok(addresses)
     }
@@ -140,7 +140,7 @@ impl Addresses {
 
     /// Returns a node's address on its own machine, with this offset from its client port. Nodes that share a machine
     /// are ten ports apart.
-    fn on_machine(&self, node: NodeId, port_offset: u16) -> Option<SocketAddr> {
+    fn machine_address(&self, node: NodeId, port_offset: u16) -> Option<SocketAddr> {
         let (own, earlier) = self.machines.get(..usize::from(node.0))?.split_last()?;
         let sharing: u16 = earlier.iter().map(|other| u16::from(other == own)).sum();
         Some((*own, CLIENT_PORTS[0] + 10 * sharing + port_offset).into())
@@ -149,12 +149,12 @@ impl Addresses {
     /// Returns the address at which a node serves clients.
     pub fn client(&self, node: NodeId) -> SocketAddr {
         let private = self.private.get(usize::from(node.0).wrapping_sub(1));
-        private.copied().unwrap_or_else(|| self.local(node))
+        private.copied().unwrap_or_else(|| self.local_client(node))
     }
 
     /// Returns the address at which programs on this machine's own network reach a node's client port.
-    pub(crate) fn local(&self, node: NodeId) -> SocketAddr {
-        if let Some(address) = self.on_machine(node, 0) {
+    pub(crate) fn local_client(&self, node: NodeId) -> SocketAddr {
+        if let Some(address) = self.machine_address(node, 0) {
             return address;
         }
         match self.base_port {
@@ -165,27 +165,27 @@ impl Addresses {
 
     /// Returns the address at which a node listens for its peers; only its link connects there.
     pub fn peer(&self, node: NodeId) -> SocketAddr {
-        self.for_peers(node, 0, 1)
+        self.peer_address_at_offset(node, 0, 1)
     }
 
     /// Returns the address that a node's peers use: its link listens there.
     pub fn link(&self, node: NodeId) -> SocketAddr {
-        self.for_peers(node, LINKS, 1)
+        self.peer_address_at_offset(node, LINKS, 1)
     }
 
     /// Returns the second peer address of a node, for systems that need two ports.
     pub fn second_peer(&self, node: NodeId) -> SocketAddr {
-        self.for_peers(node, 0, 2)
+        self.peer_address_at_offset(node, 0, 2)
     }
 
     /// Returns the address of the link in front of [`Addresses::second_peer`].
     pub fn second_link(&self, node: NodeId) -> SocketAddr {
-        self.for_peers(node, LINKS, 2)
+        self.peer_address_at_offset(node, LINKS, 2)
     }
 
     /// Returns the address with these offsets from a node's own address and its client port.
-    fn for_peers(&self, node: NodeId, host_offset: u16, port_offset: u16) -> SocketAddr {
-        if let Some(address) = self.on_machine(node, port_offset) {
+    fn peer_address_at_offset(&self, node: NodeId, host_offset: u16, port_offset: u16) -> SocketAddr {
+        if let Some(address) = self.machine_address(node, port_offset) {
             return address;
         }
         match !self.private.is_empty() {
@@ -202,7 +202,7 @@ impl Addresses {
 
 /// Checks that no one listens at an address. The probe does not listen itself: a child that another thread spawns
 /// meanwhile holds a copy of the socket until its `exec`, and a listening copy would keep the node from binding.
-fn probe(address: SocketAddr) -> io::Result<()> {
+fn check_address_free(address: SocketAddr) -> io::Result<()> {
     let socket = tokio::net::TcpSocket::new_v4()?;
     socket.set_reuseaddr(true)?;
     socket.bind(address)
@@ -220,7 +220,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_claimed_block_cannot_be_claimed_again() {
+    fn address_block_cannot_be_claimed_twice() {
         let first = Addresses::claim(3).expect("this machine has free loopback addresses");
         let again = Addresses::claim_block(first.block, first.client_port, 3);
         assert_eq!(again.err().map(|error| error.kind()), Some(io::ErrorKind::AddrInUse));

@@ -158,10 +158,12 @@ fn spawn(
     has_keepers: bool,
 ) -> Result<Child, WorldError> {
     let open = || OpenOptions::new().create(true).append(true).open(&launch.log);
-    let output = open().map_err(WorldError::file("open", &launch.log))?;
-    let errors = output.try_clone().map_err(WorldError::file("open", &launch.log))?;
+    let output = open().map_err(WorldError::file_error_mapper("open", &launch.log))?;
+    let errors = output
+        .try_clone()
+        .map_err(WorldError::file_error_mapper("open", &launch.log))?;
     let disk = options.disk.as_ref();
-    let mut command = crate::helper::without_program(trampoline, disk.map(|(data, control)| (&**data, &**control)));
+    let mut command = crate::helper::base_command(trampoline, disk.map(|(data, control)| (&**data, &**control)));
     if let Some(ticket) = host {
         command.arg("--host").arg(ticket);
     }

@@ -39,8 +39,8 @@ use super::env::ToolEnv;
 mod cuts;
 mod watch;
 
-pub(crate) use cuts::ClientCuts;
-use watch::GrpcWatches;
+pub(crate) use cuts::ClientPartitions;
+use watch::GrpcWatchStream;
 
 /// Metadata key of the operation's number, a decimal number unique in the run; bundled nodes include it in their
 /// evidence.
@@ -58,7 +58,7 @@ pub struct TonicClient {
     connection: Option<Channel>,
     operations: Arc<AtomicU64>,
     moves: Option<Failover>,
-    cuts: ClientCuts,
+    cuts: ClientPartitions,
 }
 
 /// The nodes to which a client can move if its own has no member.
@@ -87,12 +87,12 @@ impl TonicClient {
             connection: None,
             operations,
             moves: None,
-            cuts: ClientCuts::default(),
+            cuts: ClientPartitions::default(),
         })
     }
 
     /// Returns the client, subject to these cuts.
-    pub(crate) fn with_cuts(self, cuts: ClientCuts) -> Self {
+    pub(crate) fn with_partitions(self, cuts: ClientPartitions) -> Self {
         Self { cuts, ..self }
     }
 
@@ -129,7 +129,7 @@ impl TonicClient {
         }
     }
 
-    fn request<T>(&self, message: T, within: Duration) -> Request<T> {
+    fn build_request<T>(&self, message: T, within: Duration) -> Request<T> {
         let mut request = Request::new(message);
         request.set_timeout(within);
         // Numbers start at 1: to a node 0 means that the operation has no number.
@@ -151,7 +151,7 @@ impl TonicClient {
     fn finish_request<T>(
         &mut self,
         channel: Channel,
-        answer: Result<Result<Result<T, Status>, Panicked>, Elapsed>,
+        answer: Result<Result<Result<T, Status>, CaughtPanic>, Elapsed>,
     ) -> Result<T, Failure> {
         match answer {
             Ok(Ok(Ok(response))) => {
@@ -159,14 +159,14 @@ impl TonicClient {
                 Ok(response)
             }
             Ok(Ok(Err(status))) => {
-                let failure = failure(&status);
+                let failure = status_to_failure(&status);
                 // A node that answers with an error of its own is still connected.
                 if matches!(failure, Failure::Status { local: false, .. }) {
                     self.connection = Some(channel);
                 }
                 Err(failure)
             }
-            Ok(Err(Panicked)) => Err(Failure::Broken("the gRPC library panicked on the response".to_owned())),
+            Ok(Err(CaughtPanic)) => Err(Failure::Broken("the gRPC library panicked on the response".to_owned())),
             Err(_) => Err(Failure::Deadline),
         }
     }
@@ -175,19 +175,19 @@ impl TonicClient {
         let mut kv = KvClient::new(channel.clone()).max_decoding_message_size(ANSWER_BYTES_MAX);
         match call {
             Call::Range(message) => {
-                let answer = kv.range(self.request(message, within)).await?;
+                let answer = kv.range(self.build_request(message, within)).await?;
                 Ok(Response::Range(answer.into_inner()))
             }
             Call::Put(message) => {
-                let answer = kv.put(self.request(message, within)).await?;
+                let answer = kv.put(self.build_request(message, within)).await?;
                 Ok(Response::Put(answer.into_inner()))
             }
             Call::DeleteRange(message) => {
-                let answer = kv.delete_range(self.request(message, within)).await?;
+                let answer = kv.delete_range(self.build_request(message, within)).await?;
                 Ok(Response::DeleteRange(answer.into_inner()))
             }
             Call::Txn(message) => {
-                let answer = kv.txn(self.request(message, within)).await?;
+                let answer = kv.txn(self.build_request(message, within)).await?;
                 Ok(Response::Txn(answer.into_inner()))
             }
             Call::Message(_) => Err(Status::unimplemented(
@@ -202,35 +202,35 @@ impl TonicClient {
         match service {
             Service::Compact(message) => {
                 let answer = KvClient::new(channel.clone())
-                    .compact(self.request(message, within))
+                    .compact(self.build_request(message, within))
                     .await?;
                 Ok(Served::Compact(answer.into_inner()))
             }
             Service::Defragment(message) => {
-                let answer = maintenance.defragment(self.request(message, within)).await?;
+                let answer = maintenance.defragment(self.build_request(message, within)).await?;
                 Ok(Served::Defragment(answer.into_inner()))
             }
             Service::Status(message) => {
-                let answer = maintenance.status(self.request(message, within)).await?;
+                let answer = maintenance.status(self.build_request(message, within)).await?;
                 Ok(Served::Status(answer.into_inner()))
             }
             Service::HashKv(message) => {
-                let answer = maintenance.hash_kv(self.request(message, within)).await?;
+                let answer = maintenance.hash_kv(self.build_request(message, within)).await?;
                 Ok(Served::HashKv(answer.into_inner()))
             }
             Service::LeaseGrant(message) => {
-                let answer = lease.lease_grant(self.request(message, within)).await?;
+                let answer = lease.lease_grant(self.build_request(message, within)).await?;
                 Ok(Served::LeaseGrant(answer.into_inner()))
             }
             Service::LeaseRevoke(message) => {
-                let answer = lease.lease_revoke(self.request(message, within)).await?;
+                let answer = lease.lease_revoke(self.build_request(message, within)).await?;
                 Ok(Served::LeaseRevoke(answer.into_inner()))
             }
             Service::LeaseKeepAlive(message) => {
                 // One request on a stream of its own; there are no further renewals on it.
                 let request = futures_util::stream::iter([message]);
                 let mut answers = lease
-                    .lease_keep_alive(self.request(request, within))
+                    .lease_keep_alive(self.build_request(request, within))
                     .await?
                     .into_inner();
                 let answer = answers.message().await?;
@@ -240,13 +240,13 @@ impl TonicClient {
             }
             Service::Lock(message) => {
                 let answer = LockClient::new(channel.clone())
-                    .lock(self.request(message, within))
+                    .lock(self.build_request(message, within))
                     .await?;
                 Ok(Served::Lock(answer.into_inner()))
             }
             Service::Unlock(message) => {
                 let answer = LockClient::new(channel.clone())
-                    .unlock(self.request(message, within))
+                    .unlock(self.build_request(message, within))
                     .await?;
                 Ok(Served::Unlock(answer.into_inner()))
             }
@@ -260,7 +260,7 @@ impl TonicClient {
     async fn watch(&mut self, mut watching: Watching, within: Duration) -> Result<Served, Failure> {
         let channel = self.take_connection()?;
         watching.listens = watching.listens.min(within);
-        let mut stream = GrpcWatches::new(channel.clone());
+        let mut stream = GrpcWatchStream::new(channel.clone());
         let watched = listen(&ToolEnv::new(0), &mut stream, watching).await?;
         if watched.broken.is_none() {
             self.connection = Some(channel);
@@ -289,7 +289,7 @@ impl Client for TonicClient {
                 self.connection = Some(channel);
                 Ok(())
             }
-            Ok(Err(error)) => Err(Failure::NotSent(causes(&error))),
+            Ok(Err(error)) => Err(Failure::NotSent(format_error_chain(&error))),
             Err(_) => Err(Failure::NotSent(format!(
                 "no connection within {} ms",
                 within.as_millis()
@@ -315,18 +315,18 @@ impl Client for TonicClient {
 }
 
 /// Converts the status of a failed request.
-pub(super) fn failure(status: &Status) -> Failure {
+pub(super) fn status_to_failure(status: &Status) -> Failure {
     // tonic keeps the source of every status that it makes from an error; a status in a response has none.
     if let Some(source) = status.source() {
         let reasons = || std::iter::successors(Some(source), |reason| (*reason).source());
         // This error only comes from dialling, before anything is sent.
         if reasons().any(|reason| reason.is::<ConnectError>()) {
-            return Failure::NotSent(causes(source));
+            return Failure::NotSent(format_error_chain(source));
         }
         if reasons().any(|reason| reason.is::<TimeoutExpired>()) {
             return Failure::Deadline;
         }
-        return Failure::Broken(causes(source));
+        return Failure::Broken(format_error_chain(source));
     }
     Failure::Status {
         code: status.code() as i32,
@@ -348,7 +348,7 @@ const MADE_HERE: [&str; 7] = [
 ];
 
 /// Formats an error and its sources in one line.
-fn causes(error: &(dyn Error + 'static)) -> String {
+fn format_error_chain(error: &(dyn Error + 'static)) -> String {
     let mut texts: Vec<String> = Vec::new();
     for error in std::iter::successors(Some(error), |error| (*error).source()) {
         let text = error.to_string();
@@ -361,15 +361,15 @@ fn causes(error: &(dyn Error + 'static)) -> String {
 
 /// The error for a panic that a node's response caused in a library.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Panicked;
+pub(super) struct CaughtPanic;
 
 /// Awaits `future` and catches its panics: tonic panics on a malformed `grpc-status-details-bin`, and no response of a
 /// node may end the run. The future is dropped afterwards, so an inconsistent state is never seen.
-pub(super) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, Panicked> {
+pub(super) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, CaughtPanic> {
     let mut future = pin!(future);
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
-        polled.map_or(Poll::Ready(Err(Panicked)), |poll| poll.map(Ok))
+        polled.map_or(Poll::Ready(Err(CaughtPanic)), |poll| poll.map(Ok))
     })
     .await
 }
@@ -608,7 +608,7 @@ mod tests {
         let panicking = async {
             assert!(std::hint::black_box(false), "malformed");
         };
-        assert_eq!(catch_panics(panicking).await, Err(Panicked));
+        assert_eq!(catch_panics(panicking).await, Err(CaughtPanic));
         assert_eq!(catch_panics(async { 7 }).await, Ok(7));
     }
 

@@ -9,7 +9,7 @@
 //! | `Launcher` | the hosts, and the command lines of the nodes |
 //! | `Supervisor` | the processes of the nodes, and whether an exit is a crash |
 //! | `ClusterNetwork` | the links and their faults |
-//! | `Monitor` | readiness and leaders, from etcd's API or from `Probes` |
+//! | `Monitor` | readiness and leaders, from etcd's API or from `ProbeRunner` |
 //! | `CommandRunner`, `ClientFactory` | the commands and the client processes of a system file |
 //! | `DiskFaults`, `ClockFaults` and so on | the faults of one kind that are in effect |
 //!
@@ -72,7 +72,7 @@ pub(crate) use self::layout::node_directory;
 use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
-use self::probes::Probes;
+use self::probes::ProbeRunner;
 pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
 pub use self::start_options::StartOptions;
@@ -83,7 +83,7 @@ pub use self::target::ClusterTarget;
 #[doc(hidden)]
 pub use self::{crash_cause::stack_trace, probes::LeaderAnswer};
 use crate::children::Spawner;
-use crate::client::ClientCuts;
+use crate::client::ClientPartitions;
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::host;
@@ -236,8 +236,8 @@ impl Cluster {
             target: ClusterTarget::new(Arc::clone(&monitor)),
             monitor_task: harness.spawn("the cluster's monitor", Arc::clone(&monitor).run()),
         };
-        monitor.probes.commands.build().await?;
-        harness.wait_for("the hosts of the nodes");
+        monitor.probes.commands.run_build_command().await?;
+        harness.record_start_step("the hosts of the nodes");
         harness
             .spawn_blocking("the start of the hosts", after_build)
             .await
@@ -255,7 +255,7 @@ impl Cluster {
         options: StartOptions,
     ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
         let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
-        let deployment = host::open(&config, mode, &nodes)?;
+        let deployment = host::open_deployment(&config, mode, &nodes)?;
         let spawner = Arc::new(Spawner::of_trees(config.trampoline.clone())?);
         let (founders, spares) = nodes.split_at(usize::from(config.nodes));
         // The founders report their ids once they respond.
@@ -283,11 +283,11 @@ impl Cluster {
             errors: ProtocolErrors::default(),
             leader: KnownLeader::default(),
         };
-        clients.open_declared();
+        clients.configure_declared_client();
         clients
-            .open_built_in()
+            .configure_built_in_client()
             .map_err(|error| launcher.layout.client_error(&error))?;
-        let probes = Probes::new(CommandRunner::new(Arc::clone(&launcher), spawner), clients);
+        let probes = ProbeRunner::new(CommandRunner::new(Arc::clone(&launcher), spawner), clients);
         let supervisor = Arc::new(Supervisor::new(launcher, network, recorder));
         Ok((Arc::new(Monitor::new(supervisor, probes)), deployment.after_build))
     }
@@ -349,7 +349,7 @@ impl Cluster {
     }
 
     /// Returns the cuts between clients and nodes.
-    pub(crate) fn client_cuts(&self) -> ClientCuts {
+    pub(crate) fn client_partitions(&self) -> ClientPartitions {
         self.target.supervisor.network.client_cuts.clone()
     }
 
@@ -359,34 +359,34 @@ impl Cluster {
     }
 
     /// Returns the URL at which a node serves etcd's API, if the system is described by a file.
-    pub(crate) fn described_url(&self, node: NodeId) -> Option<String> {
-        self.layout.file()?;
+    pub(crate) fn system_file_etcd_url(&self, node: NodeId) -> Option<String> {
+        self.layout.system_file()?;
         Some(format!("http://{}", self.client_address(node)))
     }
 
     /// Returns the `HOST:PORT` at which a node serves clients.
     pub fn client_address(&self, node: NodeId) -> String {
-        let endpoint = self.layout.file().and_then(|file| file.endpoint(node));
-        endpoint.map_or_else(|| self.layout.addresses.local(node).to_string(), str::to_owned)
+        let endpoint = self.layout.system_file().and_then(|file| file.endpoint(node));
+        endpoint.map_or_else(|| self.layout.addresses.local_client(node).to_string(), str::to_owned)
     }
 
     /// Returns the data directory of a node.
     pub fn data_dir(&self, node: NodeId) -> PathBuf {
-        self.layout.data(node)
+        self.layout.data_dir(node)
     }
 
     /// Returns the client address of each member, in order.
     pub fn endpoints(&self) -> Vec<(NodeId, SocketAddr)> {
         self.nodes()
             .into_iter()
-            .map(|node| (node, self.layout.addresses.local(node)))
+            .map(|node| (node, self.layout.addresses.local_client(node)))
             .collect()
     }
 
     /// Returns the data that each node holds, line by line, if the system is described by a file with a command for it.
     /// The errors are human-readable.
     pub async fn holdings(&self) -> Option<BTreeMap<NodeId, Result<Vec<String>, String>>> {
-        let dumps = self.target.monitor.probes.dumps().await?.into_iter();
+        let dumps = self.target.monitor.probes.dump_members().await?.into_iter();
         let lines = |text: String| text.lines().map(str::to_owned).collect();
         Some(
             dumps
@@ -418,7 +418,7 @@ impl Cluster {
     /// Describes the first exit that followed a call which the simulated disk lacks. It is not the system's fault.
     #[doc(hidden)]
     pub fn exit_caused_by_disk(&self) -> Option<String> {
-        self.target.supervisor.reap().exit_caused_by_disk.clone()
+        self.target.supervisor.lock_and_reap().exit_caused_by_disk.clone()
     }
 
     /// Returns the first failure of Tribunal's own parts, such as a broken SSH connection or a disk server that has

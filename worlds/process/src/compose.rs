@@ -34,7 +34,7 @@ use self::container::Container;
 use self::engine::Engine;
 pub use self::engine::EngineKind;
 use self::error::{ComposeError, EngineError};
-use self::janitor::{Janitor, Owner};
+use self::janitor::{ClusterOwner, Janitor};
 pub use self::janitor::{remove_leftovers, serve_janitor};
 pub(crate) use self::mounts::MountMode;
 use self::mounts::PrivateMounts;
@@ -44,7 +44,7 @@ use self::rewrite::IsolatedProject;
 use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
-use crate::network::{Dialer, RoutedAddresses, Site, try_private_network};
+use crate::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};
 pub use crate::system::file::compose::{Compose, Service, services};
 use crate::system::file::declared::project_files;
 use crate::system::file::{SystemFile, SystemFileError};
@@ -95,19 +95,25 @@ impl Project {
         let path = &file.path;
         settings
             .require_count(nodes)
-            .map_err(|error| error_in(path, settings, error))?;
-        Self::check(path.clone(), settings, helper, run_dir).map_err(|error| error_in(path, settings, error))
+            .map_err(|error| compose_key_error(path, settings, error))?;
+        Self::validate_and_create(path.clone(), settings, helper, run_dir)
+            .map_err(|error| compose_key_error(path, settings, error))
     }
 
-    fn check(file: PathBuf, settings: &Compose, helper: &Path, run_dir: &Path) -> Result<Self, ComposeError> {
+    fn validate_and_create(
+        file: PathBuf,
+        settings: &Compose,
+        helper: &Path,
+        run_dir: &Path,
+    ) -> Result<Self, ComposeError> {
         if !nix::unistd::geteuid().is_root() {
             return Err(ComposeError::NeedsRoot);
         }
         try_private_network(helper)?;
         let engine = Engine::find(settings.engine, helper)?;
         janitor::remove_abandoned(&engine)?;
-        let owner = Owner::current()?;
-        let name = owner.project();
+        let owner = ClusterOwner::current()?;
+        let name = owner.project_name();
         let files = project_files(&settings.file)
             .into_iter()
             .flat_map(|file| ["--file".into(), file.into()]);
@@ -119,7 +125,12 @@ impl Project {
         let options: Vec<OsString> = files.chain(profiles).collect();
         let mut config = engine.project_config(&options)?;
         let mounts = PrivateMounts::create(&mut config, &settings.mounts, &run_dir.join("mounts"))?;
-        let mut isolated = rewrite::rewrite(config, &settings.services, &owner.to_string(), rewrite::free_subnet()?)?;
+        let mut isolated = rewrite::isolate_project(
+            config,
+            &settings.services,
+            &owner.to_string(),
+            rewrite::find_free_subnet()?,
+        )?;
         let assertions = ContainerAssertions::attach(&mut isolated.config, &settings.services, run_dir);
         let assertions = assertions.map_err(ComposeError::io("create the directories for assertions"))?;
         isolated.addresses.ports = (1..).map(NodeId).zip(settings.ports.iter().copied()).collect();
@@ -145,23 +156,23 @@ impl Project {
     }
 
     fn address(&self, node: NodeId) -> Ipv4Addr {
-        self.isolated.addresses.sites[&Site::Node(node)]
+        self.isolated.addresses.sites[&NetworkHost::Node(node)]
     }
 
     /// Returns the names by which clients reach the nodes and the other services.
-    pub(crate) fn names(&self) -> &[(Ipv4Addr, String)] {
+    pub(crate) fn host_names(&self) -> &[(Ipv4Addr, String)] {
         &self.isolated.names
     }
 
     /// Builds or pulls the images as the Compose file says, and starts every service in the order of its dependencies.
     pub(crate) fn up(self: &Arc<Self>, within: Duration, dialer: &Dialer) -> Result<(), WorldError> {
         if let Some(network) = dialer.network() {
-            for path in bypasses::find(&self.isolated.config, &self.settings.services) {
+            for path in bypasses::find_bypasses(&self.isolated.config, &self.settings.services) {
                 network.add_bypass(path);
             }
         }
         let containers = self.start_services(within, dialer);
-        let containers = containers.map_err(|message| error_in(&self.file, &self.settings, message))?;
+        let containers = containers.map_err(|message| compose_key_error(&self.file, &self.settings, message))?;
         self.containers.get_or_init(|| containers);
         Ok(())
     }
@@ -184,9 +195,10 @@ impl Project {
             "--project-directory".into(),
             directory.into(),
         ];
-        self.engine.compose(&options, &["up", "--detach", "--build"], within)?;
+        self.engine
+            .run_compose(&options, &["up", "--detach", "--build"], within)?;
 
-        let listed = self.list(&self.engine)?;
+        let listed = self.list_containers(&self.engine)?;
         self.attach_services(&listed, dialer)?;
         let containers = (1..).map(NodeId).zip(&self.settings.services).map(|(node, service)| {
             let container = listed.iter().find(|container| container.service == *service);
@@ -196,7 +208,7 @@ impl Project {
         containers.collect()
     }
 
-    fn list(&self, engine: &Engine) -> Result<Vec<ServiceContainer>, EngineError> {
+    fn list_containers(&self, engine: &Engine) -> Result<Vec<ServiceContainer>, EngineError> {
         let filter = format!("label=com.docker.compose.project={}", self.name);
         let ids = engine.run(&["ps", "-aq", "--no-trunc", "--filter", &filter])?;
         if ids.is_empty() {
@@ -216,7 +228,7 @@ impl Project {
         Ok(listed.lines().filter_map(parse).collect())
     }
 
-    fn container(&self, node: NodeId) -> Option<&str> {
+    fn container_id(&self, node: NodeId) -> Option<&str> {
         self.containers.get()?.get(&node).map(String::as_str)
     }
 
@@ -253,13 +265,15 @@ impl Project {
                 .is_some_and(|nodes| nodes.values().any(|it| it == id))
         };
         let directory = self.run_dir.join("services");
-        for ServiceContainer { service, id, exit_code } in self.list(&engine)?.iter().filter(|it| !is_node(&it.id)) {
+        for ServiceContainer { service, id, exit_code } in
+            self.list_containers(&engine)?.iter().filter(|it| !is_node(&it.id))
+        {
             let path = directory.join(format!("{service}.log"));
             let saved = fs::create_dir_all(&directory).and_then(|()| {
                 let log = fs::File::options().create(true).append(true).open(&path)?;
                 let mut logs = engine.command(&["logs", id]);
                 let logs = engine::spawn(logs.stdout(log.try_clone()?).stderr(log))?;
-                engine.finish(logs, SERVICE_LOG_TIMEOUT)
+                engine.wait_or_kill(logs, SERVICE_LOG_TIMEOUT)
             });
             saved.map_err(ComposeError::io("write the log of a service"))?;
             let last_line = log_tail(&path, 1);
@@ -284,7 +298,7 @@ struct ServiceContainer {
 }
 
 /// Returns an error at the key `compose` of the system file.
-fn error_in(path: &Path, settings: &Compose, error: impl Display) -> WorldError {
+fn compose_key_error(path: &Path, settings: &Compose, error: impl Display) -> WorldError {
     let text = SystemFile::text(path);
     SystemFileError::at(path, &text.unwrap_or_default(), settings.offset, error.to_string()).into()
 }

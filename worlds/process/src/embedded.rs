@@ -33,7 +33,7 @@ pub fn main(words: &[OsString]) -> io::Result<u8> {
         [role, address, program, arguments @ ..] if role == "serve" => {
             serve(&address.to_string_lossy(), Command::new(program).args(arguments))
         }
-        [role, address] if role == "connect" => connect(&address.to_string_lossy()).map(|()| 0),
+        [role, address] if role == "connect" => run_client(&address.to_string_lossy()).map(|()| 0),
         _ => Err(io::Error::other("this command is started by Tribunal, not by hand")),
     }
 }
@@ -105,7 +105,7 @@ fn relay(mut stream: &TcpStream, pipes: &Mutex<(ChildStdin, BufReader<ChildStdou
     }
 }
 
-fn connect(address: &str) -> io::Result<()> {
+fn run_client(address: &str) -> io::Result<()> {
     let mut connection = None;
     for line in io::stdin().lines() {
         let line = line? + "\n";

@@ -99,12 +99,12 @@ impl Harness {
     }
 
     /// Records that the start of the cluster is waiting for a step.
-    pub(crate) fn wait_for(&self, step: impl Display) {
+    pub(crate) fn record_start_step(&self, step: impl Display) {
         self.set_start_step(step.to_string(), false);
     }
 
     /// Records that the start of the cluster retries a step after an error.
-    pub(crate) fn retry(&self, step: impl Display, error: impl Display) {
+    pub(crate) fn record_start_retry(&self, step: impl Display, error: impl Display) {
         self.set_start_step(format!("{step}, which failed: {error}"), true);
     }
 
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_panic_in_a_nested_task_or_thread_is_reported_to_its_own_run_only() {
+    async fn nested_panic_is_reported_only_to_its_own_run() {
         let failing = Harness::default();
         let healthy = Harness::default();
         let nested = || Harness::current().spawn_thread("the thread", || panic!("number {}", 1));
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_reaches_the_log_of_its_run_and_the_subscriber_of_the_user() {
+    fn tracing_event_reaches_run_log_and_user_subscriber() {
         let directories = [(); 3].map(|()| tempfile::tempdir().expect("a directory"));
         let [first, second, user] = directories
             .each_ref()

@@ -63,13 +63,13 @@ pub fn is_tribunal(helper: &Path) -> bool {
 /// Returns the command that runs the program added to it as a child that dies with the calling thread. `disk` is the
 /// data directory to serve as a volatile disk, and the directory with its control files.
 pub(crate) fn command(helper: &Path, disk: Option<(&Path, &Path)>) -> Command {
-    let mut command = without_program(helper, disk);
+    let mut command = base_command(helper, disk);
     command.arg("--");
     command
 }
 
 /// Like [`command`], but more options can be added, and must be followed by `--`.
-pub(crate) fn without_program(helper: &Path, disk: Option<(&Path, &Path)>) -> Command {
+pub(crate) fn base_command(helper: &Path, disk: Option<(&Path, &Path)>) -> Command {
     let mut command = Command::new(helper);
     if is_tribunal(helper) {
         command

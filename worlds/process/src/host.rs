@@ -1,6 +1,6 @@
 //! The interface to the places where nodes run.
 //!
-//! The cluster uses only [`HostKind`], [`Host`] and [`Running`]. To add a kind of host, implement them in a module of
+//! The cluster uses only [`HostKind`], [`Host`] and [`RunningProgram`]. To add a kind of host, implement them in a module of
 //! its own, and let the system file's check (`system/file/document.rs`) put its settings into `Details::hosts`.
 
 mod connection;
@@ -18,11 +18,11 @@ use nix::sys::signal::Signal;
 pub(crate) use tribunal_agent::{Job, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
-pub(crate) use self::connection::{Connection, reason};
+pub(crate) use self::connection::{Connection, describe_unexpected_reply};
 use crate::children::{ExitStatus, Process};
 use crate::cluster::ClusterConfig;
 use crate::error::WorldError;
-use crate::network::{NetworkMode, Wiring};
+use crate::network::{NetworkMode, NetworkWiring};
 
 /// A kind of host, with the settings that a system file has for it.
 pub(crate) trait HostKind: fmt::Debug + Send + Sync + RefUnwindSafe {
@@ -42,13 +42,13 @@ pub(crate) type StartHook = Box<dyn FnOnce() -> Result<(), WorldError> + Send>;
 pub(crate) struct Deployment {
     /// One host for each node, in order.
     pub(crate) hosts: Vec<Box<dyn Host>>,
-    pub(crate) wiring: Wiring,
+    pub(crate) wiring: NetworkWiring,
     /// Runs after the system's build command, and before the first node starts.
     pub(crate) after_build: StartHook,
 }
 
 impl Deployment {
-    pub(crate) fn new(wiring: Wiring, hosts: Vec<Box<dyn Host>>) -> Self {
+    pub(crate) fn new(wiring: NetworkWiring, hosts: Vec<Box<dyn Host>>) -> Self {
         Self {
             hosts,
             wiring,
@@ -58,7 +58,11 @@ impl Deployment {
 }
 
 /// Opens the hosts that the system file chooses. By default, the nodes run on this machine.
-pub(crate) fn open(config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
+pub(crate) fn open_deployment(
+    config: &ClusterConfig,
+    mode: NetworkMode,
+    nodes: &[NodeId],
+) -> Result<Deployment, WorldError> {
     let kind = config.system.details()?.hosts;
     kind.as_deref().unwrap_or(&local::ThisMachine).open(config, mode, nodes)
 }
@@ -69,11 +73,11 @@ pub(crate) fn open(config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) 
 /// exited.
 pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// Starts the node's program. Its output is appended to the job's log.
-    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError>;
+    fn start(&self, job: Job) -> Result<Arc<dyn RunningProgram>, WorldError>;
 
     /// Runs a command to its end, with the same view of processes and files as the node's program, whether or not that
     /// is up. Its standard error is appended to the job's log. Dropping the future kills the command.
-    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>>;
+    fn run(&self, job: Job, limits: CommandLimits) -> BoxFuture<'_, Result<CommandOutput, WorldError>>;
 
     /// Creates a file, unless it exists.
     fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError>;
@@ -99,7 +103,7 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
 }
 
 /// One incarnation of a node's program, with all of its descendants.
-pub(crate) trait Running: fmt::Debug + Send + Sync {
+pub(crate) trait RunningProgram: fmt::Debug + Send + Sync {
     /// Returns the pid of the first process, on the node's machine.
     fn pid(&self) -> u32;
 
@@ -129,7 +133,7 @@ pub(crate) enum ClockChange {
 
 /// The limits of a command.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Limits {
+pub(crate) struct CommandLimits {
     /// The timeout.
     pub(crate) within: Duration,
     /// Maximum size of its output, in bytes; the rest is dropped.
@@ -138,7 +142,7 @@ pub(crate) struct Limits {
 
 /// The result of a command.
 #[derive(Debug)]
-pub(crate) struct Output {
+pub(crate) struct CommandOutput {
     /// The exit status; none if the command timed out.
     pub(crate) ending: Option<ExitStatus>,
     pub(crate) stdout: Vec<u8>,

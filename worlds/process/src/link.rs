@@ -137,12 +137,12 @@ impl Links {
 
     /// Returns the number of bytes that were forwarded to a node on links that were not impaired.
     pub(crate) fn received_bytes(&self, node: NodeId) -> u64 {
-        self.state.table.received().get(&node).copied().unwrap_or(0)
+        self.state.table.received_byte_counts().get(&node).copied().unwrap_or(0)
     }
 
     /// Cuts these directed links. Links that are already cut stay so and keep their counters.
     pub fn cut(&self, links: &[Pair]) {
-        self.state.table.cut(links);
+        self.state.table.partition(links);
     }
 
     /// Heals these directed links.
@@ -163,7 +163,7 @@ impl Links {
     /// Returns what a degraded link has affected since it was degraded: bytes that were late, and connections that were
     /// refused or reset.
     pub fn touched(&self, from: NodeId, to: NodeId) -> BlockedTraffic {
-        self.state.table.touched(Route::Link((from, to)))
+        self.state.table.degraded_traffic(Route::Link((from, to)))
     }
 
     /// Heals every link; delayed bytes are sent on.
@@ -173,13 +173,13 @@ impl Links {
 
     /// Returns what a link has held back since it was cut; after the heal, the final values.
     pub fn blocked(&self, from: NodeId, to: NodeId) -> BlockedTraffic {
-        self.state.table.blocked(Route::Link((from, to)))
+        self.state.table.blocked_traffic(Route::Link((from, to)))
     }
 
     /// Returns what was held back in total on connections to a node whose dialler is unknown. This proves nothing about
     /// any single link.
     pub fn blocked_unidentified(&self, node: NodeId) -> BlockedTraffic {
-        self.state.table.blocked(Route::Unknown(node))
+        self.state.table.blocked_traffic(Route::Unknown(node))
     }
 }
 

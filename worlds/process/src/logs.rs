@@ -114,10 +114,10 @@ impl LogCapture {
     /// # Errors
     /// Returns an error if a log could not be read or its stamped copy could not be written.
     pub fn finish(mut self) -> io::Result<()> {
-        self.join()
+        self.stop_and_join()
     }
 
-    fn join(&mut self) -> io::Result<()> {
+    fn stop_and_join(&mut self) -> io::Result<()> {
         self.stop.store(true, Ordering::SeqCst);
         if let Some((mut watches, watch)) = self.wake.take() {
             // This fails only if the directory was deleted, and then the thread is polling.
@@ -134,7 +134,7 @@ impl LogCapture {
 impl Drop for LogCapture {
     fn drop(&mut self) {
         // The harness has the error.
-        let _ = self.join();
+        let _ = self.stop_and_join();
     }
 }
 
@@ -152,15 +152,15 @@ impl LogFollower {
         let mut may_have_new_files = true;
         while !stop.load(Ordering::SeqCst) {
             if may_have_new_files {
-                self.discover()?;
+                self.open_new_logs()?;
             }
             let mut is_behind = false;
             for log in self.logs.values_mut() {
                 is_behind |= log.read(TURN_BYTES, &self.clock, &self.feed)? == TURN_BYTES;
             }
-            may_have_new_files = is_behind || self.wait();
+            may_have_new_files = is_behind || self.wait_for_change();
         }
-        self.discover()?;
+        self.open_new_logs()?;
         for log in self.logs.values_mut() {
             log.read(u64::MAX, &self.clock, &self.feed)?;
             if !log.line.is_empty() {
@@ -172,7 +172,7 @@ impl LogFollower {
     }
 
     /// Waits for a change. Returns false if the only changes are writes to known logs.
-    fn wait(&mut self) -> bool {
+    fn wait_for_change(&mut self) -> bool {
         let mut buffer = [0; 4096];
         let Some(inotify) = &mut self.inotify else {
             thread::sleep(POLL_INTERVAL);
@@ -189,10 +189,10 @@ impl LogFollower {
     }
 
     /// Opens the logs that are new. Each path is watched before it is read, so that no change falls in between.
-    fn discover(&mut self) -> io::Result<()> {
-        let mut names = self.list("node-logs");
-        for node in self.list("nodes") {
-            names.extend(self.list(&node));
+    fn open_new_logs(&mut self) -> io::Result<()> {
+        let mut names = self.watch_and_list("node-logs");
+        for node in self.watch_and_list("nodes") {
+            names.extend(self.watch_and_list(&node));
         }
         for name in names {
             let Some(node) = node_of(&name).filter(|_| !self.logs.contains_key(&name)) else {
@@ -209,7 +209,7 @@ impl LogFollower {
     }
 
     /// Watches a directory, and returns its entries. Both are relative to the run directory.
-    fn list(&mut self, directory: &str) -> Vec<String> {
+    fn watch_and_list(&mut self, directory: &str) -> Vec<String> {
         let path = self.run_dir.join(directory);
         if !path.is_dir() {
             return Vec::new();
@@ -311,7 +311,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_are_stamped_when_they_appear_with_and_without_inotify() {
+    fn log_lines_are_timestamped_with_and_without_inotify() {
         for inotify in [Inotify::init().ok(), None] {
             let dir = tempfile::tempdir().expect("a directory");
             let micros = Arc::new(AtomicU64::new(1_500_000));

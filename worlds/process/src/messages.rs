@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 pub(crate) use built_in::BuiltInConnection;
-pub(crate) use command::{ClientStart, CommandClient};
+pub(crate) use command::{ClientProcessConfig, CommandClient};
 pub(crate) use padding::Padding;
 pub(crate) use routing::KnownLeader;
 use routing::Router;
@@ -65,11 +65,11 @@ pub(crate) enum Transport {
 }
 
 impl Transport {
-    async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
+    async fn ensure_ready(&mut self, within: Duration) -> Result<(), Failure> {
         match self {
-            Self::Command(client) => client.prepare(within).await,
-            Self::BuiltIn(connection) => connection.prepare(within).await,
-            Self::Declared(client) => client.prepare(within).await,
+            Self::Command(client) => client.ensure_process_ready(within).await,
+            Self::BuiltIn(connection) => connection.ensure_connected(within).await,
+            Self::Declared(client) => client.ensure_connected(within).await,
         }
     }
 
@@ -120,7 +120,7 @@ impl MessageClient {
     /// Connects if necessary, sends a request that is not part of a workload, and returns the response.
     pub(crate) async fn request(&mut self, body: Body, deadline: std::time::Instant) -> Result<Body, RequestError> {
         let left = || deadline.saturating_duration_since(std::time::Instant::now());
-        let response = match self.transport().prepare(left()).await {
+        let response = match self.transport().ensure_ready(left()).await {
             Ok(()) => self.transport().send_request(body, left()).await,
             Err(failure) => Err(failure),
         };
@@ -154,8 +154,8 @@ impl Client for MessageClient {
     }
 
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
-        self.route();
-        let prepared = self.transport().prepare(within).await;
+        self.select_next_node();
+        let prepared = self.transport().ensure_ready(within).await;
         // A process starts even while its node is down, so its failure says nothing about the node.
         let is_down = prepared.is_err() && !matches!(self.transport(), Transport::Command(_));
         if let Some(router) = &mut self.router {

@@ -17,8 +17,8 @@ pub use tribunal_switch::{SetupError, Step};
 
 pub(crate) use self::dialer::{Dialer, accept};
 pub use self::private::try_private_network;
-pub(crate) use self::private::{PrivateNetwork, RoutedAddresses, Rule, Site};
-pub(crate) use self::wiring::{LinkLayer, Wiring};
+pub(crate) use self::private::{NetworkHost, PrivateNetwork, RoutedAddresses, RuleGuard};
+pub(crate) use self::wiring::{LinkLayer, NetworkWiring};
 use crate::system::System;
 
 /// The faults that the private network adds for every system.

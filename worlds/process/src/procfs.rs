@@ -18,7 +18,7 @@ pub(super) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
 /// Returns the inodes of the TCP sockets with these local and remote addresses, in this network namespace.
 pub(super) fn socket_inodes(ends: &BTreeSet<(SocketAddr, SocketAddr)>) -> BTreeMap<(SocketAddr, SocketAddr), u64> {
     if sock_diag::is_supported() && ends.iter().all(|(local, _)| local.is_ipv4()) {
-        let find = |&(local, remote)| Some(((local, remote), sock_diag::inode(local, remote)?));
+        let find = |&(local, remote)| Some(((local, remote), sock_diag::socket_inode(local, remote)?));
         return ends.iter().filter_map(find).collect();
     }
     let mut found = BTreeMap::new();

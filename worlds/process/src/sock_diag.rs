@@ -20,17 +20,17 @@ const INODE_AT: usize = 84;
 
 /// Returns whether the kernel answers such requests. One that does not gives the same error as for a missing socket.
 pub(crate) fn is_supported() -> bool {
-    fn own_socket() -> Option<u64> {
+    fn probe_own_socket_inode() -> Option<u64> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).ok()?;
         let stream = TcpStream::connect(listener.local_addr().ok()?).ok()?;
-        inode(stream.local_addr().ok()?, stream.peer_addr().ok()?)
+        socket_inode(stream.local_addr().ok()?, stream.peer_addr().ok()?)
     }
-    static IS_SUPPORTED: LazyLock<bool> = LazyLock::new(|| own_socket().is_some());
+    static IS_SUPPORTED: LazyLock<bool> = LazyLock::new(|| probe_own_socket_inode().is_some());
     *IS_SUPPORTED
 }
 
 /// Returns the inode of the open socket with these IPv4 addresses.
-pub(crate) fn inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
+pub(crate) fn socket_inode(local: SocketAddr, remote: SocketAddr) -> Option<u64> {
     let (SocketAddr::V4(local), SocketAddr::V4(remote)) = (local, remote) else {
         return None;
     };

@@ -16,8 +16,8 @@ use std::thread;
 use tribunal_history::{FaultKind, NodeId};
 
 use self::error::HostError;
-use self::install::Login;
-use self::session::{HostCapabilities, Remote, probe_capabilities};
+use self::install::InstalledHost;
+use self::session::{HostCapabilities, RemoteHost, probe_capabilities};
 use crate::harness::Harness;
 use crate::network::{NetworkMode, PRIVATE_FAULTS};
 use crate::system::System;
@@ -29,7 +29,7 @@ use crate::system::file::SshHosts;
 pub struct SshError(String);
 
 impl SshError {
-    fn at(destination: &str) -> impl Fn(HostError) -> Self {
+    fn for_host(destination: &str) -> impl Fn(HostError) -> Self {
         move |reason| Self(format!("SSH host {destination}: {reason}"))
     }
 }
@@ -38,7 +38,7 @@ impl SshError {
 #[derive(Debug)]
 pub struct SshFleet {
     settings: SshHosts,
-    hosts: Vec<(Login, HostCapabilities)>,
+    hosts: Vec<(InstalledHost, HostCapabilities)>,
 }
 
 #[doc(hidden)]
@@ -58,9 +58,9 @@ impl SshFleet {
         if let Some(fleet) = known.iter().find(|fleet| fleet.settings == settings) {
             return Ok(Some(Arc::clone(fleet)));
         }
-        let hosts = concurrently(&settings.destinations, |destination| {
-            let login = Login::new(&settings, destination).map_err(SshError::at(destination))?;
-            let capabilities = probe_capabilities(&login, &settings).map_err(SshError::at(destination))?;
+        let hosts = map_concurrently(&settings.destinations, |destination| {
+            let login = InstalledHost::new(&settings, destination).map_err(SshError::for_host(destination))?;
+            let capabilities = probe_capabilities(&login, &settings).map_err(SshError::for_host(destination))?;
             Ok((login, capabilities))
         })?;
         let fleet = Arc::new(Self { settings, hosts });
@@ -92,7 +92,7 @@ impl SshFleet {
     /// # Errors
     /// Returns an error if the private network is required and a host does not allow it.
     pub fn network(&self, mode: NetworkMode) -> Result<NetworkMode, SshError> {
-        match (mode, self.first_missing(|capabilities| &capabilities.network)) {
+        match (mode, self.first_host_lacking(|capabilities| &capabilities.network)) {
             (NetworkMode::Private, Some(reason)) => Err(SshError(format!("no private network on {reason}"))),
             (_, Some(_)) => Ok(NetworkMode::Proxy),
             (mode, None) => Ok(mode),
@@ -101,7 +101,7 @@ impl SshFleet {
 
     /// Returns the reason why the nodes cannot have volatile disks, if they cannot.
     pub fn disk_error(&self) -> Option<String> {
-        self.first_missing(|capabilities| &capabilities.disk)
+        self.first_host_lacking(|capabilities| &capabilities.disk)
     }
 
     /// Returns what a fault would need that the hosts do not have; none if it is possible on this network.
@@ -112,7 +112,7 @@ impl SshFleet {
                 Some("a data directory on this machine".to_owned())
             }
             _ if is_of_network && network != NetworkMode::Private => {
-                Some(match self.first_missing(|capabilities| &capabilities.network) {
+                Some(match self.first_host_lacking(|capabilities| &capabilities.network) {
                     Some(reason) => format!("the private network, which is not possible on {reason}"),
                     None => "the private network (--network private)".to_owned(),
                 })
@@ -129,21 +129,21 @@ impl SshFleet {
 
     /// Returns the address of each host, as seen from this machine.
     pub(crate) fn addresses(&self) -> Result<Vec<IpAddr>, SshError> {
-        let address = |login: &Login| {
+        let address = |login: &InstalledHost| {
             login
                 .address
                 .ok_or(HostError::NoAddress)
-                .map_err(SshError::at(&login.destination))
+                .map_err(SshError::for_host(&login.destination))
         };
         self.hosts.iter().map(|(login, _)| address(login)).collect()
     }
 
-    fn login(&self, node: NodeId) -> &Login {
+    fn login(&self, node: NodeId) -> &InstalledHost {
         &self.hosts[usize::from(node.0) - 1].0
     }
 
     /// Returns the first host that lacks a capability, with the reason.
-    fn first_missing(&self, capability: fn(&HostCapabilities) -> &Result<(), HostError>) -> Option<String> {
+    fn first_host_lacking(&self, capability: fn(&HostCapabilities) -> &Result<(), HostError>) -> Option<String> {
         self.hosts.iter().find_map(|(login, capabilities)| {
             let reason = capability(capabilities).as_ref().err()?;
             let remedy = if self.settings.uses_sudo {
@@ -157,7 +157,7 @@ impl SshFleet {
 }
 
 /// Calls a function for each item on a thread of its own, and returns the results or the first error.
-pub(crate) fn concurrently<T: Sync, R: Send>(
+pub(crate) fn map_concurrently<T: Sync, R: Send>(
     items: &[T],
     each: impl Fn(&T) -> Result<R, SshError> + Sync,
 ) -> Result<Vec<R>, SshError> {

@@ -145,10 +145,10 @@ impl System {
                 defects: defects.join(", "),
             });
         }
-        if let Some((shipped, options)) = Shipped::with_options(text) {
+        if let Some((shipped, options)) = Shipped::parse_with_options(text) {
             return Ok(Self::File(Arc::new(shipped.load(options)?)));
         }
-        if is_file(text) {
+        if is_system_file_path(text) {
             return Ok(Self::File(Arc::new(SystemFile::load(Path::new(text))?)));
         }
         match text.split_once(':') {
@@ -171,16 +171,16 @@ impl System {
 
     /// Returns whether this value of `--system` is a system that a file describes.
     pub fn is_described(text: &str) -> bool {
-        is_file(text) || Shipped::with_options(text).is_some()
+        is_system_file_path(text) || Shipped::parse_with_options(text).is_some()
     }
 
     /// Returns whether this value of `--system` names a program, or a file that names one, rather than a known system.
     pub fn names_program(text: &str) -> bool {
-        if let Some((shipped, options)) = Shipped::with_options(text) {
+        if let Some((shipped, options)) = Shipped::parse_with_options(text) {
             return shipped.may_name_program(options);
         }
         let program = text.split_once(':').map(|(_, program)| program);
-        is_file(text) || program.is_some_and(|program| versions::version(program).is_none())
+        is_system_file_path(text) || program.is_some_and(|program| versions::version(program).is_none())
     }
 
     /// Returns the name, without the path.
@@ -206,7 +206,7 @@ impl System {
         match self {
             Self::Builtin(builtin) => &builtin.executable,
             Self::Etcd(etcd) => &etcd.binary,
-            Self::File(file) => file::options::split(&file.path).0,
+            Self::File(file) => file::options::split_path_and_options(&file.path).0,
         }
     }
 
@@ -248,49 +248,49 @@ impl System {
     pub fn arguments(&self, start: &NodeStart<'_>) -> Vec<OsString> {
         let mut arguments = Arguments::default();
         if let Self::Builtin(_) = self {
-            arguments.word("node");
+            arguments.push_word("node");
         }
         let cluster: Vec<String> = start
             .advertised
             .iter()
-            .map(|(node, at)| format!("{node}={}", url(*at)))
+            .map(|(node, at)| format!("{node}={}", http_url(*at)))
             .collect();
         let own = start.advertised.iter().find(|(node, _)| *node == start.node);
         let (_, advertised) = own.unwrap_or_else(|| panic!("{} is not in its own cluster", start.node));
-        arguments.pair("--name", start.node);
-        arguments.path("--data-dir", start.data);
-        arguments.pair("--listen-client-urls", url(start.client));
-        arguments.pair("--advertise-client-urls", url(start.client));
-        arguments.pair("--listen-peer-urls", url(start.peer));
-        arguments.pair("--initial-advertise-peer-urls", url(*advertised));
-        arguments.pair("--initial-cluster", cluster.join(","));
-        arguments.pair("--initial-cluster-token", start.token);
-        arguments.pair("--heartbeat-interval", start.heartbeat.as_millis());
-        arguments.pair("--election-timeout", start.election.as_millis());
+        arguments.push_flag("--name", start.node);
+        arguments.push_path_flag("--data-dir", start.data);
+        arguments.push_flag("--listen-client-urls", http_url(start.client));
+        arguments.push_flag("--advertise-client-urls", http_url(start.client));
+        arguments.push_flag("--listen-peer-urls", http_url(start.peer));
+        arguments.push_flag("--initial-advertise-peer-urls", http_url(*advertised));
+        arguments.push_flag("--initial-cluster", cluster.join(","));
+        arguments.push_flag("--initial-cluster-token", start.token);
+        arguments.push_flag("--heartbeat-interval", start.heartbeat.as_millis());
+        arguments.push_flag("--election-timeout", start.election.as_millis());
         if let Some(count) = start.snapshots.count {
-            arguments.pair("--snapshot-count", count);
+            arguments.push_flag("--snapshot-count", count);
         }
         if let Some(entries) = start.snapshots.catchup_entries {
-            arguments.pair("--snapshot-catchup-entries", entries);
+            arguments.push_flag("--snapshot-catchup-entries", entries);
         }
         let state = if start.joins { "existing" } else { "new" };
         match self {
             Self::Builtin(builtin) => {
                 if start.joins {
-                    arguments.pair("--initial-cluster-state", state);
+                    arguments.push_flag("--initial-cluster-state", state);
                 }
-                arguments.pair("--disk", builtin.disk.name());
+                arguments.push_flag("--disk", builtin.disk.name());
                 for defect in &builtin.defects {
-                    arguments.pair("--defect", defect);
+                    arguments.push_flag("--defect", defect);
                 }
-                arguments.path("--evidence", start.evidence);
-                arguments.pair("--incarnation", start.incarnation);
+                arguments.push_path_flag("--evidence", start.evidence);
+                arguments.push_flag("--incarnation", start.incarnation);
             }
             Self::Etcd(_) => {
-                arguments.pair("--initial-cluster-state", state);
-                arguments.pair("--logger", "zap");
-                arguments.pair("--log-outputs", "stderr");
-                arguments.pair("--log-level", "info");
+                arguments.push_flag("--initial-cluster-state", state);
+                arguments.push_flag("--logger", "zap");
+                arguments.push_flag("--log-outputs", "stderr");
+                arguments.push_flag("--log-level", "info");
             }
             Self::File(_) => return Vec::new(),
         }
@@ -351,8 +351,8 @@ impl System {
     pub fn other_version(&self, text: &str) -> Result<Self, WorldError> {
         match self {
             Self::Builtin(builtin) => {
-                let executable = std::path::absolute(text).map_err(WorldError::file("find", text))?;
-                File::open(&executable).map_err(WorldError::file("open", &executable))?;
+                let executable = std::path::absolute(text).map_err(WorldError::file_error_mapper("find", text))?;
+                File::open(&executable).map_err(WorldError::file_error_mapper("open", &executable))?;
                 Ok(Self::Builtin(Builtin {
                     executable,
                     ..builtin.clone()
@@ -394,8 +394,8 @@ pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
     static DIGESTS: Mutex<BTreeMap<FileVersion, String>> = Mutex::new(BTreeMap::new());
     let digests = || DIGESTS.lock().unwrap_or_else(PoisonError::into_inner);
 
-    let mut file = File::open(path).map_err(WorldError::file("open", path))?;
-    let metadata = file.metadata().map_err(WorldError::file("read", path))?;
+    let mut file = File::open(path).map_err(WorldError::file_error_mapper("open", path))?;
+    let metadata = file.metadata().map_err(WorldError::file_error_mapper("read", path))?;
     let version = (metadata.dev(), metadata.ino(), metadata.ctime(), metadata.ctime_nsec());
     if let Some(digest) = digests().get(&version) {
         return Ok(digest.clone());
@@ -403,7 +403,10 @@ pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
 
     let mut hasher = Sha256::new();
     let mut buffer = vec![0; 1 << 16];
-    while let length @ 1.. = file.read(&mut buffer).map_err(WorldError::file("read", path))? {
+    while let length @ 1.. = file
+        .read(&mut buffer)
+        .map_err(WorldError::file_error_mapper("read", path))?
+    {
         hasher.update(&buffer[..length]);
     }
     let digest = hex::encode(hasher.finalize());
@@ -414,11 +417,11 @@ pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
 }
 
 /// Returns true if this value of `--system` is the path of a system file, with or without options.
-fn is_file(text: &str) -> bool {
+fn is_system_file_path(text: &str) -> bool {
     text.ends_with(".toml") || text.contains(".toml:")
 }
 
-fn url(at: SocketAddr) -> String {
+fn http_url(at: SocketAddr) -> String {
     format!("http://{at}")
 }
 
@@ -426,17 +429,17 @@ fn url(at: SocketAddr) -> String {
 struct Arguments(Vec<OsString>);
 
 impl Arguments {
-    fn word(&mut self, word: &str) {
+    fn push_word(&mut self, word: &str) {
         self.0.push(word.into());
     }
 
-    fn pair(&mut self, flag: &str, value: impl fmt::Display) {
+    fn push_flag(&mut self, flag: &str, value: impl fmt::Display) {
         self.0.push(flag.into());
         self.0.push(value.to_string().into());
     }
 
     /// A path need not be valid UTF-8.
-    fn path(&mut self, flag: &str, value: &Path) {
+    fn push_path_flag(&mut self, flag: &str, value: &Path) {
         self.0.push(flag.into());
         self.0.push(value.as_os_str().to_owned());
     }
@@ -579,7 +582,7 @@ mod tests {
     }
 
     #[test]
-    fn a_digest_is_hexadecimal() {
+    fn sha256_of_file_matches_test_vector() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         std::fs::write(file.path(), "abc").expect("written");
         // FIPS 180-4, the example for a message of one block.

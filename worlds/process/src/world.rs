@@ -92,7 +92,7 @@ impl<'a> ProcessWorld<'a> {
     }
 
     /// Returns those of `nodes` to which clients connect.
-    fn serving(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    fn serving_nodes(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         nodes.retain(|node| self.cluster.serves_clients(*node));
         nodes
     }
@@ -109,10 +109,10 @@ impl<'a> ProcessWorld<'a> {
         if let Some(client) = self.cluster.message_client(node, number) {
             return ProcessClient::Messages(Box::new(client));
         }
-        if let Some(url) = self.cluster.described_url(node) {
+        if let Some(url) = self.cluster.system_file_etcd_url(node) {
             let client = TonicClient::new(node, &url, self.operations.clone());
             let client = client.unwrap_or_else(|error| panic!("{url} was looked at when its file was read: {error}"));
-            return ProcessClient::Etcd(Box::new(client.with_cuts(self.cluster.client_cuts())));
+            return ProcessClient::Etcd(Box::new(client.with_partitions(self.cluster.client_partitions())));
         }
         let target = self.cluster.target();
         let url = |node| format!("http://{}", target.endpoint(node));
@@ -120,7 +120,7 @@ impl<'a> ProcessWorld<'a> {
         let client = TonicClient::new(node, &url(node), self.operations.clone())
             .and_then(|client| client.moving(self.cluster.membership(), urls))
             .unwrap_or_else(|error| panic!("{} is made by us: {error}", url(node)));
-        ProcessClient::Etcd(Box::new(client.with_cuts(self.cluster.client_cuts())))
+        ProcessClient::Etcd(Box::new(client.with_partitions(self.cluster.client_partitions())))
     }
 }
 
@@ -130,11 +130,11 @@ impl World for ProcessWorld<'_> {
     type Target = ClusterTarget;
 
     fn nodes(&self) -> Vec<NodeId> {
-        self.serving(self.cluster.nodes())
+        self.serving_nodes(self.cluster.nodes())
     }
 
     fn homes(&self) -> Vec<NodeId> {
-        self.serving(self.cluster.hosts())
+        self.serving_nodes(self.cluster.hosts())
     }
 
     fn env(&self) -> &ToolEnv {

@@ -27,7 +27,7 @@ use tribunal_world::operator::Membership;
 
 pub mod watch;
 
-use watch::{SimWatches, WATCH, broken};
+use watch::{SimWatchStream, WATCH, stream_error_to_failure};
 
 /// A client of one node.
 pub struct SimClient {
@@ -73,7 +73,7 @@ impl SimClient {
         within: Duration,
     ) -> Result<M, Failure> {
         let operation = self.next_operation_number();
-        let answer = self.ask(operation, method, request, within).await;
+        let answer = self.send_request(operation, method, request, within).await;
         if let Err(failure) = &answer
             && let Completion::Fail(_) = classify(Access::Write, failure)
         {
@@ -85,8 +85,13 @@ impl SimClient {
     /// Watches keys on a stream of its own.
     async fn watch(&self, mut watching: WatchRequests, within: Duration) -> Result<WatchResult, Failure> {
         watching.listens = watching.listens.min(within);
-        let stream = self.env.transport().stream(self.member, WATCH).await.map_err(broken)?;
-        listen(&self.env, &mut SimWatches(stream), watching).await
+        let stream = self
+            .env
+            .transport()
+            .stream(self.member, WATCH)
+            .await
+            .map_err(stream_error_to_failure)?;
+        listen(&self.env, &mut SimWatchStream(stream), watching).await
     }
 
     /// Returns the number of the next operation. Numbers start at 1, since 0 means that a request has no operation.
@@ -94,7 +99,7 @@ impl SimClient {
         1 + self.operations.fetch_add(1, Ordering::Relaxed)
     }
 
-    async fn ask<M: Message + Default>(
+    async fn send_request<M: Message + Default>(
         &self,
         operation: u64,
         method: Method,
@@ -175,7 +180,7 @@ impl Client for SimClient {
         self.is_connected = false;
         let answer = match &call {
             Call::Range(request) => self
-                .ask(self.next_operation_number(), method::RANGE, request, within)
+                .send_request(self.next_operation_number(), method::RANGE, request, within)
                 .await
                 .map(Response::Range),
             Call::Put(request) => self.write(method::PUT, request, within).await.map(Response::Put),
@@ -201,15 +206,15 @@ impl Client for SimClient {
                 .await
                 .map(ServiceResponse::Compact),
             Service::Defragment(request) => self
-                .ask(self.next_operation_number(), method::DEFRAGMENT, request, within)
+                .send_request(self.next_operation_number(), method::DEFRAGMENT, request, within)
                 .await
                 .map(ServiceResponse::Defragment),
             Service::Status(request) => self
-                .ask(self.next_operation_number(), method::STATUS, request, within)
+                .send_request(self.next_operation_number(), method::STATUS, request, within)
                 .await
                 .map(ServiceResponse::Status),
             Service::HashKv(request) => self
-                .ask(self.next_operation_number(), method::HASH_KV, request, within)
+                .send_request(self.next_operation_number(), method::HASH_KV, request, within)
                 .await
                 .map(ServiceResponse::HashKv),
             Service::LeaseGrant(request) => self
@@ -221,11 +226,11 @@ impl Client for SimClient {
                 .await
                 .map(ServiceResponse::LeaseRevoke),
             Service::LeaseKeepAlive(request) => self
-                .ask(self.next_operation_number(), method::LEASE_KEEP_ALIVE, request, within)
+                .send_request(self.next_operation_number(), method::LEASE_KEEP_ALIVE, request, within)
                 .await
                 .map(ServiceResponse::LeaseKeepAlive),
             Service::Lock(request) => self
-                .ask(self.next_operation_number(), method::LOCK, request, within)
+                .send_request(self.next_operation_number(), method::LOCK, request, within)
                 .await
                 .map(ServiceResponse::Lock),
             Service::Unlock(request) => self

@@ -122,7 +122,7 @@ fn peer(node: NodeId) -> Peer {
 }
 
 /// Returns the id of a founding member.
-fn member(node: NodeId) -> MemberId {
+fn initial_member_id(node: NodeId) -> MemberId {
     member_id(&peer(node), TOKEN)
 }
 
@@ -151,7 +151,7 @@ impl SimulationWorld {
         recorder: Arc<dyn ClusterRecorder>,
         mut also: Option<Heard>,
     ) -> Self {
-        let members: BTreeMap<NodeId, MemberId> = cluster.nodes().map(|node| (node, member(node))).collect();
+        let members: BTreeMap<NodeId, MemberId> = cluster.nodes().map(|node| (node, initial_member_id(node))).collect();
         for (node, member) in &members {
             simulator.add_member(*member, *node);
         }
@@ -173,7 +173,7 @@ impl SimulationWorld {
         let env = env.unwrap_or_else(|| panic!("the harness lives"));
         let spares = (cluster.nodes + 1..=cluster.nodes.saturating_add(cluster.spares)).map(NodeId);
         let membership = Arc::new(Membership::new(members, spares));
-        swarm::begin(simulator, &env, &cluster.weather, membership.hosts());
+        swarm::apply_environment(simulator, &env, &cluster.weather, membership.hosts());
         let operator = Operator::new(SimAdmin {
             simulator: simulator.clone(),
             env: env.clone(),
@@ -203,7 +203,7 @@ impl SimulationWorld {
     pub async fn ready(&self) -> Result<(), String> {
         let limit = self.simulator.now() + START_WITHIN;
         loop {
-            let missing = self.lifecycles.not_ready();
+            let missing = self.lifecycles.unready_nodes();
             let leader = self.lifecycles.leader();
             if missing.is_empty() && leader.is_some() {
                 return Ok(());
@@ -222,8 +222,12 @@ impl SimulationWorld {
 
     /// Returns the counters of rare events so far, by name.
     pub fn counters(&self) -> BTreeMap<String, u64> {
-        let mut counters = coverage::counters(&self.simulator, &self.membership.hosts(), self.lifecycles.elections());
-        counters.extend(self.lifecycles.counted());
+        let mut counters = coverage::counters(
+            &self.simulator,
+            &self.membership.hosts(),
+            self.lifecycles.election_count(),
+        );
+        counters.extend(self.lifecycles.rare_event_counts());
         counters
     }
 
@@ -239,7 +243,7 @@ impl SimulationWorld {
 
     /// Returns a sentence for each node that exited by itself so far, in order of time.
     pub fn unexpected_exits(&self) -> Vec<String> {
-        self.lifecycles.exits()
+        self.lifecycles.unexpected_exits()
     }
 }
 

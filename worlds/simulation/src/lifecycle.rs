@@ -189,7 +189,7 @@ impl Lifecycles {
     }
 
     /// Records that a fault modified the directory of a node that is down. The node may refuse to start from it.
-    pub(super) fn damage(&self, node: NodeId) {
+    pub(super) fn mark_damaged(&self, node: NodeId) {
         self.lock().damaged.insert(node);
     }
 
@@ -204,18 +204,18 @@ impl Lifecycles {
     /// Handles a node that refuses to take part because of the state of its directory.
     pub(super) fn on_start_refused(&self, node: NodeId, incarnation: Incarnation, why: &str) {
         if !self.lock().damaged.contains(&node) {
-            return self.ended(node, incarnation, why);
+            return self.record_exit(node, incarnation, why);
         }
         if self.mark_down(node, incarnation, true) {
             self.give_up_damaged(node);
-            self.count("starts-refused");
+            self.count_rare_event("starts-refused");
             let detail = format!("{why}; this is expected, because its data directory was damaged");
             self.recorder.node(node, incarnation, NodeState::Exited, &detail);
         }
     }
 
     /// Returns whether a node lost acknowledged data: its disk lied, or its directory was damaged.
-    pub(super) fn is_lost(&self, node: NodeId) -> bool {
+    pub(super) fn has_lost_data(&self, node: NodeId) -> bool {
         self.lock().lost.contains(&node) || self.has_faked_sync(node)
     }
 
@@ -226,7 +226,7 @@ impl Lifecycles {
     }
 
     /// Counts a rare event.
-    pub(super) fn count(&self, what: &str) {
+    pub(super) fn count_rare_event(&self, what: &str) {
         *self.lock().ends.entry(what.to_owned()).or_default() += 1;
     }
 
@@ -236,12 +236,12 @@ impl Lifecycles {
         if let Some(Lifecycle::Up { incarnation, .. }) = self.lifecycle(node)
             && !self.simulator.is_up(node)
         {
-            self.ended(node, incarnation, PANICKED);
+            self.record_exit(node, incarnation, PANICKED);
         }
         let Some(Lifecycle::Down { incarnation, .. }) = self.lifecycle(node) else {
             return false;
         };
-        if self.is_lost(node) {
+        if self.has_lost_data(node) {
             return false;
         }
         self.on_incarnation_start(node, Incarnation(incarnation.0 + 1));
@@ -259,11 +259,11 @@ impl Lifecycles {
         let lifecycles = Arc::clone(self);
         drop(self.simulator.spawn(Host::Harness, async move {
             lifecycles.simulator.ended(node).await;
-            lifecycles.ended(node, incarnation, PANICKED);
+            lifecycles.record_exit(node, incarnation, PANICKED);
             // Recovery takes no virtual time: without a pause, a node that can never start would be restarted forever
             // at one instant.
             lifecycles.simulator.sleep(BEFORE_LATE_START).await;
-            lifecycles.start_late(node, incarnation);
+            lifecycles.restart_after_disk_repair(node, incarnation);
         }));
     }
 
@@ -280,7 +280,7 @@ impl Lifecycles {
 
     /// Announces an armed crash: the node's next end is recorded with this description, unless the node reports a
     /// reason of its own.
-    pub(super) fn expect(&self, node: NodeId, detail: String) {
+    pub(super) fn expect_crash(&self, node: NodeId, detail: String) {
         self.lock().expected.insert(node, detail);
     }
 
@@ -289,7 +289,7 @@ impl Lifecycles {
         self.lock().expected.contains_key(&node)
     }
 
-    /// Undoes [`Lifecycles::expect`].
+    /// Undoes [`Lifecycles::expect_crash`].
     pub(super) fn clear_expected_crash(&self, node: NodeId) {
         self.lock().expected.remove(&node);
     }
@@ -309,7 +309,7 @@ impl Lifecycles {
     }
 
     /// Restarts a node that ended because of a disk failure after the disk had been repaired, since nothing else does.
-    fn start_late(self: &Arc<Self>, node: NodeId, ended: Incarnation) {
+    fn restart_after_disk_repair(self: &Arc<Self>, node: NodeId, ended: Incarnation) {
         let is_pardoned = match self.lock().excused.get(&node) {
             Some(until) => *until != Duration::MAX && self.simulator.now() <= *until,
             None => false,
@@ -322,7 +322,7 @@ impl Lifecycles {
 
     /// Reboots the machine of a node that is down: the node starts from the durable contents of its disk.
     pub(super) fn restart_machine(self: &Arc<Self>, node: NodeId) -> bool {
-        if self.is_lost(node) {
+        if self.has_lost_data(node) {
             return false;
         }
         let image = self.simulator.durable_image(node);
@@ -370,7 +370,7 @@ impl Lifecycles {
     }
 
     /// Records that a node serves requests.
-    pub(super) fn ready(&self, node: NodeId, incarnation: Incarnation) {
+    pub(super) fn mark_ready(&self, node: NodeId, incarnation: Incarnation) {
         if let Some(Lifecycle::Up { is_ready, .. }) = self.lock().nodes.get_mut(&node) {
             *is_ready = true;
         }
@@ -378,14 +378,14 @@ impl Lifecycles {
     }
 
     /// Records that an incarnation ended by itself. Does nothing if its end is already recorded.
-    pub(super) fn ended(&self, node: NodeId, incarnation: Incarnation, why: &str) {
+    pub(super) fn record_exit(&self, node: NodeId, incarnation: Incarnation, why: &str) {
         // If the node was restarted at the instant of its end, the task that waited for that end is only woken by the
         // next one, and must not consume the crash that is expected of the new incarnation.
         if !matches!(self.lifecycle(node), Some(Lifecycle::Up { incarnation: current, .. }) if current == incarnation) {
             return;
         }
         if why == PANICKED
-            && let Some(detail) = self.expected_end(node)
+            && let Some(detail) = self.take_expected_crash(node)
         {
             if self.mark_down(node, incarnation, true) {
                 let name = detail.replace("it crashed", "crashes").replace(' ', "-");
@@ -421,7 +421,7 @@ impl Lifecycles {
     }
 
     /// Takes the description of an armed crash, if there is one.
-    fn expected_end(&self, node: NodeId) -> Option<String> {
+    fn take_expected_crash(&self, node: NodeId) -> Option<String> {
         self.lock().expected.remove(&node)
     }
 
@@ -451,7 +451,7 @@ impl Lifecycles {
     }
 
     /// Returns the nodes that do not serve requests.
-    pub(super) fn not_ready(&self) -> Vec<NodeId> {
+    pub(super) fn unready_nodes(&self) -> Vec<NodeId> {
         let state = self.lock();
         let is_ready =
             |lifecycle: &Lifecycle| matches!(lifecycle, Lifecycle::Up { is_ready: true, .. } | Lifecycle::Gone { .. });
@@ -470,12 +470,12 @@ impl Lifecycles {
     }
 
     /// Returns the number of terms that had a leader.
-    pub(super) fn elections(&self) -> u64 {
+    pub(super) fn election_count(&self) -> u64 {
         self.lock().elections
     }
 
     /// Returns the counters of rare events, by name.
-    pub(super) fn counted(&self) -> BTreeMap<String, u64> {
+    pub(super) fn rare_event_counts(&self) -> BTreeMap<String, u64> {
         let state = self.lock();
         let said = RARE
             .into_iter()
@@ -486,7 +486,7 @@ impl Lifecycles {
     }
 
     /// Returns a sentence for each node that exited by itself.
-    pub(super) fn exits(&self) -> Vec<String> {
+    pub(super) fn unexpected_exits(&self) -> Vec<String> {
         self.lock().exits.clone()
     }
 

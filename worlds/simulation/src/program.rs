@@ -23,7 +23,7 @@ pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSet
             return;
         }
         Err(error) => {
-            lifecycles.ended(node, incarnation, &format!("it failed to start: {error}"));
+            lifecycles.record_exit(node, incarnation, &format!("it failed to start: {error}"));
             return;
         }
     };
@@ -50,12 +50,12 @@ pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSet
         let watches = WatchService::new(member.clone());
         move |_, _, stream| watch::serve(watches.clone(), stream)
     });
-    lifecycles.ready(node, incarnation);
+    lifecycles.mark_ready(node, incarnation);
     let why = member.failed().await;
     if member.has_refused() {
         lifecycles.on_start_refused(node, incarnation, &why);
     } else {
-        lifecycles.ended(node, incarnation, &why);
+        lifecycles.record_exit(node, incarnation, &why);
     }
 }
 

@@ -18,7 +18,7 @@ use tribunal_store::defect::Defects;
 use tribunal_store::service::{ApiError, method};
 use tribunal_world::NoRecorder;
 
-use super::{SimulatedCluster, SimulationWorld, member, swarm, wire};
+use super::{SimulatedCluster, SimulationWorld, initial_member_id, swarm, wire};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const QUOTA_BYTES: u64 = 60_000;
@@ -48,7 +48,7 @@ impl Scenario<'_> {
         let response = self
             .client
             .transport()
-            .call(member(node), method, request.encode(), SETTLE_TIME)
+            .call(initial_member_id(node), method, request.encode(), SETTLE_TIME)
             .await;
         let message = wire::decode_answer(response.expect("a response")).expect("well-formed")?;
         Ok(M::decode(message).expect("well-formed"))

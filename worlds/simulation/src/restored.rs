@@ -91,7 +91,7 @@ pub fn run(seed: u64, defects: Defects) -> Result<Outcome, String> {
     };
     let simulator = simulation.world();
     let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
-    let ended = simulation.run_until(TIME_LIMIT, scenario(&world, &mut rng));
+    let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, &mut rng));
     let outcome = ended.map_err(|error| error.to_string())??;
     let findings = simulator.findings().0;
     Ok(Outcome {
@@ -102,7 +102,7 @@ pub fn run(seed: u64, defects: Defects) -> Result<Outcome, String> {
     })
 }
 
-async fn scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outcome, String> {
+async fn run_scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outcome, String> {
     world.ready().await?;
     let simulator = &world.simulator;
     let mut nodes = world.nodes();
@@ -115,10 +115,10 @@ async fn scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outco
     let mut copies: BTreeMap<NodeId, DiskImage> = BTreeMap::new();
     nodes.shuffle(rng);
     for &node in &nodes {
-        writer.put(rng.random_range(1..30)).await;
+        writer.put_keys(rng.random_range(1..30)).await;
         copies.insert(node, simulator.seen_image(node));
     }
-    writer.put(rng.random_range(0..10)).await;
+    writer.put_keys(rng.random_range(0..10)).await;
 
     // Mostly a majority, in the order of the copies, so that the other nodes have data that the majority lacks.
     let least = if rng.random_ratio(1, 4) { 1 } else { nodes.len() / 2 + 1 };
@@ -141,14 +141,14 @@ async fn scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outco
             kill(node);
             simulator.replace_disk(node, copy);
             // The node may refuse to start from the copy.
-            world.lifecycles.damage(node);
+            world.lifecycles.mark_damaged(node);
         }
         world.lifecycles.restart(node);
         simulator.sleep(Duration::from_millis(rng.random_range(0..8_000))).await;
-        writer.put(rng.random_range(0..5)).await;
+        writer.put_keys(rng.random_range(0..5)).await;
     }
     simulator.sleep(SETTLES).await;
-    writer.put(10).await;
+    writer.put_keys(10).await;
     simulator.sleep(SETTLES).await;
     Ok(Outcome {
         restored,
@@ -169,7 +169,7 @@ struct Writer {
 impl Writer {
     /// Writes `count` keys, each through the next node that serves requests. It does not matter which of them are
     /// acknowledged.
-    async fn put(&mut self, count: usize) {
+    async fn put_keys(&mut self, count: usize) {
         for _ in 0..count {
             self.keys += 1;
             let request = PutRequest {

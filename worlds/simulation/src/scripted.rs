@@ -25,7 +25,7 @@ use tribunal_store::service::Consensus as _;
 use tribunal_store::wal;
 
 use super::audit::DurableFiles;
-use super::{TOKEN, member, peer};
+use super::{TOKEN, initial_member_id, peer};
 
 /// Duration of a sync.
 const SYNC: Duration = Duration::from_millis(5);
@@ -102,7 +102,7 @@ impl Scripted {
         let open: Arc<Mutex<AllowedCalls>> = Arc::default();
         world.rule_calls({
             let open = Arc::clone(&open);
-            move |from, to, method| rule(&lock(&open), from, to, method)
+            move |from, to, method| ruling_for_call(&lock(&open), from, to, method)
         });
         let mut scripted = Self {
             simulation,
@@ -124,7 +124,7 @@ impl Scripted {
         });
         let all = || (1..=nodes).map(NodeId);
         for node in all() {
-            scripted.world.add_member(member(node), node);
+            scripted.world.add_member(initial_member_id(node), node);
             scripted.world.set_disk(
                 node,
                 DiskSettings {
@@ -176,36 +176,36 @@ impl Scripted {
     /// # Errors
     /// Returns a human-readable error if the simulation stopped. The other steps do the same.
     pub fn stand(&mut self, node: NodeId, voters: &[NodeId]) -> Result<(), String> {
-        self.expire(node);
+        self.expire_leader_lease(node);
         for other in voters {
-            self.expire(*other);
+            self.expire_leader_lease(*other);
         }
         // The node abandons its earlier requests.
         self.world.lose_held(Host::Node(node));
-        self.open(node, voters, PRE_VOTE);
+        self.allow_calls(node, voters, PRE_VOTE);
         self.send_control(node, STAND)?;
         Ok(self.run_step()?)
     }
 
     /// Delivers a candidate's vote request to a node, and the response to the candidate.
     pub fn vote(&mut self, candidate: NodeId, voter: NodeId) -> Result<(), String> {
-        self.expire(voter);
-        self.open(candidate, &[voter], VOTE);
+        self.expire_leader_lease(voter);
+        self.allow_calls(candidate, &[voter], VOTE);
         self.world.rule_again();
         Ok(self.run_step()?)
     }
 
     /// Lets a leader replicate to a node until nothing is left to send.
     pub fn append(&mut self, leader: NodeId, follower: NodeId) -> Result<(), String> {
-        self.open(leader, &[follower], APPEND);
+        self.allow_calls(leader, &[follower], APPEND);
         self.send_control(leader, BEAT)?;
         let commits = |scripted: &Self| lock(&scripted.commits).get(&leader).copied();
         let before = commits(self);
         let until = self.world.now() + STEP;
         while self.world.now() < until && commits(self) == before {
-            self.run(LOOK_AGAIN)?;
+            self.run_for(LOOK_AGAIN)?;
         }
-        Ok(self.close()?)
+        Ok(self.block_calls_and_check()?)
     }
 
     /// Cuts the power of a node and starts it again.
@@ -220,14 +220,14 @@ impl Scripted {
         let answer = self.send_control(node, LOOK)?;
         let (head, committed) = answer.split_first().ok_or("a node did not respond")?;
         let committed = committed.try_into().map(u64::from_le_bytes);
-        let log = self.log(node);
+        let log = self.durable_log(node);
         let end = log.end().map_or(0, |end| end.index.0 + 1);
         let vote = log.vote();
         let terms = (0..end).map_while(|index| log.position(LogIndex(index)).map(|position| position.term));
         let terms = terms.collect();
         let vote = vote.and_then(|vote| {
             let mut all = (1..=self.nodes).map(NodeId);
-            Some((vote.term, all.find(|node| member(*node) == vote.voted_for)?))
+            Some((vote.term, all.find(|node| initial_member_id(*node) == vote.voted_for)?))
         });
         Ok(Seen {
             vote,
@@ -239,20 +239,20 @@ impl Scripted {
 
     /// Advances the clock of a node that knows a leader beyond the lease that keeps it from voting for others. A
     /// candidate knows none, and would abandon its requests.
-    fn expire(&mut self, node: NodeId) {
-        if self.log(node).vote().is_some_and(|vote| vote.committed) {
+    fn expire_leader_lease(&mut self, node: NodeId) {
+        if self.durable_log(node).vote().is_some_and(|vote| vote.committed) {
             self.world.leap(Host::Node(node), ELECTION + STEP);
         }
     }
 
-    fn log(&mut self, node: NodeId) -> &DurableLog {
+    fn durable_log(&mut self, node: NodeId) -> &DurableLog {
         let log = self.logs.entry(node).or_default();
         self.world
             .with_durable(node, |durable| log.refresh(&DurableFiles(durable)));
         log
     }
 
-    fn open(&self, from: NodeId, to: &[NodeId], method: Method) {
+    fn allow_calls(&self, from: NodeId, to: &[NodeId], method: Method) {
         *lock(&self.open) = AllowedCalls {
             from: Some(from),
             to: to.to_vec(),
@@ -262,16 +262,16 @@ impl Scripted {
 
     /// Runs a step with the open calls, and then closes them.
     fn run_step(&mut self) -> Result<(), StepError> {
-        self.run(STEP)?;
-        self.close()
+        self.run_for(STEP)?;
+        self.block_calls_and_check()
     }
 
-    fn run(&mut self, time: Duration) -> Result<(), StepError> {
+    fn run_for(&mut self, time: Duration) -> Result<(), StepError> {
         self.simulation.run_for(time).map_err(StepError::Stopped)
     }
 
     /// Closes all calls, and returns an error if the simulator has a finding.
-    fn close(&self) -> Result<(), StepError> {
+    fn block_calls_and_check(&self) -> Result<(), StepError> {
         *lock(&self.open) = AllowedCalls::default();
         let (findings, _) = self.world.findings();
         match findings.first() {
@@ -282,7 +282,11 @@ impl Scripted {
 
     fn send_control(&mut self, node: NodeId, what: Method) -> Result<Bytes, StepError> {
         let env = self.world.env(Host::Harness).ok_or(StepError::HarnessStopped)?;
-        let call = async move { env.transport().call(member(node), what, Bytes::new(), STEP).await };
+        let call = async move {
+            env.transport()
+                .call(initial_member_id(node), what, Bytes::new(), STEP)
+                .await
+        };
         let answer = self.simulation.run_until(2 * STEP, call).map_err(StepError::Stopped)?;
         answer.map_err(|error| {
             let ended = lock(&self.ended);
@@ -326,7 +330,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn rule(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
+fn ruling_for_call(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
     let (Host::Node(from), Host::Node(to)) = (from, to) else {
         return Ruling::Pass;
     };

@@ -56,7 +56,7 @@ pub struct Outcome {
 
 /// The conditions of one seed.
 #[derive(Clone, Debug)]
-struct Plan {
+struct ScenarioPlan {
     nodes: u16,
     bytes_per_second: u64,
     /// The time that each round trip takes longer.
@@ -85,10 +85,20 @@ pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> 
         a: 0,
         b: 0,
     };
-    run_plan(&Plan::draw(&mut seeded(seed, 0, stream)), seed, defects, timing_defect)
+    run_plan(
+        &ScenarioPlan::draw(&mut seeded(seed, 0, stream)),
+        seed,
+        defects,
+        timing_defect,
+    )
 }
 
-fn run_plan(plan: &Plan, seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> Result<Outcome, String> {
+fn run_plan(
+    plan: &ScenarioPlan,
+    seed: u64,
+    defects: Defects,
+    timing_defect: Option<TimingDefect>,
+) -> Result<Outcome, String> {
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
         spares: 0,
@@ -110,7 +120,7 @@ fn run_plan(plan: &Plan, seed: u64, defects: Defects, timing_defect: Option<Timi
     let simulator = simulation.world();
     let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
     world.lifecycles.plant_timing_defect(timing_defect);
-    let ended = simulation.run_until(TIME_LIMIT, scenario(&world, plan));
+    let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, plan));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
     let invariants = world.audited().findings.into_iter().map(|finding| finding.sentence);
@@ -122,7 +132,7 @@ fn run_plan(plan: &Plan, seed: u64, defects: Defects, timing_defect: Option<Timi
     Ok(outcome)
 }
 
-impl Plan {
+impl ScenarioPlan {
     fn draw(rng: &mut ChaCha8Rng) -> Self {
         let bytes_per_second = 8_000 << rng.random_range(0..=6);
         let transmission_ms = rng.random_range(300..=2_500);
@@ -178,7 +188,7 @@ impl Plan {
     }
 }
 
-impl fmt::Display for Plan {
+impl fmt::Display for ScenarioPlan {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let bytes = self.values * self.value_bytes;
         write!(f, "{bytes} bytes of values at {} bytes/s", self.bytes_per_second)?;
@@ -192,7 +202,7 @@ impl fmt::Display for Plan {
     }
 }
 
-async fn scenario(world: &SimulationWorld, plan: &Plan) -> Result<Outcome, String> {
+async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Outcome, String> {
     world.ready().await?;
     let simulator = &world.simulator;
     let nodes = world.nodes();
@@ -299,9 +309,9 @@ mod tests {
     }
 
     #[test]
-    fn every_write_succeeds_with_round_trips_just_below_the_election_timeout() {
+    fn writes_succeed_with_latency_just_below_election_timeout() {
         for writer in 0..3 {
-            let plan = Plan {
+            let plan = ScenarioPlan {
                 nodes: 3,
                 bytes_per_second: 1 << 20,
                 latency: ELECTION * 9 / 10,
@@ -323,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn finds_fixed_append_deadline() {
+    fn finds_fixed_append_deadline_defect() {
         let stalls = |seed| {
             let outcome = run(seed, Defects::new(), Some(TimingDefect::FixedAppendDeadline)).expect("runs");
             outcome.violations.iter().any(|text| text.contains("served no write"))

@@ -290,13 +290,13 @@ pub fn calm() -> Environment {
 /// Returns the link settings of this environment.
 pub fn links(environment: &Environment) -> LinkSettings {
     LinkSettings {
-        delay: delay(
+        delay: delay_from_micros(
             (environment.delay_min_us, environment.delay_max_us),
             (environment.delay_tail_ppm, environment.delay_tail_max_us),
         ),
-        loss: probability(environment.loss_ppm),
-        duplication: probability(environment.duplication_ppm),
-        reordering: probability(environment.reordering_ppm),
+        loss: ppm_to_probability(environment.loss_ppm),
+        duplication: ppm_to_probability(environment.duplication_ppm),
+        reordering: ppm_to_probability(environment.reordering_ppm),
         ..LinkSettings::default()
     }
 }
@@ -304,7 +304,7 @@ pub fn links(environment: &Environment) -> LinkSettings {
 /// Returns the disk settings of this environment.
 pub fn disk(environment: &Environment) -> DiskSettings {
     DiskSettings {
-        sync: delay(
+        sync: delay_from_micros(
             (environment.sync_min_us, environment.sync_max_us),
             (environment.sync_tail_ppm, environment.sync_tail_max_us),
         ),
@@ -313,7 +313,7 @@ pub fn disk(environment: &Environment) -> DiskSettings {
 }
 
 /// Applies an environment.
-pub(super) fn begin(
+pub(super) fn apply_environment(
     simulator: &Simulator,
     env: &SimEnv,
     environment: &Environment,
@@ -322,18 +322,18 @@ pub(super) fn begin(
     simulator.set_links(links(environment));
     for node in nodes {
         simulator.set_disk(node, disk(environment));
-        simulator.set_drift(Host::Node(node), drift(env, node, environment.drift_max_ppm));
-        simulator.leap(Host::Node(node), skew(env, node, environment.skew_max_ms));
+        simulator.set_drift(Host::Node(node), draw_clock_drift(env, node, environment.drift_max_ppm));
+        simulator.leap(Host::Node(node), draw_clock_skew(env, node, environment.skew_max_ms));
     }
     simulator.set_buggify(Buggify {
-        enabled: probability(environment.points_enabled_ppm),
-        acts: probability(environment.points_act_ppm),
-        acts_seldom: probability(environment.points_seldom_ppm),
+        enabled: ppm_to_probability(environment.points_enabled_ppm),
+        acts: ppm_to_probability(environment.points_act_ppm),
+        acts_seldom: ppm_to_probability(environment.points_seldom_ppm),
     });
 }
 
 /// Returns the clock drift of a node, in parts per million.
-fn drift(env: &SimEnv, node: NodeId, max_ppm: u32) -> i32 {
+fn draw_clock_drift(env: &SimEnv, node: NodeId, max_ppm: u32) -> i32 {
     let stream = Stream {
         purpose: Purpose::Weather,
         a: DrawPurpose::Drift as u64,
@@ -345,7 +345,7 @@ fn drift(env: &SimEnv, node: NodeId, max_ppm: u32) -> i32 {
 }
 
 /// Returns how far a node's clocks are ahead of true time at the start.
-fn skew(env: &SimEnv, node: NodeId, max_ms: u32) -> Duration {
+fn draw_clock_skew(env: &SimEnv, node: NodeId, max_ms: u32) -> Duration {
     let stream = Stream {
         purpose: Purpose::Weather,
         a: DrawPurpose::Skew as u64,
@@ -355,18 +355,18 @@ fn skew(env: &SimEnv, node: NodeId, max_ms: u32) -> Duration {
     Duration::from_millis(share * u64::from(max_ms) / 1_000)
 }
 
-fn delay((min_us, max_us): (u64, u64), (tail_ppm, tail_max_us): (u32, u64)) -> Delay {
+fn delay_from_micros((min_us, max_us): (u64, u64), (tail_ppm, tail_max_us): (u32, u64)) -> Delay {
     let min = Duration::from_micros(min_us);
     let max = Duration::from_micros(max_us).max(min);
     Delay {
         min,
         max,
-        tail_chance: probability(tail_ppm),
+        tail_chance: ppm_to_probability(tail_ppm),
         tail_max: Duration::from_micros(tail_max_us).max(max),
     }
 }
 
-fn probability(ppm: u32) -> f64 {
+fn ppm_to_probability(ppm: u32) -> f64 {
     f64::from(ppm.min(1_000_000)) / 1e6
 }
 
@@ -408,7 +408,7 @@ mod tests {
     }
 
     #[test]
-    fn a_calm_environment_is_the_simulators_default() {
+    fn calm_environment_matches_simulator_defaults() {
         assert_eq!(links(&calm()), LinkSettings::default());
         assert_eq!(disk(&calm()), DiskSettings::default());
     }

@@ -13,21 +13,21 @@ mod required_state;
 
 use super::{ForcedOrder, IsKeyUnchanged};
 use crate::linearizability::FastHashMap;
-use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_within};
+use crate::spec::etcd_kv::{Answer, Compare, Comparison, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, is_in_range};
 
 pub use gap_candidates::WriteFootprint;
 pub use required_state::{KeyAspect, KeyMismatch, NextReadValue, RequiredChanges};
 
 /// The state of a key at a revision, as a response shows it.
 #[derive(Clone, Copy, Debug)]
-pub struct Fact<'a> {
+pub struct KeyObservation<'a> {
     pub revision: u64,
     /// Position in the forced order of the response that shows it.
     pub at: u32,
     pub what: KeyState<'a>,
 }
 
-/// The state of a key in a [`Fact`].
+/// The state of a key in a [`KeyObservation`].
 #[derive(Clone, Copy, Debug)]
 pub enum KeyState<'a> {
     /// It was changed to this value, or deleted.
@@ -40,7 +40,7 @@ pub enum KeyState<'a> {
     Absent,
 }
 
-impl<'a> Fact<'a> {
+impl<'a> KeyObservation<'a> {
     /// Returns the value that the key was read with.
     pub fn value(&self) -> Option<&'a Value> {
         match self.what {
@@ -50,7 +50,7 @@ impl<'a> Fact<'a> {
     }
 
     /// Returns the mod revision that the key was read with.
-    pub fn modified(&self) -> Option<u64> {
+    pub fn mod_revision(&self) -> Option<u64> {
         match self.what {
             KeyState::Here(_, kv) => kv?.modified,
             _ => None,
@@ -70,11 +70,11 @@ pub struct HistoricalRead {
 
 /// All facts, by key.
 #[derive(Debug, Default)]
-pub struct Facts<'a> {
+pub struct KeyObservations<'a> {
     pub keys: Vec<&'a Key>,
     numbers: FastHashMap<&'a Key, u32>,
     /// The facts about each key, by revision.
-    pub of: Vec<Vec<Fact<'a>>>,
+    pub of: Vec<Vec<KeyObservation<'a>>>,
     /// Position in the forced order of the response that is being read.
     at: u32,
     /// Revisions in which keys were deleted that no response names.
@@ -88,7 +88,7 @@ pub struct Facts<'a> {
     /// True if more than values is shown or compared, so that a put does not determine all of a key's state.
     has_numbers: bool,
     /// For each gap, the keys that were read with its revision, each with one of the facts.
-    pub pins: Vec<Vec<(u32, Fact<'a>)>>,
+    pub pins: Vec<Vec<(u32, KeyObservation<'a>)>>,
     /// For each key, the first and the last of revisions in which it was not changed.
     kept: Vec<Vec<(u64, u64)>>,
     /// For each gap, the keys that it left unchanged according to the caller, sorted. They need not exist.
@@ -111,7 +111,7 @@ fn compares_metadata(compare: &Compare) -> bool {
 }
 
 /// The revision of a response.
-struct Change {
+struct ResponseRevision {
     revision: u64,
     /// The revision of the state before it: the same if nothing was changed.
     before: u64,
@@ -122,7 +122,7 @@ struct Change {
 /// Up to this many keys, each is checked: whether a range lacks it, and whether it can still become what is read next.
 pub const FEW_KEYS: usize = 64;
 
-impl<'a> Facts<'a> {
+impl<'a> KeyObservations<'a> {
     pub fn new(frame: &ForcedOrder<'a>, unchanged: &IsKeyUnchanged<'_>) -> Self {
         let mut facts = Self {
             gaps: frame.gaps.iter().map(|gap| gap.revision).collect(),
@@ -133,14 +133,14 @@ impl<'a> Facts<'a> {
         facts.may_renew = frame
             .entries
             .iter()
-            .any(|entry| matches!(&entry.op, Op::Txn(txn) if txn.has(deletes_all)));
-        for (_, txn) in frame.requests() {
-            txn.visit(&mut |_| {}, &mut |compare| {
+            .any(|entry| matches!(&entry.op, Op::Txn(txn) if txn.any_request(deletes_all)));
+        for (_, txn) in frame.filler_transactions() {
+            txn.visit_requests_and_compares(&mut |_| {}, &mut |compare| {
                 facts.has_numbers |= compares_metadata(compare)
             });
             txn.for_each_request(&mut |request| {
                 if let Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, .. } = request {
-                    facts.number(key);
+                    facts.intern_key(key);
                 }
             });
         }
@@ -149,7 +149,7 @@ impl<'a> Facts<'a> {
             let revision = frame.timings[entry as usize].revision();
             let entry = frame.entries[entry as usize];
             if let (Op::Txn(txn), Some(ret)) = (&entry.op, entry.response()) {
-                let change = Change {
+                let change = ResponseRevision {
                     revision,
                     before: revision - u64::from(ret.has_written()),
                     is_single: true,
@@ -164,7 +164,7 @@ impl<'a> Facts<'a> {
                 of.sort_by_key(|fact| fact.revision);
             }
             for fact in of.iter() {
-                let gap = fact.modified().and_then(|modified| frame.gap(modified));
+                let gap = fact.mod_revision().and_then(|modified| frame.gap_index(modified));
                 if let Some(gap) = gap
                     && facts.pins[gap].last().is_none_or(|(last, _)| *last != number)
                 {
@@ -194,7 +194,7 @@ impl<'a> Facts<'a> {
         // Facts about one gap may say more about others.
         let mut known = 0;
         loop {
-            facts.count_changes();
+            facts.infer_changes_from_versions();
             facts.find_gap_candidates(frame);
             let pins = facts.pins.iter().map(Vec::len).sum();
             if mem::replace(&mut known, pins) == pins {
@@ -206,7 +206,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns the number of a key, and assigns one to a new key.
-    fn number(&mut self, key: &'a Key) -> u32 {
+    fn intern_key(&mut self, key: &'a Key) -> u32 {
         let next = self.keys.len() as u32;
         let number = *self.numbers.entry(key).or_insert(next);
         if number == next {
@@ -216,28 +216,28 @@ impl<'a> Facts<'a> {
         number
     }
 
-    pub fn find(&self, key: &Key) -> Option<u32> {
+    pub fn find_key_id(&self, key: &Key) -> Option<u32> {
         self.numbers.get(key).copied()
     }
 
-    fn add(&mut self, key: &'a Key, revision: u64, what: KeyState<'a>) {
-        let number = self.number(key);
+    fn add_observation(&mut self, key: &'a Key, revision: u64, what: KeyState<'a>) {
+        let number = self.intern_key(key);
         let at = self.at;
-        self.of[number as usize].push(Fact { revision, at, what });
+        self.of[number as usize].push(KeyObservation { revision, at, what });
     }
 
     /// Notes what a response says.
-    fn record_response(&mut self, txn: &'a Txn, ret: &'a TxnRet, change: &Change) {
-        let &Change { revision, before, .. } = change;
+    fn record_response(&mut self, txn: &'a Txn, ret: &'a TxnRet, change: &ResponseRevision) {
+        let &ResponseRevision { revision, before, .. } = change;
         for compare in &txn.compares {
             self.has_numbers |= compares_metadata(compare);
             if !ret.succeeded || compare.is != Comparison::Equal || compare.key.end.is_some() {
                 continue;
             }
             match compare.target {
-                Target::Value => self.add(&compare.key, before, KeyState::Here(Some(&compare.value), None)),
+                Target::Value => self.add_observation(&compare.key, before, KeyState::Here(Some(&compare.value), None)),
                 Target::Lease => {}
-                _ if compare.value == Value::Int(0) => self.add(&compare.key, before, KeyState::Absent),
+                _ if compare.value == Value::Int(0) => self.add_observation(&compare.key, before, KeyState::Absent),
                 _ => {}
             }
         }
@@ -259,18 +259,18 @@ impl<'a> Facts<'a> {
                     }
                 },
                 (Request::Txn(inner), Answer::Txn(ret)) => {
-                    self.record_response(inner, ret, &Change { is_single, ..*change })
+                    self.record_response(inner, ret, &ResponseRevision { is_single, ..*change })
                 }
                 (Request::Put { key, .. } | Request::Edit { key, .. }, answer) => {
                     if let Answer::Put { prev: Some(prev) } = answer {
                         match prev {
                             Some(kv) => self.record_previous_state(key, kv, revision),
-                            None if is_single => self.add(key, before, KeyState::Absent),
+                            None if is_single => self.add_observation(key, before, KeyState::Absent),
                             None => {}
                         }
                     }
-                    let value = request.put().and_then(|(_, value)| value);
-                    self.add(
+                    let value = request.as_put().and_then(|(_, value)| value);
+                    self.add_observation(
                         key,
                         revision,
                         value.map_or(KeyState::Kept, |_| KeyState::Changed(value)),
@@ -279,16 +279,16 @@ impl<'a> Facts<'a> {
                 (Request::Delete { .. }, Answer::Delete { prev: Some(prev), .. }) => {
                     for kv in prev {
                         self.record_previous_state(&kv.key, kv, revision);
-                        self.add(&kv.key, revision, KeyState::Changed(None));
+                        self.add_observation(&kv.key, revision, KeyState::Changed(None));
                     }
                 }
                 (Request::Delete { key, end }, Answer::Delete { deleted, .. }) => {
                     if is_single {
-                        self.count(key, end.as_ref(), *deleted, before);
+                        self.record_key_count(key, end.as_ref(), *deleted, before);
                     }
                     match end {
                         _ if *deleted == 0 => {}
-                        None => self.add(key, revision, KeyState::Changed(None)),
+                        None => self.add_observation(key, revision, KeyState::Changed(None)),
                         Some(_) => self.hidden.push(revision),
                     }
                 }
@@ -308,7 +308,7 @@ impl<'a> Facts<'a> {
             op: Op::Txn(Txn::one(request.clone())),
             ret: Ret {
                 revision: None,
-                txn: Some(TxnRet::one(true, answer.clone())),
+                txn: Some(TxnRet::from_response(true, answer.clone())),
             },
         });
     }
@@ -324,13 +324,13 @@ impl<'a> Facts<'a> {
     /// Notes the state of a key, and its creation if no one acknowledged that.
     fn record_key_state(&mut self, key: &'a Key, kv: &'a Kv, revision: u64) {
         self.has_numbers |= kv.version.is_some();
-        self.add(key, revision, KeyState::Here(kv.value.as_ref(), Some(kv)));
+        self.add_observation(key, revision, KeyState::Here(kv.value.as_ref(), Some(kv)));
         let created = kv.created.filter(|created| self.gaps.binary_search(created).is_ok());
         if let Some(created) = created.filter(|_| !self.may_renew)
             && self.begun.insert((key, created))
         {
-            self.add(key, created - 1, KeyState::Absent);
-            self.add(key, created, KeyState::Here(None, None));
+            self.add_observation(key, created - 1, KeyState::Absent);
+            self.add_observation(key, created, KeyState::Here(None, None));
         }
     }
 
@@ -346,16 +346,16 @@ impl<'a> Facts<'a> {
         if shows_all && (range.end.is_none() || self.keys.len() <= FEW_KEYS) {
             for key in self.keys_in_range(&range.key, range.end.as_ref()) {
                 if kvs.iter().all(|kv| kv.key != *key) {
-                    self.add(key, revision, KeyState::Absent);
+                    self.add_observation(key, revision, KeyState::Absent);
                 }
             }
         } else if let Some(count) = answer.count() {
-            self.count(&range.key, range.end.as_ref(), count, revision);
+            self.record_key_count(&range.key, range.end.as_ref(), count, revision);
         }
     }
 
     /// Notes what follows from the number of keys that existed: none of them, or all.
-    fn count(&mut self, first: &'a Key, end: Option<&'a Key>, count: u64, revision: u64) {
+    fn record_key_count(&mut self, first: &'a Key, end: Option<&'a Key>, count: u64, revision: u64) {
         if end.is_some() && self.keys.len() > FEW_KEYS {
             return;
         }
@@ -365,7 +365,8 @@ impl<'a> Facts<'a> {
             all if all == keys.len() as u64 => KeyState::Here(None, None),
             _ => return,
         };
-        keys.into_iter().for_each(|key| self.add(key, revision, what));
+        keys.into_iter()
+            .for_each(|key| self.add_observation(key, revision, what));
     }
 
     /// Returns the known keys from `first` on, up to but without `end`.
@@ -381,11 +382,11 @@ impl<'a> Facts<'a> {
 
     /// Returns the numbers of the known keys in a range.
     fn key_ids_in_range(&self, first: &Key, end: Option<&Key>) -> impl Iterator<Item = u32> {
-        (0..self.keys.len() as u32).filter(move |key| is_within(first, end, self.keys[*key as usize]))
+        (0..self.keys.len() as u32).filter(move |key| is_in_range(first, end, self.keys[*key as usize]))
     }
 
     /// Returns the next fact about a key, at this revision or later.
-    pub fn next(&self, key: u32, revision: u64) -> Option<&Fact<'a>> {
+    pub fn next_observation(&self, key: u32, revision: u64) -> Option<&KeyObservation<'a>> {
         let of = &self.of[key as usize];
         of.get(of.partition_point(|fact| fact.revision < revision))
     }
@@ -398,7 +399,7 @@ impl<'a> Facts<'a> {
             kv.modified.is_some()
                 && (!has_numbers || kv.created.is_some() && kv.version.is_some() && kv.lease.is_some())
         };
-        let is_whole = |fact: &&Fact<'_>| match fact.what {
+        let is_whole = |fact: &&KeyObservation<'_>| match fact.what {
             KeyState::Absent | KeyState::Changed(None) => true,
             KeyState::Changed(Some(_)) => !has_numbers || !self.has_numbers,
             KeyState::Kept => false,
@@ -416,14 +417,14 @@ impl<'a> Facts<'a> {
 
     /// Returns the keys that a request concerns.
     pub fn accessed_key_ids(&self, txn: &Txn) -> Vec<u32> {
-        self.among(txn.key_ranges())
+        self.key_ids_in_spans(txn.key_ranges())
     }
 
-    pub fn among(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
+    pub fn key_ids_in_spans(&self, spans: Vec<(&Key, Option<&Key>)>) -> Vec<u32> {
         let mut found = Vec::new();
         for (first, end) in spans {
             match end {
-                None => found.extend(self.find(first)),
+                None => found.extend(self.find_key_id(first)),
                 Some(_) => found.extend(self.key_ids_in_range(first, end)),
             }
         }

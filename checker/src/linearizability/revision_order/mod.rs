@@ -25,15 +25,15 @@
 use crate::linearizability::{Entry, FastHashMap, Linearization};
 use crate::running_extrema::{PrefixMax, SuffixMin};
 use crate::spec::Spec;
-use crate::spec::etcd_kv::{EtcdKv, Key, Op, Refusal, Request, Txn};
+use crate::spec::etcd_kv::{EtcdKv, Key, Op, RejectionReason, Request, Txn};
 
 mod facts;
 mod plan;
 mod search;
 mod segment;
 
-use facts::Facts;
-use search::{Mismatch, Search};
+use facts::KeyObservations;
+use search::{GapFillSearch, Mismatch};
 
 /// The verdict on the revisions of a history.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ pub(crate) struct RejectedRequest<'a> {
     /// Its index in the list of recorded operations.
     pub id: usize,
     pub txn: &'a Txn,
-    pub reason: Refusal,
+    pub reason: RejectionReason,
     /// Positions of the request and of its refusal, as in an [`Entry`].
     pub call: u64,
     pub end: u64,
@@ -114,7 +114,7 @@ pub(crate) struct RejectedRequest<'a> {
 /// The properties of an entry that determine its position. They are needed often, so they are kept together here, apart
 /// from the entries, which are large.
 #[derive(Clone, Copy, Debug)]
-struct Timing {
+struct EntryTiming {
     /// Twice the revision that it shows, and one more if it only reads: the operations took effect in this order.
     slot: u64,
     call: u64,
@@ -122,17 +122,17 @@ struct Timing {
     end: u64,
 }
 
-impl Timing {
+impl EntryTiming {
     fn revision(&self) -> u64 {
         self.slot / 2
     }
 
     /// Returns the revision of the state before the operation.
     fn revision_before(&self) -> u64 {
-        self.revision() - u64::from(!self.reads())
+        self.revision() - u64::from(!self.is_read())
     }
 
-    fn reads(&self) -> bool {
+    fn is_read(&self) -> bool {
         self.slot % 2 == 1
     }
 }
@@ -142,10 +142,10 @@ impl Timing {
 struct ForcedOrder<'a> {
     entries: &'a [&'a Entry<EtcdKv>],
     /// By entry.
-    timings: Vec<Timing>,
+    timings: Vec<EntryTiming>,
     /// The entries whose position is forced, in their order.
     forced: Vec<u32>,
-    gaps: Vec<Gap>,
+    gaps: Vec<RevisionGap>,
     /// Entries that may have created an unacknowledged revision, in order of call.
     fillers: Vec<u32>,
     /// By filler: its operation, without the parts that do not matter.
@@ -156,7 +156,7 @@ struct ForcedOrder<'a> {
 
 /// A revision that no completed operation created.
 #[derive(Clone, Copy, Debug)]
-struct Gap {
+struct RevisionGap {
     revision: u64,
     /// Its position in the forced order.
     at: usize,
@@ -168,29 +168,29 @@ struct Gap {
 
 impl<'a> ForcedOrder<'a> {
     /// Returns the index of the gap with this revision.
-    fn gap(&self, revision: u64) -> Option<usize> {
+    fn gap_index(&self, revision: u64) -> Option<usize> {
         self.gaps.binary_search_by_key(&revision, |gap| gap.revision).ok()
     }
 
     /// Returns the timing of the entry at a position of the forced order.
-    fn at(&self, at: usize) -> &Timing {
+    fn timing_at(&self, at: usize) -> &EntryTiming {
         &self.timings[self.forced[at] as usize]
     }
 
     /// Returns the fillers that are transactions, as they were requested.
-    fn requests(&self) -> impl Iterator<Item = (u32, &'a Txn)> {
+    fn filler_transactions(&self) -> impl Iterator<Item = (u32, &'a Txn)> {
         let request = |&filler: &u32| Some((filler, self.entries[filler as usize].op.txn()?));
         self.fillers.iter().filter_map(request)
     }
 
     /// Returns true if real time allows a filler in a gap.
-    fn real_time_allows(&self, filler: u32, gap: &Gap) -> bool {
+    fn real_time_allows(&self, filler: u32, gap: &RevisionGap) -> bool {
         let timing = &self.timings[filler as usize];
         timing.call < gap.call_before && timing.end > gap.end_after
     }
 
     /// Returns the whole order, with `fills` in the gaps.
-    fn order(&self, fills: &[u32]) -> Vec<u32> {
+    fn order_with_gaps_filled(&self, fills: &[u32]) -> Vec<u32> {
         let mut order = Vec::with_capacity(self.forced.len() + fills.len() + self.loose.len());
         let mut begin = 0;
         for (gap, filler) in self.gaps.iter().zip(fills) {
@@ -313,7 +313,7 @@ fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrde
             (None, ret) if is_nothing() || EtcdKv::class(&entry.op, ret).is_read() => {}
             (None, _) => frame.fillers.push(index),
         }
-        frame.timings.push(Timing {
+        frame.timings.push(EntryTiming {
             slot,
             call: entry.call,
             end: entry.end.unwrap_or(u64::MAX),
@@ -328,7 +328,7 @@ fn build_forced_order<'a>(entries: &'a [&'a Entry<EtcdKv>]) -> Result<ForcedOrde
 }
 
 /// Sorts entries into the forced order: by revision, the change first, then reads by call.
-fn sort_by_revision(forced: &mut Vec<u32>, timings: &[Timing]) {
+fn sort_by_revision(forced: &mut Vec<u32>, timings: &[EntryTiming]) {
     let of = |index: &u32| &timings[*index as usize];
     let is_by_call = forced.is_sorted_by_key(|index| (of(index).call, *index));
     let slots = forced.iter().map(|index| of(index).slot);
@@ -370,7 +370,7 @@ impl ForcedOrder<'_> {
             let one = &self.timings[entry as usize];
             if let Some((slot, before)) = before
                 && slot == one.slot
-                && !one.reads()
+                && !one.is_read()
             {
                 return Some(Conflict::SameRevision {
                     one: before,
@@ -399,7 +399,7 @@ impl ForcedOrder<'_> {
         for (at, &entry) in self.forced.iter().enumerate() {
             let one = &self.timings[entry as usize];
             // A change creates the revision that it shows, a read needs it to exist.
-            let missing_to = one.revision() + u64::from(one.reads());
+            let missing_to = one.revision() + u64::from(one.is_read());
             let missing = newest + 1..missing_to;
 
             // Each gap needs its own filler. Counting first also keeps a huge revision from allocating its gaps.
@@ -414,7 +414,7 @@ impl ForcedOrder<'_> {
                 });
             }
 
-            self.gaps.extend(missing.map(|revision| Gap {
+            self.gaps.extend(missing.map(|revision| RevisionGap {
                 revision,
                 at,
                 call_before: u64::MAX,
@@ -440,12 +440,12 @@ impl ForcedOrder<'_> {
     /// Determines what each filler can change, and drops those that can change nothing.
     fn compute_filler_effects(&mut self) {
         let attaches = |request: &Request| matches!(request, Request::Put { lease, .. } if *lease != 0);
-        let has_lease = |op: &Op| op.txn().is_none_or(|txn| txn.has(attaches));
+        let has_lease = |op: &Op| op.txn().is_none_or(|txn| txn.any_request(attaches));
         let has_leases = self.entries.iter().any(|entry| has_lease(&entry.op));
         let entries = self.entries;
         self.fillers.retain(|&filler| {
             let act = match &entries[filler as usize].op {
-                Op::Txn(txn) => Op::Txn(txn.writes_only(has_leases)),
+                Op::Txn(txn) => Op::Txn(txn.without_reads(has_leases)),
                 end => end.clone(),
             };
             let may_change = !matches!(&act, Op::Txn(txn) if txn.is_read_only() || txn.is_always_rejected());
@@ -471,8 +471,11 @@ impl ForcedOrder<'_> {
         let shown = PrefixMax::new(timings().map(|one| (one.end, one.revision())).collect());
         let found = SuffixMin::new(timings().map(|one| (one.call, one.revision_before())).collect());
         for one in &mut *refused {
-            one.first = shown.before(one.call).filter(|_| !one.txn.may_be_stale()).unwrap_or(1);
-            one.last = found.after(one.end);
+            one.first = shown
+                .max_before(one.call)
+                .filter(|_| !one.txn.may_be_stale())
+                .unwrap_or(1);
+            one.last = found.min_after(one.end);
         }
         refused.sort_by_key(|refused| refused.last);
     }
@@ -487,21 +490,23 @@ impl ForcedOrder<'_> {
     ) -> (Verdict, Option<String>) {
         if self.gaps.is_empty()
             && refused.is_empty()
-            && let Ok(order) = Linearization::new(self.entries, self.order(&[]))
+            && let Ok(order) = Linearization::new(self.entries, self.order_with_gaps_filled(&[]))
         {
             return (Verdict::Linearizable(order), None);
         }
 
         self.compute_filler_effects();
-        let facts = Facts::new(self, unchanged);
-        let planned = plan::plan(self, &facts);
-        let verdict = match Search::new(self, &facts, planned, refused, steps_max).run() {
-            search::Outcome::Found(fills) => match Linearization::new(self.entries, self.order(&fills)) {
-                Ok(order) => Verdict::Linearizable(order),
-                // A revoked lease may have had no keys, at a moment that was not tried.
-                Err(_) => Verdict::NotApplicable,
-            },
-            search::Outcome::Nothing(failure) => {
+        let facts = KeyObservations::new(self, unchanged);
+        let planned = plan::guess_gap_fillers(self, &facts);
+        let verdict = match GapFillSearch::new(self, &facts, planned, refused, steps_max).run() {
+            search::GapSearchOutcome::Found(fills) => {
+                match Linearization::new(self.entries, self.order_with_gaps_filled(&fills)) {
+                    Ok(order) => Verdict::Linearizable(order),
+                    // A revoked lease may have had no keys, at a moment that was not tried.
+                    Err(_) => Verdict::NotApplicable,
+                }
+            }
+            search::GapSearchOutcome::Nothing(failure) => {
                 let failure = failure.expect("what did not fit was noted");
                 let conflict = match failure.what {
                     Mismatch::Entry(entry) => Conflict::Contents { entry },
@@ -517,7 +522,7 @@ impl ForcedOrder<'_> {
                 };
                 return (verdict, failure.why);
             }
-            search::Outcome::TooHard { steps, revision } => Verdict::TooHard { steps, revision },
+            search::GapSearchOutcome::TooHard { steps, revision } => Verdict::TooHard { steps, revision },
         };
         (verdict, None)
     }
@@ -541,8 +546,8 @@ mod tests {
             let mut draw = Draw::new(seed);
             let revisions = [5, 40, 100_000][draw.below(3) as usize];
             let is_by_call = draw.percent(80);
-            let timings: Vec<Timing> = (0..draw.below(40))
-                .map(|index| Timing {
+            let timings: Vec<EntryTiming> = (0..draw.below(40))
+                .map(|index| EntryTiming {
                     slot: 6 + draw.below(2 * revisions),
                     call: if is_by_call { index / 2 } else { draw.below(9) },
                     end: 100,
@@ -553,7 +558,7 @@ mod tests {
             sort_by_revision(&mut forced, &timings);
             compared.sort_by_key(|&index| {
                 let timing = &timings[index as usize];
-                (timing.revision(), timing.reads(), timing.call, index)
+                (timing.revision(), timing.is_read(), timing.call, index)
             });
             assert_eq!(forced, compared, "seed {seed}");
         }

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::ForcedOrder;
-use super::facts::{Facts, KeyState};
+use super::facts::{KeyObservations, KeyState};
 use crate::linearizability::FastHashMap;
 use crate::spec::etcd_kv::Request;
 
@@ -22,7 +22,7 @@ struct RequiredOperation {
 }
 
 /// Returns the operation that fills each gap, as far as the guess goes.
-pub fn plan(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
+pub fn guess_gap_fillers(frame: &ForcedOrder<'_>, facts: &KeyObservations<'_>) -> Vec<Option<u32>> {
     let mut demands = required_operations(frame, facts);
     demands.sort_by_key(|demand| std::cmp::Reverse(demand.from));
     let mut due: BTreeSet<(usize, u32)> = BTreeSet::new();
@@ -35,17 +35,17 @@ pub fn plan(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Option<u32>> {
     (0..frame.gaps.len()).map(fill).collect()
 }
 
-fn required_operations(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<RequiredOperation> {
+fn required_operations(frame: &ForcedOrder<'_>, facts: &KeyObservations<'_>) -> Vec<RequiredOperation> {
     // The operations that can change each key to each value, in order of call.
     let mut makers: FastHashMap<(u32, Option<&Value>), Vec<u32>> = FastHashMap::default();
-    for (filler, txn) in frame.requests() {
+    for (filler, txn) in frame.filler_transactions() {
         txn.for_each_request(&mut |request| {
-            let (key, value) = match (request.put(), request) {
+            let (key, value) = match (request.as_put(), request) {
                 (Some(put @ (_, Some(_))), _) => put,
                 (_, Request::Delete { key, end: None }) => (key, None),
                 _ => return,
             };
-            if let Some(key) = facts.find(key) {
+            if let Some(key) = facts.find_key_id(key) {
                 makers.entry((key, value)).or_default().push(filler);
             }
         });
@@ -71,13 +71,13 @@ fn required_operations(frame: &ForcedOrder<'_>, facts: &Facts<'_>) -> Vec<Requir
                 KeyState::Absent => None,
             };
 
-            let gap = fact.modified().and_then(|modified| frame.gap(modified));
-            let is_new = gap.is_some() && seen_with != fact.modified();
-            seen_with = fact.modified().or(seen_with);
+            let gap = fact.mod_revision().and_then(|modified| frame.gap_index(modified));
+            let is_new = gap.is_some() && seen_with != fact.mod_revision();
+            seen_with = fact.mod_revision().or(seen_with);
             let after = std::mem::replace(&mut since, fact.revision);
             // No filler is needed if the value is unchanged and no new mod revision points to a gap, or if the mod
             // revision is not a gap.
-            if now == std::mem::replace(&mut value, now) && !is_new || fact.modified().is_some() && gap.is_none() {
+            if now == std::mem::replace(&mut value, now) && !is_new || fact.mod_revision().is_some() && gap.is_none() {
                 continue;
             }
 

@@ -10,17 +10,17 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::ops::Range;
 
-use super::facts::Facts;
-use super::segment::{AttemptResult, SegmentAttempt};
+use super::facts::KeyObservations;
+use super::segment::{AttemptResult, GapGroupAttempt};
 use super::{ForcedOrder, RejectedRequest};
 use crate::spec::etcd_kv::{EtcdKv, Op};
 
 /// The result of the search.
-pub enum Outcome {
+pub enum GapSearchOutcome {
     /// The operation that fills each gap.
     Found(Vec<u32>),
     /// No choice explains the whole history.
-    Nothing(Option<Failure>),
+    Nothing(Option<FurthestFailure>),
     /// The search took too long.
     TooHard {
         /// Steps spent.
@@ -32,7 +32,7 @@ pub enum Outcome {
 
 /// The furthest point that no choice could explain.
 #[derive(Clone, Debug)]
-pub struct Failure {
+pub struct FurthestFailure {
     /// Position in the forced order.
     pub at: usize,
     /// The gap, entry or refusal that did not fit.
@@ -54,14 +54,14 @@ pub enum Mismatch {
 
 /// Consecutive gaps whose fillers make no difference to any state after them.
 #[derive(Clone, Debug, Default)]
-pub struct Segment {
+pub struct IndependentGapGroup {
     pub gaps: Range<usize>,
     /// Refusals, by index, whose reason may depend on these fillers.
     pub refusals: BTreeSet<u32>,
 }
 
 /// A segment, given by one of its gaps, that cannot be filled without one of these requests.
-struct SegmentShortage {
+struct FillerShortage {
     gap: usize,
     requests: Vec<u32>,
 }
@@ -72,9 +72,9 @@ const ISOLATED_STEPS: u64 = 200_000;
 /// The number of times that a request may be taken from another segment before it stays where it is.
 const TAKEN_MAX: u8 = 4;
 
-pub struct Search<'a> {
+pub struct GapFillSearch<'a> {
     pub frame: &'a ForcedOrder<'a>,
-    pub facts: &'a Facts<'a>,
+    pub facts: &'a KeyObservations<'a>,
     pub refused: &'a [RejectedRequest<'a>],
     pub steps: u64,
     pub steps_max: u64,
@@ -89,16 +89,16 @@ pub struct Search<'a> {
     /// By entry: the index in `needs` that it is kept for. Only the segment of that need may take it. This matching of
     /// requests to needs is separate from `reserved`, which matches requests to gaps.
     kept: Vec<Option<usize>>,
-    needs: Vec<SegmentShortage>,
-    segments: Vec<Segment>,
+    needs: Vec<FillerShortage>,
+    segments: Vec<IndependentGapGroup>,
     /// The state after the last segment that was searched, with everything before it.
     state: EtcdKv,
 }
 
-impl<'a> Search<'a> {
+impl<'a> GapFillSearch<'a> {
     pub fn new(
         frame: &'a ForcedOrder<'a>,
-        facts: &'a Facts<'a>,
+        facts: &'a KeyObservations<'a>,
         planned: Vec<Option<u32>>,
         refused: &'a [RejectedRequest<'a>],
         steps_max: u64,
@@ -111,16 +111,16 @@ impl<'a> Search<'a> {
             }
         }
 
-        let mut segments: Vec<Segment> = Vec::new();
+        let mut segments: Vec<IndependentGapGroup> = Vec::new();
         for gap in 0..frame.gaps.len() {
             match segments
                 .last_mut()
                 .filter(|_| !facts.determines_state_before(gap, frame))
             {
                 Some(last) => last.gaps.end = gap + 1,
-                None => segments.push(Segment {
+                None => segments.push(IndependentGapGroup {
                     gaps: gap..gap + 1,
-                    ..Segment::default()
+                    ..IndependentGapGroup::default()
                 }),
             }
         }
@@ -142,28 +142,28 @@ impl<'a> Search<'a> {
     }
 
     /// Searches every segment, then again those that lost a request, and those that concern a refusal without a reason.
-    pub fn run(mut self) -> Outcome {
+    pub fn run(mut self) -> GapSearchOutcome {
         // The entries before the first gap depend on no choice.
-        let mut start = SegmentAttempt::new(&mut self, Segment::default(), EtcdKv::default());
-        if start.replay(0).is_err() {
-            return Outcome::Nothing(start.failure);
+        let mut start = GapGroupAttempt::new(&mut self, IndependentGapGroup::default(), EtcdKv::default());
+        if start.replay_until_gap(0).is_err() {
+            return GapSearchOutcome::Nothing(start.failure);
         }
         self.state = start.state;
 
         // Each gap with known makers needs a different one of them.
         for gap in 0..self.frame.gaps.len() {
-            if self.facts.makers[gap].is_some() && !self.reserve(gap, &|_| false, &mut BTreeSet::new()) {
+            if self.facts.makers[gap].is_some() && !self.reserve_filler_for_gap(gap, &|_| false, &mut BTreeSet::new()) {
                 let at = self.frame.gaps[gap].at;
-                let revision = self.revision(gap);
+                let revision = self.gap_revision(gap);
                 let what = Mismatch::Gap(revision);
-                return Outcome::Nothing(Some(Failure { at, what, why: None }));
+                return GapSearchOutcome::Nothing(Some(FurthestFailure { at, what, why: None }));
             }
         }
 
         let mut due: BTreeSet<usize> = (0..self.segments.len()).collect();
         loop {
             while let Some(index) = due.pop_first() {
-                if let Err(outcome) = self.solve_segment(index, &mut due) {
+                if let Err(outcome) = self.solve_gap_group(index, &mut due) {
                     return outcome;
                 }
             }
@@ -175,9 +175,9 @@ impl<'a> Search<'a> {
             };
             let unfounded: BTreeSet<u32> = (0..self.refused.len() as u32).filter(is_unfounded).collect();
             for refusal in &unfounded {
-                if !self.merge_segments(*refusal) {
+                if !self.merge_gap_groups(*refusal) {
                     let what = Mismatch::Refusal(*refusal);
-                    return Outcome::Nothing(Some(Failure { at: 0, what, why: None }));
+                    return GapSearchOutcome::Nothing(Some(FurthestFailure { at: 0, what, why: None }));
                 }
             }
             due.extend(
@@ -194,20 +194,20 @@ impl<'a> Search<'a> {
                 found[*gap] = filler;
             }
         }
-        Outcome::Found(found)
+        GapSearchOutcome::Found(found)
     }
 
     /// Returns the revision of a gap, or the highest number after the last gap.
-    pub fn revision(&self, gap: usize) -> u64 {
+    pub fn gap_revision(&self, gap: usize) -> u64 {
         self.frame.gaps.get(gap).map_or(u64::MAX, |gap| gap.revision)
     }
 
-    fn segment_of(&self, gap: usize) -> usize {
+    fn group_of_gap(&self, gap: usize) -> usize {
         self.segments.partition_point(|segment| segment.gaps.end <= gap)
     }
 
     /// Fills the gaps of a segment. The segments that lose a request to it are due again.
-    fn solve_segment(&mut self, index: usize, due: &mut BTreeSet<usize>) -> Result<(), Outcome> {
+    fn solve_gap_group(&mut self, index: usize, due: &mut BTreeSet<usize>) -> Result<(), GapSearchOutcome> {
         let segment = self.segments[index].clone();
         let gaps = segment.gaps.clone();
 
@@ -217,8 +217,8 @@ impl<'a> Search<'a> {
             *fills = fills.filter(|gap| !gaps.contains(gap));
         }
 
-        let begin = self.revision(gaps.start);
-        let end = self.revision(gaps.end);
+        let begin = self.gap_revision(gaps.start);
+        let end = self.gap_revision(gaps.end);
         // If the state ends before this segment, the search extends it. Otherwise the search works on a copy, and only
         // the revisions of this segment are replaced afterwards.
         let extends_state = self.state.revision() < begin;
@@ -226,9 +226,9 @@ impl<'a> Search<'a> {
             true => mem::take(&mut self.state),
             false => self.state.clone(),
         };
-        state.revert(begin - 1);
+        state.revert_to(begin - 1);
 
-        let mut attempt = SegmentAttempt::new(self, segment, state);
+        let mut attempt = GapGroupAttempt::new(self, segment, state);
         // Taking a request from another segment forces a new search there, so that is the last resort.
         let mut ended = attempt.run(false, ISOLATED_STEPS);
         if ended != AttemptResult::Found {
@@ -243,28 +243,28 @@ impl<'a> Search<'a> {
             AttemptResult::Found => {
                 match extends_state {
                     true => self.state = state,
-                    false => self.state.replace(&state, begin..end),
+                    false => self.state.replace_revisions(&state, begin..end),
                 }
                 for (filler, gap) in fills {
                     self.preferred[gap] = Some(filler);
                     if let Some(other) = self.fills[filler as usize].replace(gap) {
                         self.taken[filler as usize] += 1;
-                        due.insert(self.segment_of(other));
+                        due.insert(self.group_of_gap(other));
                     }
                 }
                 return Ok(());
             }
             AttemptResult::TooHard(gap) => return Err(self.budget_exhausted(gap)),
-            AttemptResult::Nothing if wanted.is_empty() => return Err(Outcome::Nothing(failure)),
+            AttemptResult::Nothing if wanted.is_empty() => return Err(GapSearchOutcome::Nothing(failure)),
             AttemptResult::Nothing => {}
         }
 
         // The segment needs a request that it was not allowed to take. Keep one for it, and try again.
         if extends_state {
             self.state = state;
-            self.state.revert(begin - 1);
+            self.state.revert_to(begin - 1);
         }
-        self.needs.push(SegmentShortage {
+        self.needs.push(FillerShortage {
             gap: gaps.start,
             requests: wanted.into_iter().collect(),
         });
@@ -272,19 +272,19 @@ impl<'a> Search<'a> {
         if !self.keep_request_for_need(self.needs.len() - 1, &mut visited) {
             let segments: BTreeSet<usize> = visited
                 .iter()
-                .map(|need| self.segment_of(self.needs[*need].gap))
+                .map(|need| self.group_of_gap(self.needs[*need].gap))
                 .collect();
             // Two needs of one segment may ask for the same single request.
             return Err(match segments.len() == visited.len() {
-                true => Outcome::Nothing(failure),
+                true => GapSearchOutcome::Nothing(failure),
                 false => self.budget_exhausted(gaps.start),
             });
         }
 
         due.insert(index);
         let lost = self.kept.iter().zip(&self.fills).filter_map(|(need, gap)| {
-            let need = self.segment_of(self.needs[(*need)?].gap);
-            let loses = self.segment_of((*gap)?);
+            let need = self.group_of_gap(self.needs[(*need)?].gap);
+            let loses = self.group_of_gap((*gap)?);
             (need != loses).then_some(loses)
         });
         due.extend(lost);
@@ -292,14 +292,19 @@ impl<'a> Search<'a> {
     }
 
     /// Reserves a request for a gap. If another gap loses it and gets no other one, returns the requests considered.
-    pub fn assign(&mut self, gap: usize, filler: u32, is_used: &dyn Fn(u32) -> bool) -> Result<(), BTreeSet<u32>> {
+    pub fn assign_filler(
+        &mut self,
+        gap: usize,
+        filler: u32,
+        is_used: &dyn Fn(u32) -> bool,
+    ) -> Result<(), BTreeSet<u32>> {
         let holder = self.reserved[filler as usize].filter(|holder| *holder != gap);
         let before = self.preferred[gap].filter(|before| self.reserved[*before as usize] == Some(gap));
         if let Some(before) = before {
             self.reserved[before as usize] = None;
         }
         let mut seen = BTreeSet::from([filler]);
-        if holder.is_some_and(|holder| !self.reserve(holder, is_used, &mut seen)) {
+        if holder.is_some_and(|holder| !self.reserve_filler_for_gap(holder, is_used, &mut seen)) {
             if let Some(before) = before {
                 self.reserved[before as usize] = Some(gap);
             }
@@ -311,7 +316,12 @@ impl<'a> Search<'a> {
     }
 
     /// Reserves a request for a gap, if need be by giving another gap a new one. `seen` has the requests considered.
-    pub fn reserve(&mut self, gap: usize, is_used: &dyn Fn(u32) -> bool, seen: &mut BTreeSet<u32>) -> bool {
+    pub fn reserve_filler_for_gap(
+        &mut self,
+        gap: usize,
+        is_used: &dyn Fn(u32) -> bool,
+        seen: &mut BTreeSet<u32>,
+    ) -> bool {
         let facts = self.facts;
         let Some(makers) = &facts.makers[gap] else { return true };
         for &maker in makers {
@@ -319,7 +329,7 @@ impl<'a> Search<'a> {
                 continue;
             }
             let holder = self.reserved[maker as usize];
-            if holder.is_none_or(|holder| holder == gap || self.reserve(holder, is_used, seen)) {
+            if holder.is_none_or(|holder| holder == gap || self.reserve_filler_for_gap(holder, is_used, seen)) {
                 self.reserved[maker as usize] = Some(gap);
                 self.preferred[gap] = Some(maker);
                 return true;
@@ -328,10 +338,10 @@ impl<'a> Search<'a> {
         false
     }
 
-    fn budget_exhausted(&self, gap: usize) -> Outcome {
-        Outcome::TooHard {
+    fn budget_exhausted(&self, gap: usize) -> GapSearchOutcome {
+        GapSearchOutcome::TooHard {
             steps: self.steps,
-            revision: self.revision(gap),
+            revision: self.gap_revision(gap),
         }
     }
 
@@ -351,7 +361,7 @@ impl<'a> Search<'a> {
     }
 
     /// Returns true if a segment may take a request.
-    pub fn may_take_request(&self, filler: u32, segment: &Segment, takes: bool) -> bool {
+    pub fn may_take_request(&self, filler: u32, segment: &IndependentGapGroup, takes: bool) -> bool {
         match self.kept[filler as usize] {
             Some(need) => segment.gaps.contains(&self.needs[need].gap),
             None => self.fills[filler as usize].is_none() || takes && self.taken[filler as usize] < TAKEN_MAX,
@@ -359,11 +369,11 @@ impl<'a> Search<'a> {
     }
 
     /// Merges the segments that a refusal may depend on; returns false if there are none.
-    fn merge_segments(&mut self, refusal: u32) -> bool {
+    fn merge_gap_groups(&mut self, refusal: u32) -> bool {
         let refused = &self.refused[refusal as usize];
         let begun_by = |revision| {
             self.segments
-                .partition_point(|segment| self.revision(segment.gaps.start) <= revision)
+                .partition_point(|segment| self.gap_revision(segment.gaps.start) <= revision)
         };
         // An unused filler may justify this refusal by taking effect after the last known revision. Any gap may have
         // used up that filler, so all of them matter.
@@ -371,7 +381,7 @@ impl<'a> Search<'a> {
             true => 0,
             false => begun_by(refused.first).saturating_sub(1),
         };
-        let joined: Vec<Segment> = self.segments.drain(first..begun_by(refused.last)).collect();
+        let joined: Vec<IndependentGapGroup> = self.segments.drain(first..begun_by(refused.last)).collect();
         let (Some(one), Some(last)) = (joined.first(), joined.last()) else {
             return false;
         };
@@ -379,7 +389,7 @@ impl<'a> Search<'a> {
         let refusals = joined.iter().flat_map(|segment| segment.refusals.iter().copied());
         self.segments.insert(
             first,
-            Segment {
+            IndependentGapGroup {
                 gaps: one.gaps.start..last.gaps.end,
                 refusals: refusals.chain([refusal]).collect(),
             },

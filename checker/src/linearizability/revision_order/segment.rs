@@ -10,8 +10,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
 
 use super::ForcedOrder;
-use super::facts::{self, FEW_KEYS, Facts, KeyAspect, NextReadValue, RequiredChanges, WriteFootprint};
-use super::search::{Failure, Mismatch, Search, Segment};
+use super::facts::{self, FEW_KEYS, KeyAspect, KeyObservations, NextReadValue, RequiredChanges, WriteFootprint};
+use super::search::{FurthestFailure, GapFillSearch, IndependentGapGroup, Mismatch};
 use crate::random::Draw;
 use crate::spec::Spec;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Op, Request, Txn, TxnRet};
@@ -39,7 +39,7 @@ struct DecisionLevel<'a> {
     from: Option<usize>,
     tried: BTreeSet<u32>,
     /// The choices that can help, once something was tried.
-    alternatives: Option<Alternatives>,
+    alternatives: Option<AlternativeFillers>,
     chosen: Option<u32>,
     /// Gaps that the failures so far depend on.
     conflicts: ConflictSet,
@@ -47,7 +47,7 @@ struct DecisionLevel<'a> {
 
 /// The other choices in a gap that could resolve a failure.
 #[derive(Clone, Debug, Default)]
-struct Alternatives {
+struct AlternativeFillers {
     /// All of them.
     any: bool,
     /// Requests that put one of these keys: a bit for each.
@@ -58,7 +58,7 @@ struct Alternatives {
     requests: BTreeSet<u32>,
 }
 
-impl Alternatives {
+impl AlternativeFillers {
     const ANY: Self = Self {
         any: true,
         puts: 0,
@@ -75,7 +75,7 @@ impl Alternatives {
     }
 
     /// Returns all requests that change one of these keys in a way that could fit.
-    fn changing_keys(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &Facts<'_>) -> Self {
+    fn changing_keys(keys: impl Iterator<Item = (u32, KeyAspect)>, facts: &KeyObservations<'_>) -> Self {
         let mut alternatives = Self {
             any: facts.keys.len() > FEW_KEYS,
             ..Self::default()
@@ -88,12 +88,12 @@ impl Alternatives {
         alternatives
     }
 
-    fn has(&self, filler: u32, reach: WriteFootprint) -> bool {
+    fn contains_filler(&self, filler: u32, reach: WriteFootprint) -> bool {
         self.any || reach.puts & self.puts != 0 || reach.deletes & self.deletes != 0 || self.requests.contains(&filler)
     }
 
     /// Adds more alternatives, and returns whether any of them is new.
-    fn add(&mut self, other: Self) -> bool {
+    fn merge(&mut self, other: Self) -> bool {
         let before = (self.any, self.puts, self.deletes, self.requests.len());
         self.any |= other.any;
         self.puts |= other.puts;
@@ -106,15 +106,15 @@ impl Alternatives {
 /// The gaps that a failure depends on, each with the alternatives that could avoid it. The failure recurs unless one
 /// of these alternatives is chosen, so the search can jump over all other gaps.
 #[derive(Debug, Default)]
-pub(super) struct ConflictSet(BTreeMap<usize, Alternatives>);
+pub(super) struct ConflictSet(BTreeMap<usize, AlternativeFillers>);
 
 impl ConflictSet {
-    fn any(gaps: impl IntoIterator<Item = usize>) -> Self {
-        Self(gaps.into_iter().map(|gap| (gap, Alternatives::ANY)).collect())
+    fn with_any_alternative(gaps: impl IntoIterator<Item = usize>) -> Self {
+        Self(gaps.into_iter().map(|gap| (gap, AlternativeFillers::ANY)).collect())
     }
 
-    fn add(&mut self, gap: usize, alternatives: Alternatives) {
-        self.0.entry(gap).or_default().add(alternatives);
+    fn add(&mut self, gap: usize, alternatives: AlternativeFillers) {
+        self.0.entry(gap).or_default().merge(alternatives);
     }
 
     fn extend(&mut self, other: Self) {
@@ -127,7 +127,7 @@ impl ConflictSet {
 /// The restart schedule. Where many requests fit a gap, one bad early choice can cost a long time. So a search that
 /// makes no progress goes back and tries the requests in another order.
 #[derive(Clone, Copy)]
-struct Restarts {
+struct RestartSchedule {
     count: u64,
     /// Restarts since the search last made progress: the more, the more the order differs.
     since: u32,
@@ -148,35 +148,35 @@ const RESTART_BACK: usize = 30;
 
 impl DecisionLevel<'_> {
     /// Learns why a choice was wrong.
-    fn learn(&mut self, conflicts: ConflictSet, alternatives: Alternatives) {
+    fn learn_from_conflict(&mut self, conflicts: ConflictSet, alternatives: AlternativeFillers) {
         self.conflicts.extend(conflicts);
         // Candidates that were skipped as useless may resolve the new conflict, so the scan starts over.
-        if self.alternatives.get_or_insert_default().add(alternatives) {
+        if self.alternatives.get_or_insert_default().merge(alternatives) {
             self.next = 0;
         }
     }
 }
 
-pub struct SegmentAttempt<'s, 'a> {
-    pub search: &'s mut Search<'a>,
-    segment: Segment,
+pub struct GapGroupAttempt<'s, 'a> {
+    pub search: &'s mut GapFillSearch<'a>,
+    segment: IndependentGapGroup,
     pub state: EtcdKv,
     /// By request that is used here: the gap that it fills.
     pub fills: BTreeMap<u32, usize>,
     /// Requests that would have fitted, but that other segments keep.
     pub wanted: BTreeSet<u32>,
-    pub failure: Option<Failure>,
+    pub failure: Option<FurthestFailure>,
     /// True if requests may be taken from other segments.
     may_steal: bool,
     path: Vec<DecisionLevel<'a>>,
     deepest: usize,
-    restarts: Restarts,
+    restarts: RestartSchedule,
 }
 
-impl<'s, 'a> SegmentAttempt<'s, 'a> {
+impl<'s, 'a> GapGroupAttempt<'s, 'a> {
     /// Creates an attempt; `state` is the one before the first gap.
-    pub fn new(search: &'s mut Search<'a>, segment: Segment, state: EtcdKv) -> Self {
-        let restarts = Restarts {
+    pub fn new(search: &'s mut GapFillSearch<'a>, segment: IndependentGapGroup, state: EtcdKv) -> Self {
+        let restarts = RestartSchedule {
             count: 0,
             since: 0,
             interval: RESTART_AFTER,
@@ -203,7 +203,8 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         self.wanted.clear();
         self.path.clear();
         self.fills.clear();
-        self.state.revert(self.search.revision(self.segment.gaps.start) - 1);
+        self.state
+            .revert_to(self.search.gap_revision(self.segment.gaps.start) - 1);
         self.descend();
         loop {
             let gap = self.segment.gaps.start + self.path.len() - 1;
@@ -224,7 +225,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             }
 
             let conflicts = match self.next_candidate(gap) {
-                Some(filler) => match self.fill(gap, filler) {
+                Some(filler) => match self.fill_gap(gap, filler) {
                     Ok(()) => {
                         self.descend();
                         continue;
@@ -232,17 +233,18 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                     Err(mut conflicts) => {
                         self.undo_from(gap);
                         if let Some(alternatives) = conflicts.0.remove(&gap) {
-                            self.level(gap).learn(conflicts, alternatives);
+                            self.decision_level_mut(gap)
+                                .learn_from_conflict(conflicts, alternatives);
                             continue;
                         }
                         // No choice here makes a difference.
                         conflicts
                     }
                 },
-                None => mem::take(&mut self.level(gap).conflicts),
+                None => mem::take(&mut self.decision_level_mut(gap).conflicts),
             };
             let at = self.search.frame.gaps[gap].at;
-            let revision = self.search.revision(gap);
+            let revision = self.search.gap_revision(gap);
             self.record_conflict(at, Mismatch::Gap(revision), |_| None);
             if !self.backjump(conflicts) {
                 return AttemptResult::Nothing;
@@ -250,7 +252,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         }
     }
 
-    fn level(&mut self, gap: usize) -> &mut DecisionLevel<'a> {
+    fn decision_level_mut(&mut self, gap: usize) -> &mut DecisionLevel<'a> {
         &mut self.path[gap - self.segment.gaps.start]
     }
 
@@ -258,7 +260,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
     fn descend(&mut self) {
         let next = self.segment.gaps.start + self.path.len();
         // After restarts that led nowhere, the preferred choice is not always the first.
-        let Restarts { count, since, .. } = self.restarts;
+        let RestartSchedule { count, since, .. } = self.restarts;
         let is_preferred = |_: &u32| Draw::new(count << 32 | next as u64).below(1 + u64::from(since)) < 2;
         let preferred = self.search.preferred.get(next).copied().flatten().filter(is_preferred);
         let mut needed = RequiredChanges::default();
@@ -267,7 +269,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             let gap = self.search.frame.gaps[next];
             needed = self.search.facts.required_changes(&self.state, next, &self.fills);
             for (key, mismatch) in mem::take(&mut needed.keys) {
-                conflicts.extend(self.conflicts_for(key, mismatch, next, gap.revision - 1, gap.at));
+                conflicts.extend(self.conflicts_for_mismatch(key, mismatch, next, gap.revision - 1, gap.at));
             }
         }
         self.path.push(DecisionLevel {
@@ -287,7 +289,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             }
         }
         self.path.truncate(from + 1);
-        self.state.revert(self.search.revision(gap) - 1);
+        self.state.revert_to(self.search.gap_revision(gap) - 1);
     }
 
     /// Goes back a little and begins again there, in another order.
@@ -312,7 +314,8 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             return false;
         };
         self.undo_from(last);
-        self.level(last).learn(conflicts, alternatives);
+        self.decision_level_mut(last)
+            .learn_from_conflict(conflicts, alternatives);
         true
     }
 
@@ -331,7 +334,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                         && level
                             .alternatives
                             .as_ref()
-                            .is_none_or(|alternatives| alternatives.has(*filler, *reach))
+                            .is_none_or(|alternatives| alternatives.contains_filler(*filler, *reach))
                 })
                 && facts.can_fill(frame, *filler, gap)
         };
@@ -352,7 +355,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             next += 1;
         }
 
-        let level = self.level(gap);
+        let level = self.decision_level_mut(gap);
         level.next = next;
         level.from = Some(from);
         level.tried.extend(found);
@@ -366,8 +369,8 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         let before = gap.checked_sub(1).and_then(|before| self.search.preferred[before]);
         let after = before.map_or(0, |before| frame.entries[before as usize].call + 1);
         let recent = frame.gaps[gap].at.checked_sub(RECENT);
-        let after = recent.map_or(0, |at| frame.at(at).call).max(after);
-        let Restarts { count, since, .. } = self.restarts;
+        let after = recent.map_or(0, |at| frame.timing_at(at).call).max(after);
+        let RestartSchedule { count, since, .. } = self.restarts;
         let drawn = Draw::new(count << 32 | gap as u64).below(1 << since.min(10));
         count_invoked_before(frame, fillers, after) + drawn as usize
     }
@@ -377,10 +380,10 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
     }
 
     /// Fills a gap with an operation, and replays the entries after it.
-    fn fill(&mut self, gap: usize, filler: u32) -> Result<(), ConflictSet> {
+    fn fill_gap(&mut self, gap: usize, filler: u32) -> Result<(), ConflictSet> {
         self.search.steps += 1;
         let known = self.search.facts;
-        let revision = self.search.revision(gap);
+        let revision = self.search.gap_revision(gap);
         let op = &self.search.frame.acts[&filler];
         let ret = self.state.invoke(op);
         let mut changed = Vec::new();
@@ -394,8 +397,8 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         // The filler must create this revision, and change only keys that the history allows to change in it.
         if self.state.revision() != revision || changed.iter().any(is_forbidden_change) {
             let keys = self.decisive_keys(op.txn(), revision - 1, true);
-            let mut conflicts = self.conflicts(&keys, gap, revision - 1, at);
-            conflicts.add(gap, Alternatives::ANY);
+            let mut conflicts = self.gaps_affecting_keys(&keys, gap, revision - 1, at);
+            conflicts.add(gap, AlternativeFillers::ANY);
             return Err(conflicts);
         }
 
@@ -405,16 +408,16 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         }
         let mismatches: Vec<(u32, facts::KeyMismatch)> = changed
             .into_iter()
-            .filter_map(|key| Some((key, known.mismatch(key, &self.state, gap, &self.fills)?)))
+            .filter_map(|key| Some((key, known.find_key_mismatch(key, &self.state, gap, &self.fills)?)))
             .collect();
         if !mismatches.is_empty() {
-            self.level(gap).chosen = Some(filler);
+            self.decision_level_mut(gap).chosen = Some(filler);
             // Any one mismatch refutes the choice. The smallest conflict set leaves the fewest gaps to revisit.
             let conflict_sets = mismatches
                 .into_iter()
-                .map(|(key, mismatch)| self.conflicts_for(key, mismatch, gap + 1, revision, at));
+                .map(|(key, mismatch)| self.conflicts_for_mismatch(key, mismatch, gap + 1, revision, at));
             let conflicts = conflict_sets.min_by_key(|conflicts| conflicts.0.len());
-            self.level(gap).chosen = None;
+            self.decision_level_mut(gap).chosen = None;
             return Err(conflicts.unwrap_or_default());
         }
 
@@ -427,26 +430,29 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             if known.makers[other].is_none() {
                 self.search.preferred[other] = None;
             }
-            return Err(ConflictSet::any([other, gap]));
+            return Err(ConflictSet::with_any_alternative([other, gap]));
         }
 
         if !self.search.may_take_request(filler, &self.segment, self.may_steal) {
             self.wanted.insert(filler);
-            return Err(ConflictSet::any([gap]));
+            return Err(ConflictSet::with_any_alternative([gap]));
         }
 
         let fills = &self.fills;
-        if let Err(seen) = self.search.assign(gap, filler, &|other| fills.contains_key(&other)) {
+        if let Err(seen) = self
+            .search
+            .assign_filler(gap, filler, &|other| fills.contains_key(&other))
+        {
             let blocking = seen.iter().filter_map(|seen| self.fills.get(seen).copied());
-            return Err(ConflictSet::any(blocking.chain([gap])));
+            return Err(ConflictSet::with_any_alternative(blocking.chain([gap])));
         }
-        self.level(gap).chosen = Some(filler);
+        self.decision_level_mut(gap).chosen = Some(filler);
         self.fills.insert(filler, gap);
-        self.replay(gap + 1)
+        self.replay_until_gap(gap + 1)
     }
 
     /// Replays the forced entries between the gap before `next` and that one.
-    pub fn replay(&mut self, next: usize) -> Result<(), ConflictSet> {
+    pub fn replay_until_gap(&mut self, next: usize) -> Result<(), ConflictSet> {
         let frame = self.search.frame;
         let from = next.checked_sub(1).map_or(0, |gap| frame.gaps[gap].at);
         let until = frame.gaps.get(next).map_or(frame.forced.len(), |gap| gap.at);
@@ -458,13 +464,13 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 continue;
             }
 
-            let before = frame.at(at).revision_before();
-            self.state.revert(before);
+            let before = frame.timing_at(at).revision_before();
+            self.state.revert_to(before);
             let (keys, oldest) = self.accessed_keys(entry.op.txn(), before);
             self.record_conflict(at, Mismatch::Entry(index), |state| {
-                state.difference(&entry.op, entry.ret.as_ref()?)
+                state.explain_mismatch(&entry.op, entry.ret.as_ref()?)
             });
-            return Err(self.conflicts(&keys, next, oldest, at));
+            return Err(self.gaps_affecting_keys(&keys, next, oldest, at));
         }
         self.check_historical_reads(next, until)?;
         self.check_rejections(next, until)
@@ -475,16 +481,16 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         let frame = self.search.frame;
         let facts = self.search.facts;
         let reads_before = |revision| facts.past.partition_point(|past| past.revision < revision);
-        let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
-        for past in &facts.past[reads_before(begin)..reads_before(self.search.revision(next))] {
+        let begin = next.checked_sub(1).map_or(0, |gap| self.search.gap_revision(gap));
+        for past in &facts.past[reads_before(begin)..reads_before(self.search.gap_revision(next))] {
             self.search.steps += 1;
             if !self.state.is_valid_step(&past.op, &past.ret) {
                 let (keys, oldest) = self.accessed_keys(past.op.txn(), past.revision);
                 let entry = frame.forced[past.at as usize];
                 self.record_conflict(until, Mismatch::Entry(entry), |state| {
-                    state.difference(&past.op, &past.ret)
+                    state.explain_mismatch(&past.op, &past.ret)
                 });
-                return Err(self.conflicts(&keys, next, oldest, until));
+                return Err(self.gaps_affecting_keys(&keys, next, oldest, until));
             }
         }
         Ok(())
@@ -494,14 +500,14 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
     fn record_conflict(&mut self, at: usize, what: Mismatch, why: impl FnOnce(&EtcdKv) -> Option<String>) {
         if self.failure.as_ref().is_none_or(|failure| failure.at < at) {
             let why = why(&self.state);
-            self.failure = Some(Failure { at, what, why });
+            self.failure = Some(FurthestFailure { at, what, why });
         }
     }
 
     /// Checks that each refusal between the gap before `next` and that one had a reason.
     fn check_rejections(&mut self, next: usize, until: usize) -> Result<(), ConflictSet> {
-        let begin = next.checked_sub(1).map_or(0, |gap| self.search.revision(gap));
-        let end = self.search.revision(next);
+        let begin = next.checked_sub(1).map_or(0, |gap| self.search.gap_revision(gap));
+        let end = self.search.gap_revision(next);
         for &refusal in &self.segment.refusals {
             let refused = &self.search.refused[refusal as usize];
             if refused.last < begin || refused.last >= end && end < u64::MAX {
@@ -517,10 +523,10 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             let conflicts = match refused.last > self.state.revision() {
                 // An unused filler may justify this refusal by taking effect after the last known revision. Any gap may
                 // have used up that filler, so all of them matter.
-                true => ConflictSet::any(self.segment.gaps.start..next),
+                true => ConflictSet::with_any_alternative(self.segment.gaps.start..next),
                 false => {
                     let (keys, oldest) = self.accessed_keys(Some(refused.txn), refused.first);
-                    self.conflicts(&keys, next, oldest, until)
+                    self.gaps_affecting_keys(&keys, next, oldest, until)
                 }
             };
             self.record_conflict(until, Mismatch::Refusal(refusal), |_| None);
@@ -549,7 +555,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
     }
 
     /// Returns the gaps before `next` that are responsible for what is wrong with a key at a revision.
-    fn conflicts_for(
+    fn conflicts_for_mismatch(
         &mut self,
         key: u32,
         mismatch: facts::KeyMismatch,
@@ -558,7 +564,9 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         position: usize,
     ) -> ConflictSet {
         let (created, is_low) = match mismatch {
-            facts::KeyMismatch::Key(aspect) => return self.conflicts(&[(key, aspect)], next, revision, position),
+            facts::KeyMismatch::Key(aspect) => {
+                return self.gaps_affecting_keys(&[(key, aspect)], next, revision, position);
+            }
             facts::KeyMismatch::Source(due) => return self.conflicts_for_missing(key, due, next, revision, position),
             facts::KeyMismatch::Count { created, is_low } => (created, is_low),
         };
@@ -568,12 +576,12 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         let start = self.segment.gaps.start;
         let name = search.facts.keys[key as usize];
         let is_conflicting = |gap: &usize| {
-            let revision = search.revision(*gap);
+            let revision = search.gap_revision(*gap);
             revision > created && search.facts.may_change(key, *gap) && self.state.has_changed(name, revision) != is_low
         };
         let alternatives = match is_low {
-            true => Alternatives::changing_keys([(key, KeyAspect::There)].into_iter(), search.facts),
-            false => Alternatives::ANY,
+            true => AlternativeFillers::changing_keys([(key, KeyAspect::There)].into_iter(), search.facts),
+            false => AlternativeFillers::ANY,
         };
         let gaps: Vec<usize> = (start..next).filter(is_conflicting).collect();
         let mut conflicts = ConflictSet::default();
@@ -582,10 +590,10 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
             let chosen = self.path.get(gap - start).and_then(|level| level.chosen);
             let txn = chosen.and_then(|chosen| self.search.frame.filler_txn(chosen));
             if let Some(txn) = txn.filter(|txn| !txn.is_unconditional()) {
-                let before = self.search.revision(gap) - 1;
+                let before = self.search.gap_revision(gap) - 1;
                 let at = self.search.frame.gaps[gap].at;
                 let keys = self.decisive_keys(Some(txn), before, true);
-                conflicts.extend(self.conflicts(&keys, gap, before, at));
+                conflicts.extend(self.gaps_affecting_keys(&keys, gap, before, at));
             }
         }
         conflicts
@@ -605,7 +613,7 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         let name = search.facts.keys[key as usize];
         let was_there = self
             .state
-            .values(name, search.revision(start) - 1)
+            .values_since(name, search.gap_revision(start) - 1)
             .any(|value| value == due.value);
 
         // A writer that is used may have taken its other branch, also the last one, which is not among `fills` yet.
@@ -617,14 +625,14 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 true => Some(start + self.path.len() - 1),
                 false => self.fills.get(writer).copied(),
             });
-        let mut conflicts = ConflictSet::any(used);
+        let mut conflicts = ConflictSet::with_any_alternative(used);
         if was_there || !conflicts.0.is_empty() {
-            conflicts.extend(self.conflicts(&[(key, KeyAspect::Value)], next, revision, position));
+            conflicts.extend(self.gaps_affecting_keys(&[(key, KeyAspect::Value)], next, revision, position));
             return conflicts;
         }
         for &(writer, last) in &due.writers {
             let gaps = (start..next.min(last + 1)).filter(|gap| search.facts.can_fill(search.frame, writer, *gap));
-            gaps.for_each(|gap| conflicts.add(gap, Alternatives::only_request(writer)));
+            gaps.for_each(|gap| conflicts.add(gap, AlternativeFillers::only_request(writer)));
         }
         conflicts
     }
@@ -641,20 +649,31 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
         };
         let mut keys = Vec::new();
         self.state
-            .decide(txn, revision, include_deletes, &mut |first, end, is_counted| {
+            .visit_decisive_keys(txn, revision, include_deletes, &mut |first, end, is_counted| {
                 let aspect = if is_counted {
                     KeyAspect::Numbers
                 } else {
                     KeyAspect::Value
                 };
-                keys.extend(facts.among(vec![(first, end)]).into_iter().map(|key| (key, aspect)));
+                keys.extend(
+                    facts
+                        .key_ids_in_spans(vec![(first, end)])
+                        .into_iter()
+                        .map(|key| (key, aspect)),
+                );
             });
         keys
     }
 
     /// Returns the gaps of this segment before `next` that affect these keys at a revision, as far as answers before a
     /// position do not determine them. With each key comes the part of its state that matters.
-    fn conflicts(&mut self, keys: &[(u32, KeyAspect)], next: usize, revision: u64, position: usize) -> ConflictSet {
+    fn gaps_affecting_keys(
+        &mut self,
+        keys: &[(u32, KeyAspect)],
+        next: usize,
+        revision: u64,
+        position: usize,
+    ) -> ConflictSet {
         let frame = self.search.frame;
         let facts = self.search.facts;
         let start = self.segment.gaps.start;
@@ -685,23 +704,23 @@ impl<'s, 'a> SegmentAttempt<'s, 'a> {
                 continue;
             }
             let Some(chosen) = self.path.get(at - start).and_then(|level| level.chosen) else {
-                conflicts.add(at, Alternatives::ANY);
+                conflicts.add(at, AlternativeFillers::ANY);
                 continue;
             };
 
             let txn = frame.filler_txn(chosen);
-            let mut changed = txn.map(|txn| facts.changed_by(txn)).into_iter().flatten();
+            let mut changed = txn.map(|txn| facts.key_ids_changed_by(txn)).into_iter().flatten();
             let has_changed = txn.is_none() || changed.any(|key| open.contains_key(&key));
             if !has_changed {
                 let keys = open.iter().map(|(key, (.., aspect))| (*key, *aspect));
-                conflicts.add(at, Alternatives::changing_keys(keys, facts));
+                conflicts.add(at, AlternativeFillers::changing_keys(keys, facts));
                 continue;
             }
-            conflicts.add(at, Alternatives::ANY);
+            conflicts.add(at, AlternativeFillers::ANY);
             match txn.filter(|txn| txn.is_unconditional()) {
                 // A key that it deletes is gone, and one that it puts exists, whatever was there.
                 Some(txn) => open.retain(|key, (_, required, aspect)| {
-                    let puts = txn.puts(facts.keys[*key as usize]);
+                    let puts = txn.certain_put_or_delete(facts.keys[*key as usize]);
                     gap.revision > *required || puts.is_none_or(|puts| puts && *aspect == KeyAspect::Numbers)
                 }),
                 None => {
@@ -721,12 +740,12 @@ fn count_invoked_before(frame: &ForcedOrder<'_>, fillers: &[u32], moment: u64) -
 }
 
 /// Collects the keys that a request changed, according to its response.
-fn collect_changed_keys(facts: &Facts<'_>, txn: &Txn, ret: &TxnRet, changed: &mut Vec<u32>) {
+fn collect_changed_keys(facts: &KeyObservations<'_>, txn: &Txn, ret: &TxnRet, changed: &mut Vec<u32>) {
     for (request, answer) in txn.branch(ret.succeeded).iter().zip(&ret.answers) {
         match (request, answer) {
-            (Request::Put { key, .. } | Request::Edit { key, .. }, _) => changed.extend(facts.find(key)),
+            (Request::Put { key, .. } | Request::Edit { key, .. }, _) => changed.extend(facts.find_key_id(key)),
             (_, Answer::Delete { prev: Some(prev), .. }) => {
-                changed.extend(prev.iter().filter_map(|kv| facts.find(&kv.key)))
+                changed.extend(prev.iter().filter_map(|kv| facts.find_key_id(&kv.key)))
             }
             (Request::Txn(txn), Answer::Txn(ret)) => collect_changed_keys(facts, txn, ret, changed),
             _ => {}

@@ -33,7 +33,7 @@ impl<S: Spec> Wgl<'_, S> {
     ///
     /// A configuration has the same closure each time, so a search that comes back computes it again instead of keeping
     /// it. Returns `None` if the closure is too large.
-    pub(super) fn closure(&mut self, deadline: u64) -> Option<Vec<ClosureNode<S>>> {
+    pub(super) fn indeterminate_closure(&mut self, deadline: u64) -> Option<Vec<ClosureNode<S>>> {
         // Checking a class costs a fraction of an attempt.
         self.steps += self.prepared.unknown.len() as u64 / 4;
         let here = &self.path[self.path.len() - 1];
@@ -69,7 +69,7 @@ impl<S: Spec> Wgl<'_, S> {
                 state.invoke(&self.partition.entries[unknown.entries[0] as usize].op);
                 if state == node.state
                     || (self.unobserved.as_ref())
-                        .is_some_and(|unobserved| unobserved.is_dead(&state, &self.opens, None))
+                        .is_some_and(|unobserved| unobserved.is_never_observed(&state, &self.opens, None))
                 {
                     continue;
                 }

@@ -81,7 +81,7 @@ impl FailureCache {
     }
 
     /// Remembers a failure, unless a more general one is known.
-    pub fn remember(&mut self, key: u128, lack: &MissingOperations) {
+    pub fn record_failure(&mut self, key: u128, lack: &MissingOperations) {
         let lack = lack.as_slice();
         if lack.is_empty() {
             self.by_key.remove(&key);
@@ -93,10 +93,10 @@ impl FailureCache {
             return;
         }
         let failures = self.by_key.entry(key).or_default();
-        if failures.iter().any(|failure| is_within(failure, lack)) {
+        if failures.iter().any(|failure| needs_no_more_than(failure, lack)) {
             return;
         }
-        failures.retain(|failure| !is_within(lack, failure));
+        failures.retain(|failure| !needs_no_more_than(lack, failure));
         // Key, vector and its allocation, then the pairs. What was removed is still counted.
         self.bytes += 80 + 8 * lack.len() as u64;
         failures.push(lack.into());
@@ -109,7 +109,7 @@ impl FailureCache {
 }
 
 /// Returns true if `fewer` needs no more of any class than `more`. Both are sorted.
-pub fn is_within(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
+pub fn needs_no_more_than(fewer: &[(u32, u32)], more: &[(u32, u32)]) -> bool {
     let mut more = more.iter();
     fewer.iter().all(|(class, least)| {
         more.by_ref()
@@ -133,7 +133,7 @@ mod tests {
     #[test]
     fn cached_failure_prunes_configurations_missing_the_same_operations() {
         let mut failures = FailureCache::default();
-        failures.remember(1, &missing_operations(&[(2, 1), (0, 2)]));
+        failures.record_failure(1, &missing_operations(&[(2, 1), (0, 2)]));
         assert!(failures.rules_out(1, &[2, 0, 1], &[]).is_some());
         assert!(
             failures.rules_out(1, &[2, 9, 0], &[2]).is_some(),
@@ -152,17 +152,17 @@ mod tests {
     #[test]
     fn cache_keeps_the_more_general_failure() {
         let mut failures = FailureCache::default();
-        failures.remember(1, &missing_operations(&[(0, 1), (1, 1)]));
-        failures.remember(1, &missing_operations(&[(1, 1)]));
+        failures.record_failure(1, &missing_operations(&[(0, 1), (1, 1)]));
+        failures.record_failure(1, &missing_operations(&[(1, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
-        failures.remember(1, &missing_operations(&[(1, 2), (3, 1)]));
+        failures.record_failure(1, &missing_operations(&[(1, 2), (3, 1)]));
         assert_eq!(failures.by_key[&1].len(), 1);
-        failures.remember(1, &MissingOperations::default());
+        failures.record_failure(1, &MissingOperations::default());
         assert_eq!(failures.rules_out(1, &[0, 0], &[]), Some(&[][..]));
     }
 
     #[test]
-    fn parent_failure_discounts_operations_used_by_the_step() {
+    fn parent_missing_operations_exclude_those_used_by_step() {
         let mut before = missing_operations(&[(1, 1)]);
         before.merge_from_child(&[0, 0, 1], &[(0, 2), (1, 3), (2, 1)]);
         assert_eq!(before.as_slice(), &[(1, 2), (2, 1)]);

@@ -120,7 +120,7 @@ impl PendingValues {
     }
 
     /// Notes that the entry at `index` is linearized (a `change` of -1) or taken back (1).
-    pub fn count(&mut self, index: u32, change: i32) {
+    pub fn update_counts(&mut self, index: u32, change: i32) {
         let resets = self.leads[index as usize].iter().map(|&number| (number, change, 0));
         let observers = self.observes[index as usize].map(|number| (number, 0, change));
         for (number, resets, observers) in resets.chain(observers) {

@@ -53,7 +53,7 @@ use failure_cache::{FailureCache, MissingOperations};
 use growth::PendingValues;
 use open_operations::OpenOperations;
 use prepare::{IndexedPartition, NONE, RequiredOperation};
-use unobserved::Unobserved;
+use unobserved::UnobservedStatePruner;
 
 /// The number of open operations from which it pays to try first those that make the awaited value. With fewer, the
 /// order of ends is as fast, and with some indeterminate ones faster.
@@ -70,7 +70,7 @@ pub struct Wgl<'a, S: Spec> {
     /// The values that can only be reached by growing, if operations add to the current value.
     growth: Option<PendingValues>,
     /// The states that can still be observed, where that is known.
-    unobserved: Option<Unobserved>,
+    unobserved: Option<UnobservedStatePruner>,
     opens: OpenOperations,
     /// The configurations on the path; the last one is being explored.
     path: Vec<SearchFrame<S>>,
@@ -160,7 +160,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             partition,
             unobserved: (prepared
                 .grows
-                .then(|| Unobserved::new(partition, &prepared.required, &opens)))
+                .then(|| UnobservedStatePruner::new(partition, &prepared.required, &opens)))
             .flatten(),
             growth: (prepared.grows.then(|| PendingValues::new(&partition.entries))).flatten(),
             opens,
@@ -200,20 +200,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     fn entry(&self, op_index: u32) -> &'a Entry<S> {
-        self.partition.entries[self.required(op_index).entry as usize]
+        self.partition.entries[self.required_operation(op_index).entry as usize]
     }
 
-    fn required(&self, op_index: u32) -> &RequiredOperation {
+    fn required_operation(&self, op_index: u32) -> &RequiredOperation {
         &self.prepared.required[op_index as usize]
     }
 
     /// Puts the required operations that may be linearized next into `open`, in order of their ends, and of identical
     /// ones only the first. Returns the moment before which a call must lie.
-    fn collect_open(&mut self) -> u64 {
+    fn collect_open_operations(&mut self) -> u64 {
         self.scan += 1;
         self.open.clear();
-        for index in 0..self.opens.last().len() {
-            let op_index = self.opens.last()[index];
+        for index in 0..self.opens.current_operations().len() {
+            let op_index = self.opens.current_operations()[index];
             if !self.has_earlier_duplicate(op_index) {
                 self.open.push(op_index);
             }
@@ -264,7 +264,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if let TriedAlternatives::Indeterminate { node, below } = self.path[top].tried
             && !self.prepared.unknown.is_empty()
         {
-            let deadline = self.collect_open();
+            let deadline = self.collect_open_operations();
             let open = std::mem::take(&mut self.open);
             let has_advanced = self.descend_by_indeterminate(node, below, &open, deadline);
             self.open = open;
@@ -289,9 +289,9 @@ impl<'a, S: Spec> Wgl<'a, S> {
         // At most two passes: the writers of the awaited value, then all other operations.
         loop {
             self.scan += 1;
-            for index in 0..self.opens.last().len() {
-                let op_index = self.opens.last()[index];
-                let leads = awaited != NONE && self.required(op_index).makes == awaited;
+            for index in 0..self.opens.current_operations().len() {
+                let op_index = self.opens.current_operations()[index];
+                let leads = awaited != NONE && self.required_operation(op_index).makes == awaited;
                 // The duplicate test marks the operation, so it precedes the test of `below`: an operation that was
                 // already tried must still rule out its duplicates.
                 if leads != leading
@@ -322,7 +322,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// to, and there from `below` on. Also returns true if there are too many such states.
     fn descend_by_indeterminate(&mut self, node: usize, mut below: u32, open: &[u32], deadline: u64) -> bool {
         let top = self.path.len() - 1;
-        let Some(nodes) = self.closure(deadline) else {
+        let Some(nodes) = self.indeterminate_closure(deadline) else {
             self.overflowed = true;
             return true;
         };
@@ -331,7 +331,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
             for &op_index in open.iter().filter(|&&op_index| op_index >= below) {
                 // An overwrite would erase the effect of the indeterminate operations before it, and
                 // `descend_by_required` has already tried it without them.
-                if index > 0 && self.required(op_index).overwrites {
+                if index > 0 && self.required_operation(op_index).overwrites {
                     continue;
                 }
                 if let Some((state, value)) = self.try_linearize(&from.state, from.value, &from.classes, op_index) {
@@ -350,11 +350,13 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Returns the value that the operation with the first end waits for, or `NONE`; also `NONE` where few are open.
     fn awaited_value(&self, value: u32) -> u32 {
-        let open = self.opens.last();
+        let open = self.opens.current_operations();
         if open.len() < MANY_OPEN {
             return NONE;
         }
-        let first = open.first().map_or(NONE, |&op_index| self.required(op_index).observes);
+        let first = open
+            .first()
+            .map_or(NONE, |&op_index| self.required_operation(op_index).observes);
         if first == value { NONE } else { first }
     }
 
@@ -364,7 +366,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         let top = self.path.len() - 1;
         let reads_before = self.reads.len();
         let mut opens = std::mem::take(&mut self.opens);
-        let opens_more = opens.retain_last(|op_index| {
+        let opens_more = opens.retain_current(|op_index| {
             let fits = self.is_legal_read(op_index);
             if fits {
                 self.reads.push(op_index);
@@ -377,16 +379,16 @@ impl<'a, S: Spec> Wgl<'a, S> {
         for index in reads_before..self.reads.len() {
             let op_index = self.reads[index];
             self.update_required_counts(op_index, -1);
-            self.path[top].linearized ^= self.required(op_index).zobrist_hash();
+            self.path[top].linearized ^= self.required_operation(op_index).zobrist_hash();
         }
 
-        opens_more || self.opens.last().is_empty()
+        opens_more || self.opens.current_operations().is_empty()
     }
 
     /// Returns true if a required operation is a read that is legal in the last configuration.
     fn is_legal_read(&self, op_index: u32) -> bool {
         let frame = &self.path[self.path.len() - 1];
-        self.required(op_index).reads
+        self.required_operation(op_index).reads
             && !self.observes_other_value(frame.value, op_index)
             && self.entry(op_index).step(&mut frame.state.clone())
     }
@@ -410,7 +412,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Returns true if a required operation observes another value than `value`, which is cheaper than trying it.
     fn observes_other_value(&self, value: u32, op_index: u32) -> bool {
-        let observes = self.required(op_index).observes;
+        let observes = self.required_operation(op_index).observes;
         observes != value && observes != NONE && self.prepared.values.is_some()
     }
 
@@ -429,7 +431,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
         let RequiredOperation {
             entry, observes, makes, ..
-        } = *self.required(op_index);
+        } = *self.required_operation(op_index);
         if let Some(lost) = (self.growth.as_ref()).and_then(|growth| growth.unreachable_value(&next, Some(entry))) {
             self.record_missing_pinned_write(lost);
             return None;
@@ -445,7 +447,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         if !self.failures.is_empty() {
             let top = self.path.len() - 1;
             let key = self.path[top].linearized
-                ^ self.required(op_index).zobrist_hash()
+                ^ self.required_operation(op_index).zobrist_hash()
                 ^ self.state_key(&next, Some(op_index));
             if let Some(lack) = self.failures.rules_out(key, &self.used, indeterminate) {
                 self.path[top].lack.merge_from_child(indeterminate, lack);
@@ -459,7 +461,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// Returns the key of a state of the last configuration, or of one that it leads to by linearizing `linearized`.
     fn state_key(&self, state: &S, linearized: Option<u32>) -> u128 {
         match &self.unobserved {
-            Some(unobserved) if unobserved.is_dead(state, &self.opens, linearized) => DEAD,
+            Some(unobserved) if unobserved.is_never_observed(state, &self.opens, linearized) => DEAD,
             _ => state.fingerprint(),
         }
     }
@@ -517,7 +519,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.opens.linearize(op_index);
 
         let top = self.path.len() - 1;
-        let linearized = self.path[top].linearized ^ self.required(op_index).zobrist_hash();
+        let linearized = self.path[top].linearized ^ self.required_operation(op_index).zobrist_hash();
         self.path[top].taken = Some(LinearizedStep {
             indeterminate,
             required: op_index,
@@ -535,7 +537,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
 
     /// Notes that a required operation is linearized (a `change` of -1) or taken back (1).
     fn update_required_counts(&mut self, op_index: u32, change: i32) {
-        let operation = *self.required(op_index);
+        let operation = *self.required_operation(op_index);
         self.update_value_counts(operation.entry, operation.observes, operation.makes, change);
     }
 
@@ -549,10 +551,10 @@ impl<'a, S: Spec> Wgl<'a, S> {
     /// Updates how many operations are still to observe and to make each value.
     fn update_value_counts(&mut self, entry: u32, observes: u32, makes: u32, change: i32) {
         if let Some(growth) = &mut self.growth {
-            growth.count(entry, change);
+            growth.update_counts(entry, change);
         }
         if let Some(values) = &mut self.prepared.values {
-            values.count(observes, makes, change);
+            values.update_counts(observes, makes, change);
         }
     }
 
@@ -564,7 +566,7 @@ impl<'a, S: Spec> Wgl<'a, S> {
         // A failure that was looked up is stored already.
         if frame.tried != (TriedAlternatives::All { is_known: true }) {
             let key = frame.linearized ^ self.state_key(&frame.state, None);
-            self.failures.remember(key, &frame.lack);
+            self.failures.record_failure(key, &frame.lack);
         }
 
         while self.reads.len() > frame.reads_before {
@@ -621,8 +623,12 @@ impl<'a, S: Spec> Wgl<'a, S> {
         self.deepest = linearized;
         let deadline = self.opens.deadline();
         self.hard_spot = HardSpot {
-            blocked: self.opens.last().first().map(|&op_index| self.required(op_index).entry),
-            open: self.opens.last().len(),
+            blocked: self
+                .opens
+                .current_operations()
+                .first()
+                .map(|&op_index| self.required_operation(op_index).entry),
+            open: self.opens.current_operations().len(),
             in_doubt: (0..self.prepared.unknown.len())
                 .map(|class| {
                     self.count_available(class, deadline)
@@ -640,20 +646,20 @@ impl<'a, S: Spec> Wgl<'a, S> {
     }
 
     /// Returns the order along the path, as indexes into the partition's entries.
-    fn order(&self) -> Vec<u32> {
+    fn linearization_order(&self) -> Vec<u32> {
         let mut used = vec![0usize; self.prepared.unknown.len()];
         let mut order = Vec::with_capacity(self.prepared.required.len());
         for (at, frame) in self.path.iter().enumerate() {
             let until = (self.path.get(at + 1)).map_or(self.reads.len(), |next| next.reads_before);
             let reads = &self.reads[frame.reads_before..until];
-            order.extend(reads.iter().map(|&op_index| self.required(op_index).entry));
+            order.extend(reads.iter().map(|&op_index| self.required_operation(op_index).entry));
 
             let Some(taken) = &frame.taken else { continue };
             for &class in &taken.indeterminate {
                 order.push(self.prepared.unknown[class as usize].entries[used[class as usize]]);
                 used[class as usize] += 1;
             }
-            order.push(self.required(taken.required).entry);
+            order.push(self.required_operation(taken.required).entry);
         }
         order
     }
@@ -664,8 +670,8 @@ impl<S: Spec> Search for Wgl<'_, S> {
         let until = self.steps.saturating_add(steps);
         while self.answer.is_none() && !self.overflowed {
             // Only required operations must be linearized. The unused indeterminate ones never took effect.
-            if self.opens.last().is_empty() {
-                self.answer = Some(Answer::Linearizable(self.order()));
+            if self.opens.current_operations().is_empty() {
+                self.answer = Some(Answer::Linearizable(self.linearization_order()));
             } else if !self.descend() && !self.backtrack() {
                 self.answer = Some(Answer::NotLinearizable);
             } else if self.steps >= until {

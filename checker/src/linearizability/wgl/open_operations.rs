@@ -42,18 +42,20 @@ impl OpenOperations {
 
     /// Returns the list of the last configuration, in order of ends.
     #[inline]
-    pub fn last(&self) -> &[u32] {
+    pub fn current_operations(&self) -> &[u32] {
         let begin = self.begins.last().map_or(0, |&(begin, _)| begin);
         &self.lists[begin..]
     }
 
     /// Returns the moment before which a call must lie to be in the list of the last configuration.
     pub fn deadline(&self) -> u64 {
-        self.last().first().map_or(u64::MAX, |&r| self.spans[r as usize].1)
+        self.current_operations()
+            .first()
+            .map_or(u64::MAX, |&r| self.spans[r as usize].1)
     }
 
     /// Returns the operations in order of their calls.
-    pub fn by_call(&self) -> &[u32] {
+    pub fn operations_by_call_time(&self) -> &[u32] {
         &self.by_call
     }
 
@@ -64,14 +66,14 @@ impl OpenOperations {
     }
 
     /// Returns when the operation began.
-    pub fn call(&self, r: u32) -> u64 {
+    pub fn call_time(&self, r: u32) -> u64 {
         self.spans[r as usize].0
     }
 
     /// Adds the list of the configuration after linearizing `r`.
     pub fn linearize(&mut self, r: u32) {
         let &(begin, let_in) = self.begins.last().expect("the first configuration stays");
-        let index = begin + self.last().partition_point(|&other| other < r);
+        let index = begin + self.current_operations().partition_point(|&other| other < r);
         assert!(
             self.lists.get(index) == Some(&r),
             "operation {r} may be linearized here"
@@ -85,7 +87,7 @@ impl OpenOperations {
 
     /// Removes the operations that `keeps` rejects from the last configuration's own list, whose former content is not
     /// needed again. Returns whether that let in others.
-    pub fn retain_last(&mut self, mut keeps: impl FnMut(u32) -> bool) -> bool {
+    pub fn retain_current(&mut self, mut keeps: impl FnMut(u32) -> bool) -> bool {
         let Some((begin, let_in)) = self.begins.pop() else {
             return false;
         };

@@ -89,7 +89,7 @@ pub struct ValueCounts {
 
 impl ValueCounts {
     /// Adds `change` to the observers of one value and the makers of another; either may be `NONE`.
-    pub fn count(&mut self, observes: u32, makes: u32, change: i32) {
+    pub fn update_counts(&mut self, observes: u32, makes: u32, change: i32) {
         let observers = self.observers.get_mut(observes as usize);
         for count in observers.into_iter().chain(self.makers.get_mut(makes as usize)) {
             *count = count.strict_add_signed(change);
@@ -107,7 +107,7 @@ impl IndexedPartition {
     /// Indexes a partition.
     pub fn new<S: Spec>(partition: &Partition<'_, S>) -> Self {
         let mut numbers = ValueNumbering::default();
-        let initial = numbers.of(&initial::<S>(&partition.entries).value());
+        let initial = numbers.intern(&initial::<S>(&partition.entries).value());
         let mut known = true;
         let mut any_but_one = false;
         let mut grows = false;
@@ -131,8 +131,8 @@ impl IndexedPartition {
                     twin: kinds.len() as u32,
                     reads: class.is_read(),
                     overwrites: matches!(class, Class::Write(_)),
-                    makes: class.made().map_or(NONE, |value| numbers.of(value)),
-                    observes: class.observed().map_or(NONE, |value| numbers.of(value)),
+                    makes: class.made().map_or(NONE, |value| numbers.intern(value)),
+                    observes: class.observed().map_or(NONE, |value| numbers.intern(value)),
                 });
                 kinds.len() as u32 - 1
             });
@@ -182,7 +182,7 @@ impl IndexedPartition {
                 initial,
             };
             for operation in &required {
-                values.count(operation.observes, operation.makes, 1);
+                values.update_counts(operation.observes, operation.makes, 1);
             }
             for class in unknown.iter().filter(|class| class.makes != NONE) {
                 values.makers[class.makes as usize] += class.entries.len() as u32;
@@ -208,7 +208,7 @@ impl IndexedPartition {
 struct ValueNumbering(BTreeMap<Value, u32>);
 
 impl ValueNumbering {
-    fn of(&mut self, value: &Value) -> u32 {
+    fn intern(&mut self, value: &Value) -> u32 {
         if let Some(number) = self.0.get(value) {
             return *number;
         }

@@ -29,22 +29,22 @@ const LOOKED_AT_MAX: usize = 64;
 
 /// The role of every required operation in a window.
 #[derive(Debug)]
-pub struct Unobserved {
+pub struct UnobservedStatePruner {
     /// By required operation.
-    kinds: Vec<Kind>,
+    kinds: Vec<OperationObservation>,
     /// By position in the order of calls: the first end from there on of an operation that observes or overwrites.
     first_end: Vec<u64>,
 }
 
 #[derive(Debug)]
-struct Kind {
+struct OperationObservation {
     /// The value that the operation observes.
     observes: Option<Value>,
     /// The latest end of a window that it is in: its own end if it observes or overwrites.
     end: u64,
 }
 
-impl Unobserved {
+impl UnobservedStatePruner {
     /// Returns `None` if it cannot be told which states are dead.
     pub fn new<S: Spec>(
         partition: &Partition<'_, S>,
@@ -69,12 +69,12 @@ impl Unobserved {
             let observes = partition.entries[operation.entry as usize].class().observed().cloned();
             let closes = observes.is_some() || operation.overwrites;
             let end = if closes { operation.end } else { u64::MAX };
-            Kind { observes, end }
+            OperationObservation { observes, end }
         };
-        let kinds: Vec<Kind> = required.iter().map(kind).collect();
+        let kinds: Vec<OperationObservation> = required.iter().map(kind).collect();
         let mut first = u64::MAX;
         let mut first_end: Vec<u64> = vec![first];
-        for &r in opens.by_call().iter().rev() {
+        for &r in opens.operations_by_call_time().iter().rev() {
             first = first.min(kinds[r as usize].end);
             first_end.push(first);
         }
@@ -84,8 +84,8 @@ impl Unobserved {
 
     /// Returns true if nothing will observe `state` or what grows out of it, if the operations in the last list of
     /// `opens` are left, except for `linearized`.
-    pub fn is_dead<S: Spec>(&self, state: &S, opens: &OpenOperations, linearized: Option<u32>) -> bool {
-        let open = || opens.last().iter().filter(|&&r| Some(r) != linearized);
+    pub fn is_never_observed<S: Spec>(&self, state: &S, opens: &OpenOperations, linearized: Option<u32>) -> bool {
+        let open = || opens.current_operations().iter().filter(|&&r| Some(r) != linearized);
         let observes = |r: &u32| self.kinds[*r as usize].observes.as_ref();
         let can_be_seen = |r: &u32| observes(r).is_some_and(|value| state.may_grow_to(value));
         if open().any(can_be_seen) {
@@ -95,8 +95,8 @@ impl Unobserved {
         let ends = open().map(|&r| self.kinds[r as usize].end);
         let window = ends.min().unwrap_or(u64::MAX);
         let window = window.min(self.first_end[let_in]);
-        for (looked_at, r) in opens.by_call()[let_in..].iter().enumerate() {
-            if opens.call(*r) > window {
+        for (looked_at, r) in opens.operations_by_call_time()[let_in..].iter().enumerate() {
+            if opens.call_time(*r) > window {
                 return true;
             }
             if looked_at == LOOKED_AT_MAX || can_be_seen(r) {

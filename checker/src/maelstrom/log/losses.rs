@@ -91,7 +91,7 @@ impl<'a> LogCheck<'a, '_> {
     }
 
     /// Reports and returns the messages that are lost.
-    pub(super) fn check_losses(
+    pub(super) fn check_lost_messages(
         &self,
         has_unrecorded_polls: bool,
         found: &mut Violations<'a>,
@@ -176,7 +176,7 @@ impl<'a> LogCheck<'a, '_> {
                 } else {
                     self.history.describe_read_result(record.by)
                 };
-                format!("{subject} {}. {why}.", self.describe(record))
+                format!("{subject} {}. {why}.", self.describe_record(record))
             });
         }
         lost

@@ -22,7 +22,7 @@ use tribunal_history::{AnomalyClass, Ending, Operation, Outcome, ProcessId, Seq,
 use self::parse::{Log, Logs, Record};
 use super::{Guarantee, History, Violations};
 use crate::spec::ParseOperation;
-use crate::spec::fields::brief;
+use crate::spec::fields::abbreviate_value;
 use crate::verdict::with_unchecked_note;
 
 /// The guarantee of the `kafka` workload.
@@ -46,7 +46,12 @@ impl<const IS_DURABLE: bool> Guarantee for OffsetLog<IS_DURABLE> {
     };
 
     fn check<'a>(history: &History<'a>, found: &mut Violations<'a>) -> Result<(Outcome, String), ParseOperation> {
-        Ok(check(history, &Logs::parse(Self::NAME, history)?, IS_DURABLE, found))
+        Ok(check_logs(
+            history,
+            &Logs::parse(Self::NAME, history)?,
+            IS_DURABLE,
+            found,
+        ))
     }
 
     fn make_lost_write(operation: &Operation) -> Option<Operation> {
@@ -63,14 +68,14 @@ impl<const IS_DURABLE: bool> Guarantee for OffsetLog<IS_DURABLE> {
     }
 }
 
-fn check<'a>(
+fn check_logs<'a>(
     history: &History<'a>,
     logs: &Logs<'a>,
     is_durable: bool,
     found: &mut Violations<'a>,
 ) -> (Outcome, String) {
     let open_consume = history
-        .of("consume")
+        .operations_with_function("consume")
         .find(|one| one.ending == Ending::Info)
         .map(|one| one.invoked);
     let mut totals = MessageTotals::default();
@@ -93,11 +98,11 @@ fn check<'a>(
         check.check_offsets(found);
         check.check_polls(found);
         check.check_commits(found);
-        let lost = check.check_losses(logs.has_unrecorded_polls, found, &mut totals);
-        check.check_order(&lost, found);
+        let lost = check.check_lost_messages(logs.has_unrecorded_polls, found, &mut totals);
+        check.check_send_order(&lost, found);
         check.check_consumer_group(open_consume, found, &mut totals);
     }
-    totals.conclude(history, is_durable)
+    totals.outcome_without_violations(history, is_durable)
 }
 
 /// Numbers of messages over all keys.
@@ -114,7 +119,7 @@ struct MessageTotals {
 
 impl MessageTotals {
     /// Returns the outcome of a history without violations.
-    fn conclude(&self, history: &History<'_>, is_durable: bool) -> (Outcome, String) {
+    fn outcome_without_violations(&self, history: &History<'_>, is_durable: bool) -> (Outcome, String) {
         if self.acknowledged == 0 {
             return (Outcome::Vacuous, "no message was acknowledged".to_owned());
         }
@@ -152,7 +157,7 @@ impl MessageTotals {
             }
             detail = format!("the final polls returned all {acknowledged}");
         }
-        if history.of("consume").next().is_some() {
+        if history.operations_with_function("consume").next().is_some() {
             detail += &format!("; the consumer group received {}", grouped(self.consumed));
         }
         if self.possibly_consumed > 0 {
@@ -185,10 +190,10 @@ struct SendAttempts<'a> {
 }
 
 impl<'a> LogCheck<'a, '_> {
-    fn describe(&self, record: &Record<'_>) -> String {
+    fn describe_record(&self, record: &Record<'_>) -> String {
         format!(
             "message {} at offset {} of {}",
-            brief(record.message),
+            abbreviate_value(record.message),
             record.offset,
             self.name
         )
@@ -220,7 +225,7 @@ impl<'a> LogCheck<'a, '_> {
                     format!(
                         "{} {}{why}.",
                         self.history.describe_read_result(record.by),
-                        self.describe(record)
+                        self.describe_record(record)
                     )
                 });
             }
@@ -243,8 +248,13 @@ impl<'a> LogCheck<'a, '_> {
             };
             if other.message != record.message {
                 found.add(AnomalyClass::WrongAnswer, &[other.by, record.by], || {
-                    let [one, two] = [other, record]
-                        .map(|one| format!("{} {}", brief(one.message), self.history.describe_location(one.by)));
+                    let [one, two] = [other, record].map(|one| {
+                        format!(
+                            "{} {}",
+                            abbreviate_value(one.message),
+                            self.history.describe_location(one.by)
+                        )
+                    });
                     format!(
                         "Offset {} of {} has two messages: {one}, and {two}.",
                         record.offset, self.name
@@ -255,7 +265,7 @@ impl<'a> LogCheck<'a, '_> {
                     let returned = self.history.describe_read_result(record.by);
                     format!(
                         "{returned} {}, but the same message is also at offset {}.",
-                        self.describe(record),
+                        self.describe_record(record),
                         first.offset
                     )
                 });
@@ -327,7 +337,7 @@ impl<'a> LogCheck<'a, '_> {
 
     /// Reports messages whose offsets contradict the order of their sends. A log reuses the offsets of `lost` messages,
     /// so those would only repeat the loss.
-    fn check_order(&self, lost: &BTreeSet<&'a Value>, found: &mut Violations<'a>) {
+    fn check_send_order(&self, lost: &BTreeSet<&'a Value>, found: &mut Violations<'a>) {
         let mut sends = self.log.acknowledged.clone();
         if self.is_durable {
             // A poll shows the offset of a message whose send is indeterminate.
@@ -360,8 +370,8 @@ impl<'a> LogCheck<'a, '_> {
                 found.add(AnomalyClass::NotLinearizable, &[earlier.by, send.by], || {
                     format!(
                         "The log is reordered: {} was sent after message {} had been acknowledged at offset {}.",
-                        self.describe(send),
-                        brief(earlier.message),
+                        self.describe_record(send),
+                        abbreviate_value(earlier.message),
                         earlier.offset
                     )
                 });

@@ -18,7 +18,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{Ending, Operation, ProcessId, Value};
 
 use super::super::History;
-use crate::spec::fields::{given, key, list, steps};
+use crate::spec::fields::{as_list, non_null_field, operation_key, transaction_steps};
 use crate::spec::{Fields, ParseOperation};
 
 /// A message at an offset, with the operation that shows it there.
@@ -96,8 +96,8 @@ fn log_name_of(key: &Value) -> String {
 fn entries_by_log<'a>(operation: &Operation, value: &'a Value) -> Vec<(String, &'a Value)> {
     match value {
         Value::Map(fields) => fields.iter().map(|(name, value)| (log_name(name), value)).collect(),
-        Value::Null if key(operation).is_empty() => Vec::new(),
-        value => vec![(log_name(key(operation)), value)],
+        Value::Null if operation_key(operation).is_empty() => Vec::new(),
+        value => vec![(log_name(operation_key(operation)), value)],
     }
 }
 
@@ -111,7 +111,7 @@ fn parse_offset(offset: &Value) -> Option<i64> {
 
 /// Returns the field `offsets` of an input or an output.
 fn offsets_field(operation: &Operation, value: &Value) -> Option<BTreeMap<String, i64>> {
-    let entries = given(value, "offsets")
+    let entries = non_null_field(value, "offsets")
         .into_iter()
         .flat_map(|offsets| entries_by_log(operation, offsets));
     entries
@@ -120,7 +120,7 @@ fn offsets_field(operation: &Operation, value: &Value) -> Option<BTreeMap<String
 }
 
 fn parse_record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
-    let [offset, message] = list(pair)?.as_array()?;
+    let [offset, message] = as_list(pair)?.as_array()?;
     Some(Record {
         offset: parse_offset(offset)?,
         message,
@@ -131,26 +131,33 @@ fn parse_record<'a>(pair: &'a Value, by: &'a Operation) -> Option<Record<'a>> {
 impl<'a> Logs<'a> {
     /// Parses all operations. Errors name the `specification`.
     pub fn parse(specification: &'static str, history: &History<'a>) -> Result<Self, ParseOperation> {
-        let has_assignments = history.of("assign").chain(history.of("subscribe")).next().is_some();
+        let has_assignments = history
+            .operations_with_function("assign")
+            .chain(history.operations_with_function("subscribe"))
+            .next()
+            .is_some();
         let mut logs = Self {
             has_assignments,
             ..Self::default()
         };
         for operation in &history.operations {
-            logs.add(Fields::named(specification, operation), history.is_final(operation))?;
+            logs.add_operation(
+                Fields::with_specification_name(specification, operation),
+                history.is_final(operation),
+            )?;
         }
         Ok(logs)
     }
 
-    fn log(&mut self, key: String) -> &mut Log<'a> {
+    fn log_mut(&mut self, key: String) -> &mut Log<'a> {
         self.by_key.entry(key).or_default()
     }
 
-    fn consumer(&mut self, operation: &Operation) -> &mut Consumer<'a> {
+    fn consumer_mut(&mut self, operation: &Operation) -> &mut Consumer<'a> {
         self.consumers.entry(operation.process).or_default()
     }
 
-    fn add(&mut self, fields: Fields<'a>, is_final: bool) -> Result<(), ParseOperation> {
+    fn add_operation(&mut self, fields: Fields<'a>, is_final: bool) -> Result<(), ParseOperation> {
         const MESSAGES: &str = "\"messages\", a list of [offset, message] for each key";
         const OFFSETS: &str = "\"offsets\", an integer for each key";
         const STEPS: &str = "steps such as [:send k [0 7]] and [:poll {k [[0 7]]}]";
@@ -164,18 +171,18 @@ impl<'a> Logs<'a> {
 
         // The consumer may or may not have advanced.
         if !fields.is_done() && matches!(function.as_str(), "poll" | "txn") {
-            self.consumer(operation).positions.clear();
+            self.consumer_mut(operation).positions.clear();
         }
 
         match function.as_str() {
-            "send" | "poll" | "txn" if steps(input).or(steps(output)).is_some() => {
+            "send" | "poll" | "txn" if transaction_steps(input).or(transaction_steps(output)).is_some() => {
                 self.add_steps(operation, is_final)
                     .ok_or_else(|| fields.wrong_output(STEPS))?;
             }
             "send" => {
-                let message = given(input, "message").or(given(input, "msg"));
+                let message = non_null_field(input, "message").or(non_null_field(input, "msg"));
                 let message = message.ok_or_else(|| fields.wrong_input("an input with \"message\""))?;
-                let log = self.log(log_name(key(operation)));
+                let log = self.log_mut(log_name(operation_key(operation)));
                 log.sends.push((message, operation));
                 if fields.is_done() {
                     let offset = output.get("offset").and_then(parse_offset);
@@ -195,15 +202,15 @@ impl<'a> Logs<'a> {
             }
             "commit_offsets" if operation.ending != Ending::Fail => {
                 for (key, offset) in offsets_field(operation, input).ok_or_else(|| fields.wrong_input(OFFSETS))? {
-                    self.log(key).commits.push((offset, operation));
+                    self.log_mut(key).commits.push((offset, operation));
                 }
             }
             "list_committed_offsets" if fields.is_done() => {
                 for (key, offset) in offsets_field(operation, output).ok_or_else(|| fields.wrong_output(OFFSETS))? {
-                    self.log(key).listed.push((offset, operation));
+                    self.log_mut(key).listed.push((offset, operation));
                 }
             }
-            "assign" | "subscribe" | "crash" => self.reassign(operation),
+            "assign" | "subscribe" | "crash" => self.reset_consumer(operation),
             "poll" | "consume" | "commit_offsets" | "list_committed_offsets" | "debug-topic-partitions" => {}
             _ => return Err(fields.wrong_function("send, poll, consume, commit_offsets or list_committed_offsets")),
         }
@@ -211,7 +218,7 @@ impl<'a> Logs<'a> {
     }
 
     /// Replaces a client's consumer with one that may start anywhere.
-    fn reassign(&mut self, operation: &Operation) {
+    fn reset_consumer(&mut self, operation: &Operation) {
         let keys = operation.input.get("value").unwrap_or(&operation.output).as_elements();
         let assignment = match (operation.function.as_str(), keys) {
             ("subscribe", _) => Assignment::Subscribed,
@@ -220,7 +227,7 @@ impl<'a> Logs<'a> {
             }
             _ => Assignment::Unknown,
         };
-        *self.consumer(operation) = Consumer {
+        *self.consumer_mut(operation) = Consumer {
             assignment,
             ..Consumer::default()
         };
@@ -228,20 +235,20 @@ impl<'a> Logs<'a> {
 
     fn add_steps(&mut self, operation: &'a Operation, is_final: bool) -> Option<()> {
         let is_done = operation.ending == Ending::Ok;
-        for step in steps(if is_done { &operation.output } else { &operation.input })? {
-            let (function, arguments) = list(step)?.split_first()?;
+        for step in transaction_steps(if is_done { &operation.output } else { &operation.input })? {
+            let (function, arguments) = as_list(step)?.split_first()?;
             match (function.as_name()?, arguments) {
                 ("send", [key, sent]) if is_done => {
                     let record = parse_record(sent, operation)?;
-                    let log = self.log(log_name_of(key));
+                    let log = self.log_mut(log_name_of(key));
                     log.sends.push((record.message, operation));
                     log.acknowledged.push(record);
                 }
-                ("send", [key, message]) => self.log(log_name_of(key)).sends.push((message, operation)),
+                ("send", [key, message]) => self.log_mut(log_name_of(key)).sends.push((message, operation)),
                 ("poll", [result]) if is_done => self.add_poll(operation, &BTreeMap::new(), result, is_final)?,
                 ("poll", [] | [_]) => {
                     self.has_unrecorded_polls |= is_done;
-                    self.consumer(operation).positions.clear();
+                    self.consumer_mut(operation).positions.clear();
                 }
                 _ => return None,
             }
@@ -263,7 +270,7 @@ impl<'a> Logs<'a> {
         // A response may omit the keys without messages. That matters in a final poll, which then shows their ends.
         let polled_keys: Vec<&String> = match &consumer.assignment {
             _ if !requested.is_empty() => requested.keys().collect(),
-            _ if !is_final || !has_position || !key(operation).is_empty() => Vec::new(),
+            _ if !is_final || !has_position || !operation_key(operation).is_empty() => Vec::new(),
             Assignment::Keys(keys) => keys.iter().collect(),
             _ if !self.has_assignments && returned.is_empty() => self.by_key.keys().collect(),
             _ => Vec::new(),
@@ -273,7 +280,7 @@ impl<'a> Logs<'a> {
         results.extend(returned);
 
         for (key, pairs) in results {
-            let pairs = if pairs.is_null() { &[] } else { list(pairs)? };
+            let pairs = if pairs.is_null() { &[] } else { as_list(pairs)? };
             let records: Vec<_> = pairs
                 .iter()
                 .map(|pair| parse_record(pair, operation))

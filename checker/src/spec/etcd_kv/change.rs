@@ -9,17 +9,17 @@ use std::sync::Arc;
 
 use tribunal_history::Value;
 
-use super::{Answer, EtcdKv, Key, Version};
+use super::{Answer, EtcdKv, Key, KeyVersion};
 
 impl EtcdKv {
     /// Puts a key. Without a value or a lease, the key keeps its own.
     pub(super) fn put(&mut self, key: &Key, value: Option<&Value>, lease: Option<i64>, next: u64) -> Answer {
-        let before = self.at(key, next);
+        let before = self.version_at(key, next);
         let prev = before.map(|version| version.to_kv(key));
         let (created, version) = before.map_or((next, 1), |before| (before.created, before.version + 1));
         // A put without a value needs an existing key. If the same transaction deleted it, etcd itself fails.
         let kept = || before.map_or_else(|| "".into(), |before| before.value.clone());
-        let version = Version {
+        let version = KeyVersion {
             modified: next,
             created,
             version,
@@ -32,8 +32,8 @@ impl EtcdKv {
 
     /// Deletes a key, or all keys from `key` up to but without `end`.
     pub(super) fn delete(&mut self, key: &Key, end: Option<&Key>, next: u64) -> Answer {
-        let prev = self.select(key, end, next);
-        prev.iter().for_each(|kv| self.remove(&kv.key, next));
+        let prev = self.kvs_in_range(key, end, next);
+        prev.iter().for_each(|kv| self.push_tombstone(&kv.key, next));
         Answer::Delete {
             deleted: prev.len() as u64,
             prev: Some(prev),
@@ -41,31 +41,31 @@ impl EtcdKv {
     }
 
     /// Deletes the keys of a lease. Returns whether there were any.
-    pub(super) fn end(&mut self, lease: i64, next: u64) -> bool {
+    pub(super) fn delete_lease_keys(&mut self, lease: i64, next: u64) -> bool {
         let all = self
             .keys
             .iter()
             .filter_map(|(key, versions)| Some((key, versions.last()?)));
         let attached = all.filter(|(_, last)| last.version > 0 && last.lease == lease);
         let keys: Vec<Key> = attached.map(|(key, _)| key.clone()).collect();
-        keys.iter().for_each(|key| self.remove(key, next));
+        keys.iter().for_each(|key| self.push_tombstone(key, next));
         !keys.is_empty()
     }
 
-    fn remove(&mut self, key: &Key, next: u64) {
-        let gone = Version {
+    fn push_tombstone(&mut self, key: &Key, next: u64) {
+        let gone = KeyVersion {
             modified: next,
-            ..Version::default()
+            ..KeyVersion::default()
         };
         self.push_version(key, gone);
     }
 
-    fn push_version(&mut self, key: &Key, version: Version) {
+    fn push_version(&mut self, key: &Key, version: KeyVersion) {
         Arc::make_mut(self.keys.entry(key.clone()).or_default()).push(version);
     }
 
     /// Returns the values of a key, beginning with the one at revision `from`; null where the key was absent.
-    pub(crate) fn values(&self, key: &Key, from: u64) -> impl Iterator<Item = &Value> {
+    pub(crate) fn values_since(&self, key: &Key, from: u64) -> impl Iterator<Item = &Value> {
         let versions = self.keys.get(key).map_or(&[][..], |versions| versions.as_slice());
         let behind = versions.partition_point(|version| version.modified <= from);
         versions[behind.saturating_sub(1)..]
@@ -95,7 +95,7 @@ impl EtcdKv {
     }
 
     /// Reverts every change after a revision.
-    pub(crate) fn revert(&mut self, revision: u64) {
+    pub(crate) fn revert_to(&mut self, revision: u64) {
         self.revision = self.revision.min(revision);
         self.keys.retain(|_, versions| {
             if versions.last().is_some_and(|last| last.modified > revision) {
@@ -107,8 +107,8 @@ impl EtcdKv {
     }
 
     /// Replaces the changes in these revisions by those of `other`.
-    pub(crate) fn replace(&mut self, other: &Self, revisions: Range<u64>) {
-        let is_among = |version: &Version| revisions.contains(&version.modified);
+    pub(crate) fn replace_revisions(&mut self, other: &Self, revisions: Range<u64>) {
+        let is_among = |version: &KeyVersion| revisions.contains(&version.modified);
         for own in self.keys.values_mut() {
             Arc::make_mut(own).retain(|version| !is_among(version));
         }

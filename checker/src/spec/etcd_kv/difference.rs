@@ -3,15 +3,15 @@
 use std::fmt;
 use tribunal_history::text::{grouped, plural};
 
-use super::{Answer, EtcdKv, Kv, Op, Refusal, Request, Ret, Txn, TxnRet};
+use super::{Answer, EtcdKv, Kv, Op, RejectionReason, Request, Ret, Txn, TxnRet};
 
 impl EtcdKv {
     /// Explains why `ret` is not the response to `op` in this state; none if it is.
-    pub(crate) fn difference(&self, op: &Op, ret: &Ret) -> Option<String> {
+    pub(crate) fn explain_mismatch(&self, op: &Op, ret: &Ret) -> Option<String> {
         let Op::Txn(txn) = op else { return None };
         let seen = ret.txn.as_ref()?;
-        let now = self.clone().answer(op, Some(seen));
-        match (&now.txn, self.refusal(txn, 0)) {
+        let now = self.clone().apply_operation(op, Some(seen));
+        match (&now.txn, self.rejection_reason(txn, 0)) {
             (_, Some(refusal)) => Some(self.describe_expected_rejection(txn, refusal)),
             (Some(txn_now), _) => txn_difference(txn, txn_now, seen).or_else(|| {
                 let now = now.revision?;
@@ -22,16 +22,16 @@ impl EtcdKv {
         }
     }
 
-    fn describe_expected_rejection(&self, txn: &Txn, refusal: Refusal) -> String {
+    fn describe_expected_rejection(&self, txn: &Txn, refusal: RejectionReason) -> String {
         let mut why = String::new();
         txn.for_each_request(&mut |request| match (refusal, request) {
-            (Refusal::NoLease, Request::Edit { lease: Some(lease), .. }) if *lease != 0 => {
+            (RejectionReason::NoLease, Request::Edit { lease: Some(lease), .. }) if *lease != 0 => {
                 why = format!("lease {lease} does not exist");
             }
-            (Refusal::NoKey, Request::Edit { key, .. }) if self.at(key, self.revision).is_none() => {
+            (RejectionReason::NoKey, Request::Edit { key, .. }) if self.version_at(key, self.revision).is_none() => {
                 why = format!("{key} does not exist, so its value or lease cannot be kept");
             }
-            (Refusal::Future, request) => {
+            (RejectionReason::Future, request) => {
                 if let Some(revision) = request.revision().filter(|revision| *revision > self.revision) {
                     why = format!("revision {revision} did not exist yet");
                 }
@@ -55,10 +55,10 @@ fn txn_difference(txn: &Txn, now: &TxnRet, seen: &TxnRet) -> Option<String> {
     }
     let answers = now.answers.iter().zip(&seen.answers);
     let mut parts = txn.branch(now.succeeded).iter().zip(answers);
-    parts.find_map(|(request, (now, seen))| difference(request, now, seen))
+    parts.find_map(|(request, (now, seen))| response_difference(request, now, seen))
 }
 
-fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> {
+fn response_difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> {
     match (now, seen) {
         (Answer::Range { kvs, count }, Answer::Range { .. }) => {
             kvs_difference(request, kvs, seen.kvs()).or_else(|| {
@@ -103,7 +103,7 @@ fn difference(request: &Request, now: &Answer, seen: &Answer) -> Option<String> 
         (Answer::Txn(now), Answer::Txn(seen)) => match request {
             Request::Txn(txn) => txn_difference(txn, now, seen),
             // The response to a [`Select`] uses `succeeded` for whether there are more keys.
-            _ => difference(request, now.answers.first()?, seen.answers.first()?).or_else(|| {
+            _ => response_difference(request, now.answers.first()?, seen.answers.first()?).or_else(|| {
                 let there = match now.succeeded {
                     true => "more keys, but it reports that there are none",
                     false => "no more keys, but it reports that there are",

@@ -5,7 +5,7 @@
 
 use std::sync::Arc;
 
-use super::{Answer, EtcdKv, Key, Kv, Op, Request, Ret, Version, agrees_if_recorded};
+use super::{Answer, EtcdKv, Key, KeyVersion, Kv, Op, Request, Ret, agrees_if_recorded};
 
 impl EtcdKv {
     /// Applies `op` and returns whether `ret` fits, if it is of this kind; otherwise does nothing and returns none.
@@ -19,7 +19,7 @@ impl EtcdKv {
             (Request::Range(range), Answer::Range { kvs, count })
                 if range.end.is_none() && range.revision == 0 && !range.count_only =>
             {
-                let held = self.at(&range.key, self.revision);
+                let held = self.version_at(&range.key, self.revision);
                 let is_shown = match (held, &kvs[..]) {
                     (None, []) => true,
                     (Some(version), [seen]) => version.agrees_with_kv(&range.key, seen),
@@ -38,7 +38,7 @@ impl EtcdKv {
                     _ => false,
                 };
                 let (created, version) = before.map_or((next, 1), |before| (before.created, before.version + 1));
-                Arc::make_mut(versions).push(Version {
+                Arc::make_mut(versions).push(KeyVersion {
                     modified: next,
                     created,
                     version,
@@ -53,7 +53,7 @@ impl EtcdKv {
     }
 }
 
-impl Version {
+impl KeyVersion {
     /// Returns whether `seen` agrees with this version of `key` in all fields that it has.
     fn agrees_with_kv(&self, key: &Key, seen: &Kv) -> bool {
         *key == seen.key

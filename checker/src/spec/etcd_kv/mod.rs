@@ -61,7 +61,7 @@ mod values;
 
 pub(crate) use range::range_response;
 pub use range::{Order, Range, Select};
-pub(crate) use refusal::Refusal;
+pub(crate) use refusal::RejectionReason;
 pub use small_list::Few;
 pub use txn::{Compare, Comparison, Keys, Target, Txn, TxnRet};
 pub use values::{Values, erasable};
@@ -73,7 +73,7 @@ pub type Key = EcoString;
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct EtcdKv {
     revision: u64,
-    keys: BTreeMap<Key, Arc<Vec<Version>>>,
+    keys: BTreeMap<Key, Arc<Vec<KeyVersion>>>,
 }
 
 impl Default for EtcdKv {
@@ -87,7 +87,7 @@ impl Default for EtcdKv {
 
 /// The state of a key after a change.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-struct Version {
+struct KeyVersion {
     modified: u64,
     created: u64,
     /// 0 if the key was deleted.
@@ -226,7 +226,7 @@ impl Ret {
 
 impl Answer {
     fn agrees_with(&self, seen: &Self) -> bool {
-        fn all(now: &[Kv], seen: &[Kv]) -> bool {
+        fn all_kvs_agree(now: &[Kv], seen: &[Kv]) -> bool {
             now.len() == seen.len() && now.iter().zip(seen).all(|(now, seen)| now.agrees_with(seen))
         }
         match (self, seen) {
@@ -236,7 +236,7 @@ impl Answer {
                     kvs: seen,
                     count: seen_count,
                 },
-            ) => all(kvs, seen) && agrees_if_recorded(count, seen_count),
+            ) => all_kvs_agree(kvs, seen) && agrees_if_recorded(count, seen_count),
             (Self::Put { prev }, Self::Put { prev: seen }) => match (prev, seen) {
                 (Some(Some(now)), Some(Some(seen))) => now.agrees_with(seen),
                 (Some(now), Some(seen)) => now.is_none() == seen.is_none(),
@@ -250,7 +250,7 @@ impl Answer {
                 },
             ) => {
                 let known = prev.as_ref().zip(seen.as_ref());
-                deleted == count && known.is_none_or(|(now, seen)| all(now, seen))
+                deleted == count && known.is_none_or(|(now, seen)| all_kvs_agree(now, seen))
             }
             (Self::Txn(now), Self::Txn(seen)) => now.agrees_with(seen),
             _ => false,
@@ -259,7 +259,7 @@ impl Answer {
 }
 
 /// Returns whether a key is in the range from `first` up to but without `end`.
-pub(crate) fn is_within(first: &Key, end: Option<&Key>, key: &Key) -> bool {
+pub(crate) fn is_in_range(first: &Key, end: Option<&Key>, key: &Key) -> bool {
     match end {
         None => key == first,
         // An end of one zero byte means all following keys.
@@ -267,8 +267,8 @@ pub(crate) fn is_within(first: &Key, end: Option<&Key>, key: &Key) -> bool {
     }
 }
 
-/// Returns the bounds of the range from `first` up to but without `end`; see [`is_within`].
-fn bounds<'a>(first: &'a Key, end: Option<&'a Key>) -> (Bound<&'a Key>, Bound<&'a Key>) {
+/// Returns the bounds of the range from `first` up to but without `end`; see [`is_in_range`].
+fn range_bounds<'a>(first: &'a Key, end: Option<&'a Key>) -> (Bound<&'a Key>, Bound<&'a Key>) {
     let end = match end {
         None => Bound::Included(first),
         Some(end) if &**end == "\0" => Bound::Unbounded,
@@ -283,7 +283,7 @@ fn agrees_if_recorded<T: PartialEq>(now: &Option<T>, seen: &Option<T>) -> bool {
 
 impl Kv {
     /// Creates a key of which only the value is known.
-    pub(crate) fn plain(key: &Key, value: &Value) -> Self {
+    pub(crate) fn with_value_only(key: &Key, value: &Value) -> Self {
         Self {
             key: key.clone(),
             value: Some(value.clone()),
@@ -313,11 +313,11 @@ impl EtcdKv {
 
     /// Returns the current state of a key, if it exists.
     pub(crate) fn kv(&self, key: &Key) -> Option<Kv> {
-        self.at(key, self.revision).map(|version| version.to_kv(key))
+        self.version_at(key, self.revision).map(|version| version.to_kv(key))
     }
 
     /// Returns the state of a key at a revision, if it existed.
-    fn at(&self, key: &Key, revision: u64) -> Option<&Version> {
+    fn version_at(&self, key: &Key, revision: u64) -> Option<&KeyVersion> {
         let versions = self.keys.get(key)?;
         let version = match versions.last() {
             Some(last) if last.modified <= revision => last,
@@ -327,39 +327,39 @@ impl EtcdKv {
     }
 
     /// Returns the keys from `key` up to but without `end` that existed at a revision.
-    fn versions<'a>(
+    fn versions_in_range<'a>(
         &'a self,
         key: &'a Key,
         end: Option<&'a Key>,
         revision: u64,
-    ) -> impl Iterator<Item = (&'a Key, &'a Version)> {
-        let keys = self.keys.range::<Key, _>(bounds(key, end));
-        keys.filter_map(move |(key, _)| Some((key, self.at(key, revision)?)))
+    ) -> impl Iterator<Item = (&'a Key, &'a KeyVersion)> {
+        let keys = self.keys.range::<Key, _>(range_bounds(key, end));
+        keys.filter_map(move |(key, _)| Some((key, self.version_at(key, revision)?)))
     }
 
-    fn select(&self, key: &Key, end: Option<&Key>, revision: u64) -> Few<Kv> {
+    fn kvs_in_range(&self, key: &Key, end: Option<&Key>, revision: u64) -> Few<Kv> {
         if end.is_none() {
-            return Few::from_iter(self.at(key, revision).map(|version| version.to_kv(key)));
+            return Few::from_iter(self.version_at(key, revision).map(|version| version.to_kv(key)));
         }
-        let versions = self.versions(key, end, revision);
+        let versions = self.versions_in_range(key, end, revision);
         versions.map(|(key, version)| version.to_kv(key)).collect()
     }
 
     /// Applies `op` and returns whether `ret` agrees with its answer in all fields that it has.
     fn step_and_compare_response(&mut self, op: &Op, ret: &Ret) -> bool {
-        self.answer(op, ret.txn.as_ref()).agrees_with(ret)
+        self.apply_operation(op, ret.txn.as_ref()).agrees_with(ret)
     }
 
     /// Applies `op`. `seen` is the response that the client got, if there was one: see [`EtcdKv::select_response`].
-    fn answer(&mut self, op: &Op, seen: Option<&TxnRet>) -> Ret {
+    fn apply_operation(&mut self, op: &Op, seen: Option<&TxnRet>) -> Ret {
         let next = self.revision + 1;
         let (has_written, txn) = match op {
-            Op::Txn(txn) if self.refusal(txn, 0).is_some() => (false, None),
+            Op::Txn(txn) if self.rejection_reason(txn, 0).is_some() => (false, None),
             Op::Txn(txn) => {
-                let ret = self.txn(txn, next, seen);
+                let ret = self.apply_txn(txn, next, seen);
                 (ret.has_written(), Some(ret))
             }
-            Op::End { lease } => (self.end(*lease, next), None),
+            Op::End { lease } => (self.delete_lease_keys(*lease, next), None),
         };
         if has_written {
             self.revision = next;
@@ -371,7 +371,7 @@ impl EtcdKv {
     }
 }
 
-impl Version {
+impl KeyVersion {
     fn to_kv(&self, key: &Key) -> Kv {
         Kv {
             key: key.clone(),
@@ -389,7 +389,7 @@ impl Spec for EtcdKv {
     type Ret = Ret;
 
     fn invoke(&mut self, op: &Op) -> Ret {
-        self.answer(op, None)
+        self.apply_operation(op, None)
     }
 
     fn is_valid_step(&mut self, op: &Op, ret: &Ret) -> bool {
@@ -412,7 +412,7 @@ impl Spec for EtcdKv {
 
     fn looks_back(op: &Op) -> bool {
         let looks_back = |range: &Range| range.revision > 0 || range.serializable;
-        matches!(op, Op::Txn(txn) if txn.has(|request| request.range().is_some_and(looks_back)))
+        matches!(op, Op::Txn(txn) if txn.any_request(|request| request.range().is_some_and(looks_back)))
     }
 
     fn forget_past(&mut self) {
@@ -425,7 +425,7 @@ impl Spec for EtcdKv {
     }
 
     fn value(&self) -> Value {
-        let shown = |(key, _): (&Key, _)| Some((key.to_string(), self.at(key, u64::MAX)?.value.clone()));
+        let shown = |(key, _): (&Key, _)| Some((key.to_string(), self.version_at(key, u64::MAX)?.value.clone()));
         Value::Map(self.keys.iter().filter_map(shown).collect())
     }
 }

@@ -74,7 +74,7 @@ impl Range {
     }
 
     /// Returns the revision to read at if `next` is the newest.
-    fn at(&self, next: u64) -> u64 {
+    fn read_revision(&self, next: u64) -> u64 {
         if self.revision == 0 { next } else { self.revision }
     }
 }
@@ -97,7 +97,7 @@ impl Select {
 impl EtcdKv {
     /// Returns the response to a range inside the transaction that would create revision `next`.
     pub(super) fn range(&self, range: &Range, next: u64) -> Answer {
-        let kvs = self.select(&range.key, range.end.as_ref(), range.at(next));
+        let kvs = self.kvs_in_range(&range.key, range.end.as_ref(), range.read_revision(next));
         let count = Some(kvs.len() as u64);
         Answer::Range {
             kvs: range.apply_limit(kvs),
@@ -109,7 +109,7 @@ impl EtcdKv {
     /// first.
     pub(super) fn select_response(&self, select: &Select, next: u64, seen: Option<&Answer>) -> Answer {
         let range = &select.range;
-        let found = self.select(&range.key, range.end.as_ref(), range.at(next));
+        let found = self.kvs_in_range(&range.key, range.end.as_ref(), range.read_revision(next));
         let count = found.len() as u64;
         if range.count_only {
             return range_response(Few::default(), count, false);
@@ -161,7 +161,7 @@ impl EtcdKv {
 /// Returns the response to a [`Select`].
 pub(crate) fn range_response(kvs: Few<Kv>, count: u64, more: bool) -> Answer {
     let count = Some(count);
-    Answer::Txn(Box::new(TxnRet::one(more, Answer::Range { kvs, count })))
+    Answer::Txn(Box::new(TxnRet::from_response(more, Answer::Range { kvs, count })))
 }
 
 impl Answer {

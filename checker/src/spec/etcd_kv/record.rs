@@ -3,7 +3,7 @@
 use tribunal_history::{Ending, Operation, Value};
 
 use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Range, Request, Ret, Target, Txn, TxnRet};
-use crate::spec::fields::{given, label, list};
+use crate::spec::fields::{as_list, describe_with_result, non_null_field};
 use crate::spec::{Fields, ParseOperation, Recorded, Register, Spec};
 
 /// Maximum nesting of transactions; etcd's own limit is lower for any sensible use.
@@ -53,11 +53,11 @@ impl Recorded for EtcdKv {
             return Ok((Op::Txn(txn), None));
         }
         let answered = match operation.function.as_str() {
-            "read" => Some(TxnRet::one(true, parse_read_result(input, &operation.output))),
-            "write" if operation.output.is_null() => Some(TxnRet::one(true, Answer::Put { prev: None })),
+            "read" => Some(TxnRet::from_response(true, parse_read_result(input, &operation.output))),
+            "write" if operation.output.is_null() => Some(TxnRet::from_response(true, Answer::Put { prev: None })),
             "cas" => parse_cas_result(input, &operation.output),
             "txn" => parse_txn_response(&txn, &operation.output),
-            _ => parse_response(&txn.then[0], &operation.output).map(|answer| TxnRet::one(true, answer)),
+            _ => parse_response(&txn.then[0], &operation.output).map(|answer| TxnRet::from_response(true, answer)),
         };
         let unreadable = || fields.wrong_output("a response in the format of the etcd-kv specification");
         let ret = Ret {
@@ -98,7 +98,9 @@ impl Recorded for EtcdKv {
     fn label(operation: &Operation) -> String {
         let input = &operation.input;
         let key = input.get("key").map_or_else(String::new, ToString::to_string);
-        let keys = given(input, "end").map(|end| format!("{key}..{end}")).unwrap_or(key);
+        let keys = non_null_field(input, "end")
+            .map(|end| format!("{key}..{end}"))
+            .unwrap_or(key);
         let is_done = operation.ending == Ending::Ok;
         match operation.function.as_str() {
             "read" | "write" | "cas" => Register::label(operation),
@@ -109,13 +111,13 @@ impl Recorded for EtcdKv {
                 let held = operation.output.get("succeeded").and_then(Value::as_bool) == Some(true);
                 format!("txn, conditions {}", if held { "held" } else { "did not hold" })
             }
-            _ => label(operation),
+            _ => describe_with_result(operation),
         }
     }
 
     fn refusal(&self, op: &Op, ret: &Ret) -> Option<String> {
         let fits = self.clone().is_valid_step(op, ret);
-        let why = || self.difference(op, ret);
+        let why = || self.explain_mismatch(op, ret);
         (!fits).then(|| why().unwrap_or_else(|| "the response does not match the contents of the store".to_owned()))
     }
 }
@@ -125,14 +127,14 @@ fn format_kvs(output: &Value) -> String {
     let Some(Value::List(kvs)) = output.get("kvs") else {
         return output.get("count").cloned().unwrap_or_default().to_string();
     };
-    let pair = |kv: &Value| format!("{}={}", field(kv, "key"), field(kv, "value"));
+    let pair = |kv: &Value| format!("{}={}", field_or_null(kv, "key"), field_or_null(kv, "value"));
     match kvs.as_slice() {
         [] => "nothing".to_owned(),
         kvs => kvs.iter().map(pair).collect::<Vec<_>>().join(" "),
     }
 }
 
-fn field(value: &Value, name: &str) -> Value {
+fn field_or_null(value: &Value, name: &str) -> Value {
     value.get(name).cloned().unwrap_or_default()
 }
 
@@ -142,15 +144,15 @@ fn text_field(input: &Value, name: &str) -> Option<Key> {
 
 /// Parses a non-negative whole number that may be absent or null.
 fn number_field(input: &Value, name: &str) -> Option<Option<u64>> {
-    given(input, name).map_or(Some(None), |number| number.as_int()?.try_into().ok().map(Some))
+    non_null_field(input, name).map_or(Some(None), |number| number.as_int()?.try_into().ok().map(Some))
 }
 
 fn bool_field(input: &Value, name: &str) -> Option<bool> {
-    given(input, name).map_or(Some(false), Value::as_bool)
+    non_null_field(input, name).map_or(Some(false), Value::as_bool)
 }
 
 fn parse_range_end(input: &Value) -> Option<Option<Key>> {
-    given(input, "end").map_or(Some(None), |end| Some(Some(end.as_text()?.into())))
+    non_null_field(input, "end").map_or(Some(None), |end| Some(Some(end.as_text()?.into())))
 }
 
 fn parse_range(input: &Value) -> Option<Range> {
@@ -168,7 +170,7 @@ fn parse_put(input: &Value) -> Option<Request> {
     Some(Request::Put {
         key: text_field(input, "key")?,
         value: input.get("value")?.clone(),
-        lease: given(input, "lease").map_or(Some(0), Value::as_int)?,
+        lease: non_null_field(input, "lease").map_or(Some(0), Value::as_int)?,
     })
 }
 
@@ -181,7 +183,7 @@ fn parse_delete(input: &Value) -> Option<Request> {
 
 fn parse_txn(input: &Value, depth: usize) -> Option<Txn> {
     let depth = depth.checked_sub(1)?;
-    let list = |name: &str| given(input, name).map_or(Some(&[][..]), list);
+    let list = |name: &str| non_null_field(input, name).map_or(Some(&[][..]), as_list);
     let requests =
         |name: &str| -> Option<Few<Request>> { list(name)?.iter().map(|one| parse_request(one, depth)).collect() };
     Some(Txn {
@@ -204,8 +206,8 @@ fn parse_request(input: &Value, depth: usize) -> Option<Request> {
 }
 
 fn parse_compare(input: &Value) -> Option<Compare> {
-    let target = Target::named(input.get("target")?.as_text()?)?;
-    let is = Comparison::named(input.get("is")?.as_text()?)?;
+    let target = Target::from_name(input.get("target")?.as_text()?)?;
+    let is = Comparison::from_symbol(input.get("is")?.as_text()?)?;
     let value = input.get("value")?.clone();
     (target == Target::Value || value.as_int().is_some()).then_some(Compare {
         key: text_field(input, "key")?.into(),
@@ -238,14 +240,14 @@ fn parse_cas(input: &Value) -> Option<Txn> {
 /// Converts the result of a register's read to a response.
 fn parse_read_result(input: &Value, output: &Value) -> Answer {
     let key = text_field(input, "key").filter(|_| !output.is_null());
-    let kvs = key.iter().map(|key| Kv::plain(key, output)).collect();
+    let kvs = key.iter().map(|key| Kv::with_value_only(key, output)).collect();
     Answer::Range { kvs, count: None }
 }
 
 fn parse_cas_result(input: &Value, output: &Value) -> Option<TxnRet> {
     match (output.get("swapped")?.as_bool()?, output.get("actual")) {
-        (true, None) => Some(TxnRet::one(true, Answer::Put { prev: None })),
-        (false, Some(actual)) => Some(TxnRet::one(false, parse_read_result(input, actual))),
+        (true, None) => Some(TxnRet::from_response(true, Answer::Put { prev: None })),
+        (false, Some(actual)) => Some(TxnRet::from_response(false, parse_read_result(input, actual))),
         _ => None,
     }
 }
@@ -269,7 +271,7 @@ fn parse_txn_response(txn: &Txn, output: &Value) -> Option<TxnRet> {
 }
 
 fn parse_response(request: &Request, output: &Value) -> Option<Answer> {
-    let kvs = |kvs: &Value| list(kvs)?.iter().map(parse_kv).collect::<Option<Few<Kv>>>();
+    let kvs = |kvs: &Value| as_list(kvs)?.iter().map(parse_kv).collect::<Option<Few<Kv>>>();
     match request {
         Request::Range(range) => Some(Answer::Range {
             kvs: match output.get("kvs") {
@@ -303,6 +305,6 @@ fn parse_kv(value: &Value) -> Option<Kv> {
         modified: number_field(value, "mod")?,
         created: number_field(value, "create")?,
         version: number_field(value, "version")?,
-        lease: given(value, "lease").map_or(Some(None), |lease| lease.as_int().map(Some))?,
+        lease: non_null_field(value, "lease").map_or(Some(None), |lease| lease.as_int().map(Some))?,
     })
 }

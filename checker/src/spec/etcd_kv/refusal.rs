@@ -8,11 +8,11 @@ use std::collections::BTreeSet;
 
 use tribunal_history::{Cause, Value};
 
-use super::{Compare, EtcdKv, Few, Key, Range, Request, Target, Txn, is_within};
+use super::{Compare, EtcdKv, Few, Key, Range, Request, Target, Txn, is_in_range};
 
 /// The reason why a request is refused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Refusal {
+pub(crate) enum RejectionReason {
     /// It reads a compacted revision.
     Compacted,
     /// It reads a revision that does not exist yet.
@@ -25,7 +25,7 @@ pub(crate) enum Refusal {
     Twice,
 }
 
-impl Refusal {
+impl RejectionReason {
     const ALL: [(Self, &str); 5] = [
         (Self::Compacted, "required revision has been compacted"),
         (Self::Future, "required revision is a future revision"),
@@ -35,13 +35,13 @@ impl Refusal {
     ];
 
     /// Returns the refusal that a cause names; none if it depends on anything but keys, such as permissions.
-    pub fn of(cause: &Cause) -> Option<Self> {
+    pub fn from_cause(cause: &Cause) -> Option<Self> {
         let named = Self::ALL.iter().find(|(_, text)| cause.text.ends_with(text));
         named.map(|(refusal, _)| *refusal)
     }
 
     /// Returns etcd's message.
-    pub fn text(self) -> &'static str {
+    pub fn message(self) -> &'static str {
         let named = Self::ALL.iter().find(|(refusal, _)| *refusal == self);
         named.expect("each has a text").1
     }
@@ -58,7 +58,7 @@ impl Request {
     }
 
     /// Returns the first key of the request and the exclusive end of its range; none for a transaction.
-    pub(crate) fn keys(&self) -> Option<(&Key, Option<&Key>)> {
+    pub(crate) fn key_range(&self) -> Option<(&Key, Option<&Key>)> {
         match self {
             Self::Put { key, .. } | Self::Edit { key, .. } => Some((key, None)),
             Self::Delete { key, end } => Some((key, end.as_ref())),
@@ -68,7 +68,7 @@ impl Request {
     }
 
     /// Returns the key that the request puts, with its new value unless it keeps the current one.
-    pub(crate) fn put(&self) -> Option<(&Key, Option<&Value>)> {
+    pub(crate) fn as_put(&self) -> Option<(&Key, Option<&Value>)> {
         match self {
             Self::Put { key, value, .. } => Some((key, Some(value))),
             Self::Edit { key, value, .. } => Some((key, value.as_ref())),
@@ -120,11 +120,11 @@ impl Txn {
 
     /// Returns the same changes without reads, and without branches that are never taken. Without leases, the result of
     /// comparing them is known.
-    pub(crate) fn writes_only(&self, has_leases: bool) -> Self {
+    pub(crate) fn without_reads(&self, has_leases: bool) -> Self {
         let is_known = |compare: &Compare| !has_leases && compare.target == Target::Lease;
         let branch = |requests: &[Request]| -> Few<Request> {
             let reduced = requests.iter().filter_map(|request| match request {
-                Request::Txn(inner) => Some(Request::Txn(Box::new(inner.writes_only(has_leases)))),
+                Request::Txn(inner) => Some(Request::Txn(Box::new(inner.without_reads(has_leases)))),
                 _ if request.range().is_some() && request.revision().is_none() => None,
                 _ => Some(request.clone()),
             });
@@ -145,11 +145,11 @@ impl Txn {
 
     /// Returns whether the transaction puts this key or deletes it, whatever its keys hold; none if that is not
     /// certain.
-    pub(crate) fn puts(&self, changed: &Key) -> Option<bool> {
+    pub(crate) fn certain_put_or_delete(&self, changed: &Key) -> Option<bool> {
         self.then.iter().rev().find_map(|request| match request {
             Request::Put { key, .. } | Request::Edit { key, .. } => (key == changed).then_some(true),
-            Request::Delete { key, end } => is_within(key, end.as_ref(), changed).then_some(false),
-            Request::Txn(inner) if inner.compares.is_empty() => inner.puts(changed),
+            Request::Delete { key, end } => is_in_range(key, end.as_ref(), changed).then_some(false),
+            Request::Txn(inner) if inner.compares.is_empty() => inner.certain_put_or_delete(changed),
             _ => None,
         })
     }
@@ -193,7 +193,7 @@ fn puts_and_deletes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<KeyRang
             deletes.extend(then.1.into_iter().chain(otherwise.1));
         }
     }
-    let mut own = requests.iter().filter_map(Request::put);
+    let mut own = requests.iter().filter_map(Request::as_put);
     let is_once = own.all(|(key, _)| !is_deleted(&deletes, key) && puts.insert(key));
     is_once.then_some((puts, deletes))
 }
@@ -201,7 +201,7 @@ fn puts_and_deletes(requests: &[Request]) -> Option<(BTreeSet<&Key>, Vec<KeyRang
 impl EtcdKv {
     /// Returns the reason why a transaction is refused in this state, if every revision before `compacted` was
     /// compacted.
-    pub(crate) fn refusal(&self, txn: &Txn, compacted: u64) -> Option<Refusal> {
+    pub(crate) fn rejection_reason(&self, txn: &Txn, compacted: u64) -> Option<RejectionReason> {
         if !txn.can_be_rejected() {
             return None;
         }
@@ -214,28 +214,28 @@ impl EtcdKv {
 
     /// Returns whether a transaction could be refused for this reason at a revision, if every one before `compacted`
     /// was compacted.
-    pub(crate) fn may_reject(&self, txn: &Txn, reason: Refusal, revision: u64, compacted: u64) -> bool {
+    pub(crate) fn may_reject(&self, txn: &Txn, reason: RejectionReason, revision: u64, compacted: u64) -> bool {
         let mut may = false;
         self.for_each_rejection_reason(txn, revision, compacted, &mut |found| may |= found == reason);
         may
     }
 
-    fn for_each_rejection_reason(&self, txn: &Txn, now: u64, compacted: u64, see: &mut dyn FnMut(Refusal)) {
+    fn for_each_rejection_reason(&self, txn: &Txn, now: u64, compacted: u64, see: &mut dyn FnMut(RejectionReason)) {
         for request in txn.branch(self.comparisons_hold(txn, now)) {
             match request {
                 Request::Txn(inner) => self.for_each_rejection_reason(inner, now, compacted, see),
                 Request::Edit { key, value, lease } => {
                     // Histories with leases are recorded in another form, so this one does not exist.
                     if lease.is_some_and(|lease| lease != 0) {
-                        see(Refusal::NoLease);
+                        see(RejectionReason::NoLease);
                     }
-                    if (value.is_none() || lease.is_none()) && self.at(key, now).is_none() {
-                        see(Refusal::NoKey);
+                    if (value.is_none() || lease.is_none()) && self.version_at(key, now).is_none() {
+                        see(RejectionReason::NoKey);
                     }
                 }
                 request => match request.revision() {
-                    Some(revision) if revision > now => see(Refusal::Future),
-                    Some(revision) if revision < compacted => see(Refusal::Compacted),
+                    Some(revision) if revision > now => see(RejectionReason::Future),
+                    Some(revision) if revision < compacted => see(RejectionReason::Compacted),
                     _ => {}
                 },
             }

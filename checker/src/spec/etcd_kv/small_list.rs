@@ -113,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn few_behaves_as_list_in_every_representation() {
+    fn small_list_matches_vec_at_every_length() {
         for list in [vec![], vec![1], vec![1, 2], vec![1, 2, 3, 4]] {
             let few = Few::from(list.clone());
             assert_eq!(*few, *list);

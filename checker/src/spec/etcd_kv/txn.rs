@@ -134,23 +134,27 @@ impl Txn {
     }
 
     /// Visits all requests and comparisons of both branches, including those of nested transactions.
-    pub(crate) fn visit<'a>(&'a self, request: &mut impl FnMut(&'a Request), compare: &mut impl FnMut(&'a Compare)) {
+    pub(crate) fn visit_requests_and_compares<'a>(
+        &'a self,
+        request: &mut impl FnMut(&'a Request),
+        compare: &mut impl FnMut(&'a Compare),
+    ) {
         self.compares.iter().for_each(&mut *compare);
         for one in self.then.iter().chain(&self.otherwise) {
             request(one);
             if let Request::Txn(inner) = one {
-                inner.visit(request, compare);
+                inner.visit_requests_and_compares(request, compare);
             }
         }
     }
 
     /// Visits all requests of both branches, including those of nested transactions.
     pub(crate) fn for_each_request<'a>(&'a self, see: &mut dyn FnMut(&'a Request)) {
-        self.visit(&mut |request| see(request), &mut |_| {});
+        self.visit_requests_and_compares(&mut |request| see(request), &mut |_| {});
     }
 
     /// Returns whether the transaction or a nested one has a request that matches `like`.
-    pub(crate) fn has(&self, like: impl Fn(&Request) -> bool) -> bool {
+    pub(crate) fn any_request(&self, like: impl Fn(&Request) -> bool) -> bool {
         let mut found = false;
         self.for_each_request(&mut |request| found |= like(request));
         found
@@ -160,7 +164,7 @@ impl Txn {
     pub(crate) fn key_ranges(&self) -> Vec<(&Key, Option<&Key>)> {
         let mut spans = Vec::new();
         let mut compared = Vec::new();
-        self.visit(&mut |request| spans.extend(request.keys()), &mut |compare| {
+        self.visit_requests_and_compares(&mut |request| spans.extend(request.key_range()), &mut |compare| {
             compared.push((&compare.key.first, compare.key.end.as_ref()))
         });
         spans.extend(compared);
@@ -176,7 +180,7 @@ impl Txn {
 
     /// Returns whether the transaction only reads.
     pub(crate) fn is_read_only(&self) -> bool {
-        !self.has(|request| request.range().is_none() && !matches!(request, Request::Txn(_)))
+        !self.any_request(|request| request.range().is_none() && !matches!(request, Request::Txn(_)))
     }
 
     /// Returns whether the transaction may see any earlier state: all of its requests are serializable ranges
@@ -189,7 +193,7 @@ impl Txn {
 
 impl TxnRet {
     /// Creates the response to a transaction whose branch has one request.
-    pub(crate) fn one(succeeded: bool, answer: Answer) -> Self {
+    pub(crate) fn from_response(succeeded: bool, answer: Answer) -> Self {
         let answers = Few::One(answer);
         Self { succeeded, answers }
     }
@@ -216,7 +220,7 @@ impl TxnRet {
 impl EtcdKv {
     /// Applies a transaction as a part of the change that would create revision `next`. `seen` is the response that the
     /// client got, if there was one: see [`EtcdKv::select_response`].
-    pub(super) fn txn(&mut self, txn: &Txn, next: u64, seen: Option<&TxnRet>) -> TxnRet {
+    pub(super) fn apply_txn(&mut self, txn: &Txn, next: u64, seen: Option<&TxnRet>) -> TxnRet {
         let succeeded = self.comparisons_hold(txn, next - 1);
         let requests = txn.branch(succeeded).iter().enumerate();
         let answers = requests.map(|(at, request)| {
@@ -232,7 +236,7 @@ impl EtcdKv {
                         Some(Answer::Txn(seen)) => Some(&**seen),
                         _ => None,
                     };
-                    Answer::Txn(Box::new(self.txn(inner, next, seen)))
+                    Answer::Txn(Box::new(self.apply_txn(inner, next, seen)))
                 }
             }
         });
@@ -244,27 +248,32 @@ impl EtcdKv {
 
     /// Returns whether all comparisons of a transaction hold at a revision.
     pub(super) fn comparisons_hold(&self, txn: &Txn, revision: u64) -> bool {
-        txn.compares.iter().all(|compare| self.holds(compare, revision))
+        txn.compares
+            .iter()
+            .all(|compare| self.comparison_holds(compare, revision))
     }
 
     /// Visits the keys that determine the effect of a transaction at a revision: those of one comparison that fails, or
     /// of all. The last argument of `see` is true if more than the value and its revision matters. With `has_deletes`,
     /// the keys of deletes are included, which matter where nothing was deleted.
-    pub(crate) fn decide<'t>(
+    pub(crate) fn visit_decisive_keys<'t>(
         &self,
         txn: &'t Txn,
         revision: u64,
         has_deletes: bool,
         see: &mut dyn FnMut(&'t Key, Option<&'t Key>, bool),
     ) {
-        let fails = txn.compares.iter().find(|compare| !self.holds(compare, revision));
+        let fails = txn
+            .compares
+            .iter()
+            .find(|compare| !self.comparison_holds(compare, revision));
         for compare in fails.map_or(&txn.compares[..], std::slice::from_ref) {
             let is_counted = matches!(compare.target, Target::Created | Target::Version | Target::Lease);
             see(&compare.key.first, compare.key.end.as_ref(), is_counted);
         }
         for request in txn.branch(fails.is_none()) {
-            match (request, request.keys()) {
-                (Request::Txn(inner), _) => self.decide(inner, revision, has_deletes, see),
+            match (request, request.key_range()) {
+                (Request::Txn(inner), _) => self.visit_decisive_keys(inner, revision, has_deletes, see),
                 (Request::Edit { .. }, Some((key, end))) => see(key, end, false),
                 (Request::Delete { .. }, Some((key, end))) if has_deletes => see(key, end, false),
                 _ => {}
@@ -272,11 +281,11 @@ impl EtcdKv {
         }
     }
 
-    fn holds(&self, compare: &Compare, revision: u64) -> bool {
+    fn comparison_holds(&self, compare: &Compare, revision: u64) -> bool {
         let Some(end) = &compare.key.end else {
-            return compare.holds(self.at(&compare.key, revision));
+            return compare.holds(self.version_at(&compare.key, revision));
         };
-        let versions = self.versions(&compare.key, Some(end), revision);
+        let versions = self.versions_in_range(&compare.key, Some(end), revision);
         let mut versions = versions.map(|(_, version)| version).peekable();
         // A range without any key is compared like one absent key.
         match versions.peek() {
@@ -287,8 +296,8 @@ impl EtcdKv {
 }
 
 impl Compare {
-    fn holds(&self, now: Option<&super::Version>) -> bool {
-        let number = |of: fn(&super::Version) -> u64| now.map_or(0, of) as i64;
+    fn holds(&self, now: Option<&super::KeyVersion>) -> bool {
+        let number = |of: fn(&super::KeyVersion) -> u64| now.map_or(0, of) as i64;
         let now: Value = match self.target {
             Target::Value => match now {
                 Some(version) => return self.is.holds(&version.value, &self.value),
@@ -305,7 +314,7 @@ impl Compare {
 
 impl Target {
     /// Parses the recorded name of a field.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub(crate) fn from_name(name: &str) -> Option<Self> {
         Some(match name {
             "value" => Self::Value,
             "mod" => Self::Modified,
@@ -329,7 +338,7 @@ impl Comparison {
     }
 
     /// Parses an operator.
-    pub(crate) fn named(sign: &str) -> Option<Self> {
+    pub(crate) fn from_symbol(sign: &str) -> Option<Self> {
         let all = [Self::Equal, Self::Differs, Self::Less, Self::Greater];
         all.into_iter().find(|is| is.symbol() == sign)
     }

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::{Operation, Value};
 
-use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, bounds};
+use super::{Answer, Compare, Comparison, EtcdKv, Few, Key, Kv, Op, Request, Ret, Target, Txn, TxnRet, range_bounds};
 use crate::spec::{Class, Fields, ParseOperation, Recorded, Spec};
 
 /// Values under keys. If `LOCAL`, each operation concerns one key, and each key is checked separately.
@@ -22,7 +22,7 @@ fn is_checkable_without_revisions(op: &Op, ret: Option<&Ret>) -> bool {
     let mut has_lease = false;
     let mut is_nested = false;
     let mut names_revisions = false;
-    txn.visit(
+    txn.visit_requests_and_compares(
         &mut |request| match request {
             // Null stands for an absent key here.
             Request::Put { lease, value, .. } => has_lease |= *lease != 0 || value.is_null(),
@@ -61,7 +61,7 @@ pub fn erasable(operations: impl IntoIterator<Item = (Op, Option<Ret>)>) -> Opti
 /// Returns the key of a txn that concerns only one.
 fn only_key(txn: &Txn) -> Option<&Key> {
     let (key, end) = txn.key_ranges().into_iter().all_equal_value().ok()?;
-    (end.is_none() && txn.has(|request| request.keys().is_some())).then_some(key)
+    (end.is_none() && txn.any_request(|request| request.key_range().is_some())).then_some(key)
 }
 
 fn strip_revisions(op: Op, ret: Option<Ret>) -> (Txn, Option<TxnRet>) {
@@ -123,12 +123,12 @@ fn strip_response_revisions(answer: &mut Answer) {
 }
 
 impl<const LOCAL: bool> Values<LOCAL> {
-    fn select(&self, key: &Key, end: Option<&Key>) -> Few<Kv> {
-        let keys = self.0.range::<Key, _>(bounds(key, end));
-        keys.map(|(key, value)| Kv::plain(key, value)).collect()
+    fn kvs_in_range(&self, key: &Key, end: Option<&Key>) -> Few<Kv> {
+        let keys = self.0.range::<Key, _>(range_bounds(key, end));
+        keys.map(|(key, value)| Kv::with_value_only(key, value)).collect()
     }
 
-    fn holds(&self, compare: &Compare) -> bool {
+    fn comparison_holds(&self, compare: &Compare) -> bool {
         let now = self.0.get(&*compare.key);
         match compare.target {
             Target::Value => now.is_some_and(|now| compare.is.holds(now, &compare.value)),
@@ -139,18 +139,18 @@ impl<const LOCAL: bool> Values<LOCAL> {
     fn respond(&mut self, request: &Request) -> Answer {
         match request {
             Request::Range(range) => {
-                let kvs = self.select(&range.key, range.end.as_ref());
+                let kvs = self.kvs_in_range(&range.key, range.end.as_ref());
                 let count = Some(kvs.len() as u64);
                 let kvs = range.apply_limit(kvs);
                 Answer::Range { kvs, count }
             }
             Request::Put { key, value, .. } => {
                 let prev = self.0.insert(key.clone(), value.clone());
-                let prev = prev.map(|prev| Kv::plain(key, &prev));
+                let prev = prev.map(|prev| Kv::with_value_only(key, &prev));
                 Answer::Put { prev: Some(prev) }
             }
             Request::Delete { key, end } => {
-                let prev = self.select(key, end.as_ref());
+                let prev = self.kvs_in_range(key, end.as_ref());
                 for kv in &prev {
                     self.0.remove(&kv.key);
                 }
@@ -170,7 +170,7 @@ impl<const LOCAL: bool> Spec for Values<LOCAL> {
     type Ret = TxnRet;
 
     fn invoke(&mut self, txn: &Txn) -> TxnRet {
-        let succeeded = txn.compares.iter().all(|compare| self.holds(compare));
+        let succeeded = txn.compares.iter().all(|compare| self.comparison_holds(compare));
         let requests = if succeeded { &txn.then } else { &txn.otherwise };
         TxnRet {
             succeeded,

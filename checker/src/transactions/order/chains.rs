@@ -7,7 +7,7 @@
 use std::iter;
 
 use super::super::accesses::{Accesses, INITIAL};
-use super::super::groups::Groups;
+use super::super::groups::GroupedItems;
 use super::StateNumbering;
 
 const NONE: u32 = u32::MAX;
@@ -16,9 +16,9 @@ const NONE: u32 = u32::MAX;
 /// by its first version.
 pub(super) struct VersionChains {
     /// By transaction: the versions that it read.
-    pub reads: Groups<u32>,
+    pub reads: GroupedItems<u32>,
     /// By version: the transactions that read it.
-    pub readers: Groups<u32>,
+    pub readers: GroupedItems<u32>,
     /// By version: its writer, or [`INITIAL`].
     pub writers: Vec<u32>,
     /// By version: the next one in its chain.
@@ -34,13 +34,13 @@ impl VersionChains {
     pub(super) fn new(accesses: &Accesses) -> Result<Self, [u32; 2]> {
         let written = accesses.version_count();
         let nodes = accesses.nodes();
-        let count = written + accesses.keys();
+        let count = written + accesses.key_count();
         let mut writers = vec![INITIAL; count];
         let mut next = vec![NONE; count];
         let mut is_first = vec![true; count];
         let mut reads = Vec::new();
         for node in nodes.clone() {
-            for (version, _) in accesses.versions(node) {
+            for (version, _) in accesses.written_versions(node) {
                 writers[version as usize] = node;
             }
             for &(key, writer) in accesses.reads(node) {
@@ -61,8 +61,8 @@ impl VersionChains {
         }
 
         let mut chains = Self {
-            reads: Groups::new(nodes.len(), || reads.iter().copied()),
-            readers: Groups::new(count, || reads.iter().map(|&(node, version)| (version, node))),
+            reads: GroupedItems::new(nodes.len(), || reads.iter().copied()),
+            readers: GroupedItems::new(count, || reads.iter().map(|&(node, version)| (version, node))),
             writers,
             next,
             chain_of: Vec::new(),
@@ -97,35 +97,35 @@ impl VersionChains {
             let replacer = self.writers.get(next as usize).copied();
             for &reader in self.readers.get(version) {
                 if writer != INITIAL {
-                    edges.push((states.commit(writer), states.begin(reader)));
+                    edges.push((states.commit_state(writer), states.begin_state(reader)));
                 }
                 if let Some(replacer) = replacer.filter(|replacer| *replacer != reader) {
-                    edges.push((states.begin(reader), states.commit(replacer)));
+                    edges.push((states.begin_state(reader), states.commit_state(replacer)));
                 }
             }
         }
 
         // The chain of the initial value precedes all others. Two hubs per key keep the number of edges linear.
         let last_initial = |key: u32| self.last[accesses.version_count() + key as usize];
-        for key in 0..accesses.keys() as u32 {
+        for key in 0..accesses.key_count() as u32 {
             let last = last_initial(key);
             let [all_read, all_written] = states.chain_end_states(key);
             let readers = self.readers.get(last).iter();
-            edges.extend(readers.map(|reader| (states.begin(*reader), all_read)));
+            edges.extend(readers.map(|reader| (states.begin_state(*reader), all_read)));
             let writer = Some(self.writers[last as usize]).filter(|writer| *writer != INITIAL);
-            edges.extend(writer.map(|writer| (states.commit(writer), all_written)));
+            edges.extend(writer.map(|writer| (states.commit_state(writer), all_written)));
         }
 
         for node in accesses.nodes() {
-            let blind = accesses.versions(node);
+            let blind = accesses.written_versions(node);
             for (_, key) in blind.filter(|(version, _)| self.chain_of[*version as usize] == *version) {
                 let last = last_initial(key);
                 let [all_read, all_written] = states.chain_end_states(key);
                 if !self.readers.get(last).is_empty() {
-                    edges.push((all_read, states.commit(node)));
+                    edges.push((all_read, states.commit_state(node)));
                 }
                 if self.writers[last as usize] != INITIAL {
-                    edges.push((all_written, states.begin(node)));
+                    edges.push((all_written, states.begin_state(node)));
                 }
             }
         }

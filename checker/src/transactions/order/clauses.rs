@@ -57,14 +57,14 @@ impl Clauses {
     }
 
     /// Assumes a literal whose variable has no value.
-    pub(super) fn decide(&mut self, literal: Literal) {
+    pub(super) fn assume_literal(&mut self, literal: Literal) {
         self.decisions.push(self.trail.len());
         self.assign(literal, DECISION);
     }
 
-    /// Adds a clause whose literals are all false. It is only kept as a premise of what [`Self::learn`] derives.
+    /// Adds a clause whose literals are all false. It is only kept as a premise of what [`Self::learn_from_conflict`] derives.
     pub(super) fn add_conflict_clause(&mut self, literals: Vec<Literal>) -> ClauseId {
-        self.push(literals, Vec::new())
+        self.push_clause(literals, Vec::new())
     }
 
     /// Assigns the literals that the clauses require now that `literal` holds. Returns a clause that is false, if any.
@@ -102,7 +102,7 @@ impl Clauses {
 
     /// Learns from a false clause, undoes the decisions that led to it, and assigns the literal that now follows.
     /// Returns the literals that were undone; `None` if the conflict depends on no decision.
-    pub(super) fn learn(&mut self, conflict: ClauseId) -> Option<Vec<Literal>> {
+    pub(super) fn learn_from_conflict(&mut self, conflict: ClauseId) -> Option<Vec<Literal>> {
         let level = self.decisions.len() as u32;
         let id = self.clauses.len() as ClauseId;
         if level == 0 {
@@ -145,7 +145,7 @@ impl Clauses {
             self.watchers[first as usize].push(id);
             self.watchers[second as usize].push(id);
         }
-        self.push(literals, premises);
+        self.push_clause(literals, premises);
 
         // Return to the highest level among the other literals. They are all false there, which forces `implied`.
         let undone = self.trail.split_off(self.decisions[backjump_level]);
@@ -179,7 +179,7 @@ impl Clauses {
         found
     }
 
-    fn push(&mut self, literals: Vec<Literal>, premises: Vec<ClauseId>) -> ClauseId {
+    fn push_clause(&mut self, literals: Vec<Literal>, premises: Vec<ClauseId>) -> ClauseId {
         let numbers = (literals.len() + premises.len()) as u64;
         self.steps += numbers;
         self.bytes += size_of::<Clause>() as u64 + 4 * numbers;

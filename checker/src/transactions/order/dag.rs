@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 use std::iter;
 
-use super::super::groups::Groups;
+use super::super::groups::GroupedItems;
 
 /// The label of an edge that is never removed.
 pub(super) const FIXED: u32 = u32::MAX;
@@ -33,7 +33,7 @@ struct AddedEdge {
 /// A directed acyclic graph in topological order.
 pub(super) struct OrderedDag {
     /// By direction and state: the neighbors over fixed edges.
-    fixed: [Groups<u32>; 2],
+    fixed: [GroupedItems<u32>; 2],
     added: Vec<AddedEdge>,
     /// By direction and state: the last edge that was added there.
     newest: [Vec<u32>; 2],
@@ -53,8 +53,8 @@ pub(super) struct OrderedDag {
 impl OrderedDag {
     /// Orders `count` states. Where the edges leave a choice, the state with the lower `priority` comes first.
     pub(super) fn new(count: usize, edges: &[(u32, u32)], priority: impl Fn(u32) -> u64) -> Result<Self, LabeledCycle> {
-        let forward = Groups::new(count, || edges.iter().copied());
-        let backward = Groups::new(count, || edges.iter().map(|&(from, to)| (to, from)));
+        let forward = GroupedItems::new(count, || edges.iter().copied());
+        let backward = GroupedItems::new(count, || edges.iter().map(|&(from, to)| (to, from)));
         let states = 0..count as u32;
         let mut waits: Vec<u32> = states.clone().map(|state| backward.get(state).len() as u32).collect();
         let entry = |state: u32| Reverse((priority(state), state));
@@ -118,7 +118,7 @@ impl OrderedDag {
 
     /// Adds an edge from each of `sources` to `target`. If one of them would close a cycle, adds none and returns a
     /// cycle with as few added edges as possible.
-    pub(super) fn add(&mut self, sources: &[u32], target: u32, label: u32) -> Result<(), LabeledCycle> {
+    pub(super) fn try_add_edges(&mut self, sources: &[u32], target: u32, label: u32) -> Result<(), LabeledCycle> {
         let low = self.position(target);
         let high = sources.iter().map(|source| self.position(*source)).max();
         if let Some(high) = high.filter(|high| *high > low) {
@@ -215,7 +215,7 @@ impl OrderedDag {
 
 /// Returns a cycle among the states that a topological sort left over. Each of them waits for another one, so walking
 /// backward must repeat a state.
-fn cycle_among_unsorted(backward: &Groups<u32>, waits: &[u32]) -> LabeledCycle {
+fn cycle_among_unsorted(backward: &GroupedItems<u32>, waits: &[u32]) -> LabeledCycle {
     let is_waiting = |state: &u32| waits[*state as usize] > 0;
     let mut path = Vec::new();
     let mut indexes = vec![NONE; waits.len()];

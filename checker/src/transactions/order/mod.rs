@@ -61,7 +61,7 @@ pub(super) struct Refutation {
 ///
 /// `priority` has a number for the begin and the commit of each transaction. The search starts with them in that
 /// order, and leaves its last order there, so that a search of a similar problem can go on from it.
-pub(super) fn search(
+pub(super) fn find_order(
     accesses: &Accesses,
     orders: &Graph,
     view: GraphView,
@@ -82,7 +82,7 @@ pub(super) fn search(
     let states = StateNumbering {
         halves,
         transactions: accesses.nodes().end,
-        first_hub: orders.nodes() as u32 * halves,
+        first_hub: orders.node_count() as u32 * halves,
     };
     let edges_from = |state| successors(orders, view, state).map(move |to| (state, to));
     let mut edges: Vec<(u32, u32)> = (0..states.first_hub).flat_map(edges_from).collect();
@@ -93,22 +93,23 @@ pub(super) fn search(
         states,
     };
 
-    let count = problem.states.first_hub as usize + 2 * accesses.keys();
+    let count = problem.states.first_hub as usize + 2 * accesses.key_count();
     let states = &problem.states;
     let first_priority = |state| {
-        let of = |node: u32| priority[node as usize][usize::from(state == states.commit(node))];
+        let of = |node: u32| priority[node as usize][usize::from(state == states.commit_state(node))];
         states.node(state).map_or(0, of)
     };
     budget.spend((count + edges.len()) as u64);
     let mut search = match OrderedDag::new(count, &edges, first_priority) {
         Ok(dag) => OrderSearch::new(&problem, dag),
-        Err(cycle) => return OrderResult::Refuted(problem.refutation([&cycle], &[])),
+        Err(cycle) => return OrderResult::Refuted(problem.build_refutation([&cycle], &[])),
     };
     drop(edges);
 
     let result = search.run(budget);
     for (node, priority) in (0..).zip(priority) {
-        *priority = [states.begin(node), states.commit(node)].map(|state| u64::from(search.dag.position(state)));
+        *priority =
+            [states.begin_state(node), states.commit_state(node)].map(|state| u64::from(search.dag.position(state)));
     }
     result
 }
@@ -122,11 +123,11 @@ struct StateNumbering {
 }
 
 impl StateNumbering {
-    fn begin(&self, node: u32) -> u32 {
+    fn begin_state(&self, node: u32) -> u32 {
         node * self.halves
     }
 
-    fn commit(&self, node: u32) -> u32 {
+    fn commit_state(&self, node: u32) -> u32 {
         node * self.halves + self.halves - 1
     }
 
@@ -152,21 +153,29 @@ impl Polygraph<'_> {
     /// Returns the edges that put one chain before another, as two groups of sources, each with its target. They lead
     /// to the later chain's first writer: rw edges from the readers of the earlier chain's last version, and a ww edge
     /// from the writer of that version.
-    fn edges(&self, [earlier, later]: [u32; 2]) -> [(Vec<u32>, u32); 2] {
+    fn chain_order_edges(&self, [earlier, later]: [u32; 2]) -> [(Vec<u32>, u32); 2] {
         let chains = &self.chains;
         let states = &self.states;
         let last = chains.last[earlier as usize];
         let old = chains.writers[last as usize];
         let new = chains.writers[later as usize];
-        let readers = chains.readers.get(last).iter().map(|reader| states.begin(*reader));
+        let readers = chains
+            .readers
+            .get(last)
+            .iter()
+            .map(|reader| states.begin_state(*reader));
         [
-            (readers.collect(), states.commit(new)),
-            (vec![states.commit(old)], states.begin(new)),
+            (readers.collect(), states.commit_state(new)),
+            (vec![states.commit_state(old)], states.begin_state(new)),
         ]
     }
 
     /// Returns the transactions on these cycles, and all that their edges depend on. `pairs` are the variables.
-    fn refutation<'c>(&self, cycles: impl IntoIterator<Item = &'c LabeledCycle>, pairs: &[[u32; 2]]) -> Refutation {
+    fn build_refutation<'c>(
+        &self,
+        cycles: impl IntoIterator<Item = &'c LabeledCycle>,
+        pairs: &[[u32; 2]],
+    ) -> Refutation {
         let states = &self.states;
         let mut nodes = BTreeSet::new();
         let mut chains = BTreeSet::new();
@@ -192,7 +201,7 @@ impl Polygraph<'_> {
             let is_anti = |((from, _), (to, _)): &(&(u32, u32), &(u32, u32))| {
                 states
                     .node(*from)
-                    .is_some_and(|node| *from == states.begin(node) && *to != states.commit(node))
+                    .is_some_and(|node| *from == states.begin_state(node) && *to != states.commit_state(node))
             };
             anti_dependencies = anti_dependencies.max(cycle.iter().zip(targets).filter(is_anti).count());
         }
@@ -219,7 +228,7 @@ struct OrderSearch<'a> {
     problem: &'a Polygraph<'a>,
     dag: OrderedDag,
     clauses: Clauses,
-    replay: Replay<'a>,
+    replay: OrderReplay<'a>,
     /// By variable: its two chains, in the order that its first literal stands for.
     pairs: Vec<[u32; 2]>,
     /// The literal that each pair of chains had last. It is tried first, since the order was built around it.
@@ -237,7 +246,7 @@ impl<'a> OrderSearch<'a> {
             problem,
             dag,
             clauses: Clauses::default(),
-            replay: Replay::new(problem),
+            replay: OrderReplay::new(problem),
             pairs: Vec::new(),
             literals: FastHashMap::default(),
             applied: Vec::new(),
@@ -249,14 +258,14 @@ impl<'a> OrderSearch<'a> {
     fn run(&mut self, budget: &mut Budget) -> OrderResult {
         loop {
             if let Some(conflict) = self.propagate() {
-                let Some(undone) = self.clauses.learn(conflict) else {
+                let Some(undone) = self.clauses.learn_from_conflict(conflict) else {
                     let premises = self.clauses.premises(conflict);
                     let cycles = premises.iter().filter_map(|id| self.cycles.get(id));
-                    return OrderResult::Refuted(self.problem.refutation(cycles, &self.pairs));
+                    return OrderResult::Refuted(self.problem.build_refutation(cycles, &self.pairs));
                 };
 
                 // The order stays as it is, so the choices that are undone cost nothing unless they overlap again.
-                // `learn` has appended one literal to the trail, and its edges are not in the graph yet.
+                // `learn_from_conflict` has appended one literal to the trail, and its edges are not in the graph yet.
                 let kept = self.clauses.trail.len() - 1;
                 self.dag.truncate(self.applied[kept]);
                 self.applied.truncate(kept);
@@ -264,7 +273,7 @@ impl<'a> OrderSearch<'a> {
                     self.literals.insert(self.pairs[literal as usize / 2], literal);
                 }
             } else if let Some(overlap) = self.replay.next_overlap(&mut self.dag) {
-                self.decide(overlap);
+                self.choose_chain_order(overlap);
             } else {
                 self.charge_budget(budget);
                 let is_transaction = |state: &u32| self.problem.states.node(*state).is_some();
@@ -292,8 +301,8 @@ impl<'a> OrderSearch<'a> {
 
             let mut pair = self.pairs[literal as usize / 2];
             pair.rotate_left(literal as usize % 2);
-            for (sources, target) in self.problem.edges(pair) {
-                if let Err(cycle) = self.dag.add(&sources, target, literal) {
+            for (sources, target) in self.problem.chain_order_edges(pair) {
+                if let Err(cycle) = self.dag.try_add_edges(&sources, target, literal) {
                     // At least one of the choices on the cycle must be reversed.
                     let labels = cycle.iter().map(|(_, label)| *label).filter(|label| *label != FIXED);
                     let conflict = self
@@ -309,21 +318,21 @@ impl<'a> OrderSearch<'a> {
     }
 
     /// Chooses an order for two chains that overlap: at first, the one that moves transactions the shorter distance.
-    fn decide(&mut self, mut pair: [u32; 2]) {
+    fn choose_chain_order(&mut self, mut pair: [u32; 2]) {
         pair.sort_unstable();
         let distance = |pair: [u32; 2]| {
             let of_group = |(sources, target): (Vec<u32>, u32)| {
                 let last = sources.iter().map(|source| self.dag.position(*source)).max();
                 last.map_or(0, |last| last.saturating_sub(self.dag.position(target)))
             };
-            self.problem.edges(pair).map(of_group).into_iter().max()
+            self.problem.chain_order_edges(pair).map(of_group).into_iter().max()
         };
 
         let literal = *self.literals.entry(pair).or_insert_with(|| {
             self.pairs.push(pair);
             self.clauses.add_variable() + u32::from(distance([pair[1], pair[0]]) < distance(pair))
         });
-        self.clauses.decide(literal);
+        self.clauses.assume_literal(literal);
     }
 }
 
@@ -331,7 +340,7 @@ impl<'a> OrderSearch<'a> {
 ///
 /// Reads need no check. The known edges put each one after the write of its version, and the replay does not replace a
 /// version while reads of it are still to come.
-struct Replay<'a> {
+struct OrderReplay<'a> {
     problem: &'a Polygraph<'a>,
     /// The states that have run.
     done: Vec<u32>,
@@ -343,10 +352,10 @@ struct Replay<'a> {
     unread: Vec<u32>,
 }
 
-impl<'a> Replay<'a> {
+impl<'a> OrderReplay<'a> {
     fn new(problem: &'a Polygraph<'a>) -> Self {
         let written = problem.accesses.version_count();
-        let keys = problem.accesses.keys();
+        let keys = problem.accesses.key_count();
         let readers = |version| problem.chains.readers.get(version).len() as u32;
         Self {
             problem,
@@ -364,12 +373,12 @@ impl<'a> Replay<'a> {
         while self.done.len() > unchanged
             && let Some(state) = self.done.pop()
         {
-            self.undo(state);
+            self.undo_state(state);
         }
 
         while let Some(&state) = dag.order().get(self.done.len()) {
             dag.steps += 1;
-            if let Some(versions) = self.run(state) {
+            if let Some(versions) = self.apply_state(state) {
                 return Some(versions.map(|version| self.problem.chains.chain_of[version as usize]));
             }
             self.done.push(state);
@@ -378,19 +387,19 @@ impl<'a> Replay<'a> {
     }
 
     /// Runs a state, unless it would write a version too early. In that case, returns it with the one in its way.
-    fn run(&mut self, state: u32) -> Option<[u32; 2]> {
+    fn apply_state(&mut self, state: u32) -> Option<[u32; 2]> {
         let Polygraph {
             accesses,
             chains,
             states,
         } = self.problem;
         let node = states.node(state)?;
-        let begins = state == states.begin(node);
-        let commits = state == states.commit(node);
+        let begins = state == states.begin_state(node);
+        let commits = state == states.commit_state(node);
 
         // Two chains overlap if a writer begins while another writer of the key is uncommitted, or if a blind write
         // commits while the current version still has reads to come.
-        let overlap = accesses.versions(node).find_map(|(version, key)| {
+        let overlap = accesses.written_versions(node).find_map(|(version, key)| {
             let current = self.current[key as usize];
             let is_blind = chains.chain_of[version as usize] == version;
             // The known edges put all other readers of a version before the transaction that continues its chain.
@@ -404,7 +413,7 @@ impl<'a> Replay<'a> {
         for &version in if begins { chains.reads.get(node) } else { &[] } {
             self.unread[version as usize] -= 1;
         }
-        for (version, key) in accesses.versions(node) {
+        for (version, key) in accesses.written_versions(node) {
             self.pending[key as usize] = (!commits).then_some(version);
             if commits {
                 self.replaced[version as usize] = std::mem::replace(&mut self.current[key as usize], version);
@@ -413,20 +422,20 @@ impl<'a> Replay<'a> {
         None
     }
 
-    fn undo(&mut self, state: u32) {
+    fn undo_state(&mut self, state: u32) {
         let Polygraph {
             accesses,
             chains,
             states,
         } = self.problem;
         let Some(node) = states.node(state) else { return };
-        let begins = state == states.begin(node);
-        let commits = state == states.commit(node);
+        let begins = state == states.begin_state(node);
+        let commits = state == states.commit_state(node);
 
         for &version in if begins { chains.reads.get(node) } else { &[] } {
             self.unread[version as usize] += 1;
         }
-        for (version, key) in accesses.versions(node) {
+        for (version, key) in accesses.written_versions(node) {
             self.pending[key as usize] = (!begins).then_some(version);
             if commits {
                 self.current[key as usize] = self.replaced[version as usize];

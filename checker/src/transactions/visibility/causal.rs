@@ -10,25 +10,25 @@ use std::ops::{ControlFlow, Range};
 use itertools::Itertools;
 
 use super::super::accesses::INITIAL;
-use super::super::groups::Groups;
-use super::{TopologicalRanks, Visibility, VisibleWrite, Visitor};
+use super::super::groups::GroupedItems;
+use super::{TopologicalRanks, VisibilityRelation, VisibleWrite, Visitor};
 
 /// Visits enough visible writes to close every cycle that all of them together would close.
-pub(super) fn visible_writes(
-    visibility: &Visibility<'_>,
+pub(super) fn visit_visible_writes(
+    visibility: &VisibilityRelation<'_>,
     ranks: &TopologicalRanks,
     visit: &mut Visitor<'_>,
 ) -> ControlFlow<VisibleWrite> {
     let accesses = visibility.accesses;
-    let writers = Groups::new(accesses.keys(), || {
+    let writers = GroupedItems::new(accesses.key_count(), || {
         let ranked = (1..).zip(&ranks.order);
         ranked.flat_map(|(rank, node)| accesses.writes(*node).iter().map(move |key| (*key, rank)))
     });
     // First, the edges that contradict the order. By rank: the highest rank from which one leads to it.
     let mut back_from = vec![0; ranks.order.len() + 1];
-    ClockPass::new(visibility, ranks, &writers, Some).run(&mut |one| {
-        let highest = &mut back_from[ranks.of(one.source) as usize];
-        *highest = ranks.of(one.writer).max(*highest);
+    VectorClockPass::new(visibility, ranks, &writers, Some).run(&mut |one| {
+        let highest = &mut back_from[ranks.rank_of(one.source) as usize];
+        *highest = ranks.rank_of(one.writer).max(*highest);
         visit(one)
     })?;
     // A cycle must go back over every position that it spans, so it lies within one stretch of the order that such
@@ -45,11 +45,11 @@ pub(super) fn visible_writes(
     if stretch.is_empty() {
         return ControlFlow::Continue(());
     }
-    let mut visit_forward = |one: VisibleWrite| match ranks.of(one.writer) < ranks.of(one.source) {
+    let mut visit_forward = |one: VisibleWrite| match ranks.rank_of(one.writer) < ranks.rank_of(one.source) {
         true => visit(one),
         false => ControlFlow::Continue(()),
     };
-    ClockPass::new(visibility, ranks, &writers, |source| floors[source as usize]).run(&mut visit_forward)
+    VectorClockPass::new(visibility, ranks, &writers, |source| floors[source as usize]).run(&mut visit_forward)
 }
 
 /// A read for which the visible writers with a rank above `floor` are sought.
@@ -60,9 +60,9 @@ struct VisibilityQuery {
     floor: u32,
 }
 
-/// The writers of one key in one column, as a range of [`ClockPass::column_writers`].
+/// The writers of one key in one column, as a range of [`VectorClockPass::column_writers`].
 #[derive(Clone, Copy, Default)]
-struct ColumnRun {
+struct ColumnWriterRange {
     column: u32,
     begin: u32,
     end: u32,
@@ -72,8 +72,8 @@ struct ColumnRun {
 ///
 /// A clock holds, for each column, the highest rank of a visible writer in it. A column passes to another session only
 /// after the last query about its writers, so whoever sees a later writer in it has seen the one in question.
-struct ClockPass<'a> {
-    visibility: &'a Visibility<'a>,
+struct VectorClockPass<'a> {
+    visibility: &'a VisibilityRelation<'a>,
     ranks: &'a TopologicalRanks,
     /// In the order of their readers.
     queries: Vec<VisibilityQuery>,
@@ -81,18 +81,18 @@ struct ClockPass<'a> {
     columns: Vec<Option<u32>>,
     column_count: usize,
     /// By key: its writers in each column, sorted by column.
-    runs: Groups<ColumnRun>,
+    runs: GroupedItems<ColumnWriterRange>,
     /// The ranks of writers, sorted by key, column and rank.
     column_writers: Vec<u32>,
 }
 
-impl<'a> ClockPass<'a> {
+impl<'a> VectorClockPass<'a> {
     /// Prepares a pass. `writers` has their ranks by key, and `floor_of` maps the rank of a read's source to the floor
     /// of its query.
     fn new(
-        visibility: &'a Visibility<'a>,
+        visibility: &'a VisibilityRelation<'a>,
         ranks: &'a TopologicalRanks,
-        writers: &Groups<u32>,
+        writers: &GroupedItems<u32>,
         floor_of: impl Fn(u32) -> Option<u32>,
     ) -> Self {
         let accesses = visibility.accesses;
@@ -101,7 +101,7 @@ impl<'a> ClockPass<'a> {
         let mut last_readers = vec![0; accesses.version_count()];
         for (rank, &reader) in (1..).zip(&ranks.order) {
             for &(key, source) in accesses.reads(reader) {
-                let Some(floor) = floor_of(ranks.of(source)) else {
+                let Some(floor) = floor_of(ranks.rank_of(source)) else {
                     continue;
                 };
                 let first = writers.get(key).partition_point(|writer| *writer <= floor);
@@ -130,12 +130,12 @@ impl<'a> ClockPass<'a> {
         }
         let (columns, column_count) = assign_columns(visibility, ranks, &needed_until);
         for (_, column, writer) in &mut writes {
-            *column = columns[ranks.node(*writer) as usize].expect("a writer that is needed has a column");
+            *column = columns[ranks.node_at_rank(*writer) as usize].expect("a writer that is needed has a column");
         }
         for of_key in writes.chunk_by_mut(|one, other| one.0 == other.0) {
             of_key.sort_unstable();
         }
-        let runs = Groups::new(accesses.keys(), || {
+        let runs = GroupedItems::new(accesses.key_count(), || {
             let runs = writes.chunk_by(|one, other| (one.0, one.1) == (other.0, other.1));
             runs.scan(0, |next, run| {
                 let (key, column, _) = run[0];
@@ -143,7 +143,7 @@ impl<'a> ClockPass<'a> {
                 *next += run.len() as u32;
                 Some((
                     key,
-                    ColumnRun {
+                    ColumnWriterRange {
                         column,
                         begin,
                         end: *next,
@@ -183,7 +183,7 @@ impl<'a> ClockPass<'a> {
 
     /// Computes a clock for each transaction, and for each version of a list, since its readers see all its writers.
     fn run_columns(&self, mut clocks: VectorClocks<'_>, visit: &mut Visitor<'_>) -> ControlFlow<VisibleWrite> {
-        let Visibility {
+        let VisibilityRelation {
             accesses,
             previous_writers,
             session_before,
@@ -210,7 +210,7 @@ impl<'a> ClockPass<'a> {
                         reader,
                         key,
                         source,
-                        writer: self.ranks.node(rank),
+                        writer: self.ranks.node_at_rank(rank),
                     })?;
                 }
             }
@@ -220,7 +220,7 @@ impl<'a> ClockPass<'a> {
             let Some(previous_writers) = previous_writers else {
                 continue;
             };
-            for (version, key) in accesses.versions(node) {
+            for (version, key) in accesses.written_versions(node) {
                 let before = row_shown_by((key, previous_writers[version as usize]));
                 clocks.join(row_of_version(version), before.into_iter().chain([node]));
             }
@@ -251,7 +251,7 @@ impl<'a> ClockPass<'a> {
         let mut kept = 0;
         for at in 0..writers.len() {
             let (rank, column) = writers[at];
-            let has_seen = |(later, _): &(u32, u32)| clocks.get(self.ranks.node(*later), column) >= rank;
+            let has_seen = |(later, _): &(u32, u32)| clocks.get(self.ranks.node_at_rank(*later), column) >= rank;
             if !writers[..kept].iter().any(has_seen) {
                 writers.swap(kept, at);
                 kept += 1;
@@ -263,7 +263,7 @@ impl<'a> ClockPass<'a> {
 
 /// Gives a column to each transaction that is needed until a later rank. Returns the columns and their number.
 fn assign_columns(
-    visibility: &Visibility<'_>,
+    visibility: &VisibilityRelation<'_>,
     ranks: &TopologicalRanks,
     needed_until: &[u32],
 ) -> (Vec<Option<u32>>, usize) {
@@ -299,27 +299,27 @@ struct VectorClocks<'a> {
 }
 
 impl VectorClocks<'_> {
-    fn row(&self, row: u32) -> Range<usize> {
+    fn row_range(&self, row: u32) -> Range<usize> {
         row as usize * self.columns.len()..(row as usize + 1) * self.columns.len()
     }
 
     fn get(&self, row: u32, column: u32) -> u32 {
-        self.entries[self.row(row).start + column as usize - self.columns.start]
+        self.entries[self.row_range(row).start + column as usize - self.columns.start]
     }
 
     /// Sets an entry, if its column is one of these.
     fn set(&mut self, row: u32, column: u32, rank: u32) {
         if self.columns.contains(&(column as usize)) {
-            self.entries[self.row(row).start + column as usize - self.columns.start] = rank;
+            self.entries[self.row_range(row).start + column as usize - self.columns.start] = rank;
         }
     }
 
     /// Sets a row to the maximum of other rows.
     fn join(&mut self, row: u32, others: impl Iterator<Item = u32>) {
-        let row = self.row(row);
+        let row = self.row_range(row);
         self.entries[row.clone()].fill(0);
         for other in others {
-            let rows = [row.clone(), self.row(other)];
+            let rows = [row.clone(), self.row_range(other)];
             let [own, other] = self
                 .entries
                 .get_disjoint_mut(rows)

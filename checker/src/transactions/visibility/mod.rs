@@ -26,9 +26,9 @@ use itertools::Itertools;
 use tribunal_history::{AnomalyClass, Ending, Operation};
 
 use super::accesses::{Accesses, INITIAL};
-use super::cycles::{Cycle, Step, merge_session_edges};
-use super::graph::{Graph, GraphBuilder, GraphView, NO_KEY, components, kind, topological_order_by};
-use super::nodes::Nodes;
+use super::cycles::{Cycle, CycleEdge, merge_session_edges};
+use super::graph::{Graph, GraphBuilder, GraphView, NO_KEY, kind, strongly_connected_components, topological_order_by};
+use super::nodes::CommittedTransactions;
 use crate::consistency::ConsistencyModel;
 use crate::linearizability::FastHashMap;
 
@@ -52,16 +52,16 @@ pub(super) struct VisibleWrite {
 pub(super) struct VisibilityViolation {
     pub cycle: Cycle,
     /// For each [`OVERWRITTEN`] edge: the dependencies that lead from its source to the transaction whose read shows it.
-    pub reasons: Vec<Vec<Step>>,
+    pub reasons: Vec<Vec<CycleEdge>>,
     /// A write that was missed; none if sessions and reads form a cycle by themselves.
     pub missed: Option<VisibleWrite>,
 }
 
 /// The relations that make transactions visible to each other.
-pub(super) struct Visibility<'a> {
+pub(super) struct VisibilityRelation<'a> {
     model: ConsistencyModel,
     operations: &'a [Operation],
-    nodes: &'a Nodes,
+    nodes: &'a CommittedTransactions,
     accesses: &'a Accesses,
     /// By version of a list: the writer of the version before it, or [`INITIAL`]. None for registers.
     previous_writers: Option<&'a [u32]>,
@@ -71,11 +71,11 @@ pub(super) struct Visibility<'a> {
     clock_entries_max: usize,
 }
 
-impl<'a> Visibility<'a> {
+impl<'a> VisibilityRelation<'a> {
     pub(super) fn new(
         model: ConsistencyModel,
         operations: &'a [Operation],
-        nodes: &'a Nodes,
+        nodes: &'a CommittedTransactions,
         accesses: &'a Accesses,
         previous_writers: Option<&'a [u32]>,
         memory_bytes: u64,
@@ -99,7 +99,7 @@ impl<'a> Visibility<'a> {
     }
 
     /// Checks the model, given the ww and wr dependencies in `builder`.
-    pub(super) fn check(&self, mut builder: GraphBuilder) -> Option<VisibilityViolation> {
+    pub(super) fn find_violation(&self, mut builder: GraphBuilder) -> Option<VisibilityViolation> {
         for (node, before) in (0..).zip(&self.session_before) {
             builder.add_edge(before.unwrap_or(node), node, kind::PROCESS, NO_KEY);
         }
@@ -113,9 +113,12 @@ impl<'a> Visibility<'a> {
             let ranks = TopologicalRanks::new(order);
             overwrites = match self.cycle_closing_writes(&ranks) {
                 ControlFlow::Continue(overwrites) => overwrites,
-                ControlFlow::Break(missed) => return Some(self.missed_write(missed)),
+                ControlFlow::Break(missed) => return Some(self.missed_write_violation(missed)),
             };
-            if overwrites.iter().all(|one| ranks.of(one.writer) < ranks.of(one.source)) {
+            if overwrites
+                .iter()
+                .all(|one| ranks.rank_of(one.writer) < ranks.rank_of(one.source))
+            {
                 return None;
             }
         }
@@ -123,12 +126,15 @@ impl<'a> Visibility<'a> {
             builder.add_edge(one.writer, one.source, OVERWRITTEN, one.key);
         }
         let graph = builder.build();
-        let (_, members) = components(&graph, view).members().into_iter().next()?;
+        let (_, members) = strongly_connected_components(&graph, view)
+            .cyclic_component_members()
+            .into_iter()
+            .next()?;
         let cycles = members.iter().take(CYCLE_STARTS);
         let steps = cycles
             .map(|start| merge_session_edges(shortest_cycle(&graph, view, *start)))
             .min_by_key(Vec::len)?;
-        let shown_by = |step: &Step| {
+        let shown_by = |step: &CycleEdge| {
             let is_same = |one: &&VisibleWrite| (one.writer, one.source, one.key) == (step.from, step.to, step.key);
             overwrites.iter().find(is_same).copied()
         };
@@ -138,7 +144,10 @@ impl<'a> Visibility<'a> {
             .filter_map(shown_by)
             .collect_vec();
         Some(VisibilityViolation {
-            reasons: missed.iter().map(|one| self.path(one.writer, one.reader)).collect(),
+            reasons: missed
+                .iter()
+                .map(|one| self.visibility_path(one.writer, one.reader))
+                .collect(),
             missed: missed.first().copied(),
             cycle: classify_cycle(steps),
         })
@@ -151,7 +160,7 @@ impl<'a> Visibility<'a> {
         let mut add = |one: VisibleWrite| {
             // The order respects the ww dependencies, so for lists it is the version order.
             let is_order_known = one.source == INITIAL || self.previous_writers.is_some();
-            if is_order_known && ranks.of(one.writer) > ranks.of(one.source) {
+            if is_order_known && ranks.rank_of(one.writer) > ranks.rank_of(one.source) {
                 return ControlFlow::Break(one);
             }
             if !is_order_known && one.writer != one.source {
@@ -160,7 +169,7 @@ impl<'a> Visibility<'a> {
             ControlFlow::Continue(())
         };
         if self.model == ConsistencyModel::Causal {
-            causal::visible_writes(self, ranks, &mut add)?;
+            causal::visit_visible_writes(self, ranks, &mut add)?;
         } else {
             self.visit_source_writes(&mut add)?;
             self.visit_session_writes(&mut add)?;
@@ -207,7 +216,7 @@ impl<'a> Visibility<'a> {
         if self.model == ConsistencyModel::ReadAtomic {
             return ControlFlow::Continue(());
         }
-        let mut last_writers = vec![None; self.accesses.keys()];
+        let mut last_writers = vec![None; self.accesses.key_count()];
         let by_session = self.accesses.nodes().map(|node| (self.operation(node).process, node));
         for (process, reader) in by_session.sorted_unstable() {
             for &(key, source) in self.accesses.reads(reader) {
@@ -246,9 +255,9 @@ impl<'a> Visibility<'a> {
         self.model != ConsistencyModel::ReadAtomic && self.operation(node).ending == Ending::Ok
     }
 
-    fn missed_write(&self, missed: VisibleWrite) -> VisibilityViolation {
-        let mut steps = self.path(missed.writer, missed.reader);
-        steps.push(Step {
+    fn missed_write_violation(&self, missed: VisibleWrite) -> VisibilityViolation {
+        let mut steps = self.visibility_path(missed.writer, missed.reader);
+        steps.push(CycleEdge {
             from: missed.reader,
             to: missed.writer,
             kind: kind::RW,
@@ -262,9 +271,9 @@ impl<'a> Visibility<'a> {
     }
 
     /// Returns a short chain of reads and session order that makes `from` visible to `to`.
-    fn path(&self, from: u32, to: u32) -> Vec<Step> {
-        let step = |from, to, kind, key| Step { from, to, kind, key };
-        let mut onward: FastHashMap<u32, Step> = FastHashMap::default();
+    fn visibility_path(&self, from: u32, to: u32) -> Vec<CycleEdge> {
+        let step = |from, to, kind, key| CycleEdge { from, to, kind, key };
+        let mut onward: FastHashMap<u32, CycleEdge> = FastHashMap::default();
         let mut queue = VecDeque::from([to]);
         while let Some(node) = queue.pop_front().filter(|_| !onward.contains_key(&from)) {
             let reads = self.accesses.reads(node).iter().flat_map(|&(key, source)| {
@@ -283,8 +292,8 @@ impl<'a> Visibility<'a> {
             }
         }
         let steps = iter::successors(onward.get(&from), |step| onward.get(&step.to)).copied();
-        let join = |one: Step, next: Step| match one.kind & next.kind {
-            kind::PROCESS => Ok(Step { to: next.to, ..one }),
+        let join = |one: CycleEdge, next: CycleEdge| match one.kind & next.kind {
+            kind::PROCESS => Ok(CycleEdge { to: next.to, ..one }),
             _ => Err((one, next)),
         };
         steps.coalesce(join).collect()
@@ -310,17 +319,17 @@ impl TopologicalRanks {
     }
 
     /// Returns the position of a transaction, from 1. That of [`INITIAL`] is 0.
-    fn of(&self, node: u32) -> u32 {
+    fn rank_of(&self, node: u32) -> u32 {
         self.ranks.get(node as usize).copied().unwrap_or(0)
     }
 
-    fn node(&self, rank: u32) -> u32 {
+    fn node_at_rank(&self, rank: u32) -> u32 {
         self.order[rank as usize - 1]
     }
 }
 
 /// Names a cycle. An [`OVERWRITTEN`] edge stands for a read that missed a write.
-fn classify_cycle(steps: Vec<Step>) -> Cycle {
+fn classify_cycle(steps: Vec<CycleEdge>) -> Cycle {
     let has = |wanted: u16| steps.iter().any(|step| step.kind & wanted != 0);
     let class = match (has(kind::RW | kind::BY_SNAPSHOT), has(kind::WR), has(kind::PROCESS)) {
         (true, _, false) => AnomalyClass::GSingle,
@@ -332,14 +341,18 @@ fn classify_cycle(steps: Vec<Step>) -> Cycle {
 }
 
 /// Returns a shortest cycle through `start`.
-fn shortest_cycle(graph: &Graph, view: GraphView, start: u32) -> Vec<Step> {
-    let mut parents: FastHashMap<u32, Step> = FastHashMap::default();
+fn shortest_cycle(graph: &Graph, view: GraphView, start: u32) -> Vec<CycleEdge> {
+    let mut parents: FastHashMap<u32, CycleEdge> = FastHashMap::default();
     let mut queue = VecDeque::from([start]);
     while let Some(node) = queue.pop_front().filter(|_| !parents.contains_key(&start)) {
-        for edge in graph.edges(node).iter().filter(|edge| view.has(edge.kind)) {
+        for edge in graph
+            .outgoing_edges(node)
+            .iter()
+            .filter(|edge| view.includes_edge_kind(edge.kind))
+        {
             parents.entry(edge.to).or_insert_with(|| {
                 queue.push_back(edge.to);
-                Step {
+                CycleEdge {
                     from: node,
                     to: edge.to,
                     kind: edge.kind,
@@ -348,8 +361,8 @@ fn shortest_cycle(graph: &Graph, view: GraphView, start: u32) -> Vec<Step> {
             });
         }
     }
-    let before = |step: &Step| parents.get(&step.from).filter(|_| step.from != start).copied();
-    let mut steps: Vec<Step> = iter::successors(parents.get(&start).copied(), before).collect();
+    let before = |step: &CycleEdge| parents.get(&step.from).filter(|_| step.from != start).copied();
+    let mut steps: Vec<CycleEdge> = iter::successors(parents.get(&start).copied(), before).collect();
     steps.reverse();
     steps
 }

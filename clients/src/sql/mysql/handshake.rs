@@ -7,12 +7,14 @@ use mysql_common::packets::{AuthPlugin, AuthSwitchRequest, HandshakePacket, Hand
 use mysql_common::proto::MySerialize;
 
 use super::login::MysqlLogin;
-use super::wire::{END, MysqlWire, OK, PACKET_BYTES_MAX, Packets};
+use super::wire::{END, MysqlConnection, OK, PACKET_BYTES_MAX, PacketStream};
 use crate::Secret;
 use crate::net::Tls;
 use crate::sql::address::Address;
 use crate::sql::settings::TlsMode;
-use crate::sql::wire::{SqlError, broken, lacks_tls, malformed, printable};
+use crate::sql::wire::{
+    SqlError, broken_connection_error, malformed_message_error, sanitize_server_text, tls_unsupported_error,
+};
 
 /// With `CLIENT_FOUND_ROWS`, an update counts the rows that it matched, instead of those that it changed.
 const CAPABILITIES: CapabilityFlags = CapabilityFlags::CLIENT_LONG_PASSWORD
@@ -32,7 +34,7 @@ const MORE_DATA: u8 = 1;
 const STEPS_MAX: usize = 4;
 
 /// The user's requirements for a connection.
-pub(in crate::sql) struct Security {
+pub(in crate::sql) struct SecurityOptions {
     pub mode: TlsMode,
     /// `None` if TLS is disabled.
     pub tls: Option<Tls>,
@@ -43,16 +45,16 @@ pub(in crate::sql) struct Security {
     pub may_request_key: bool,
 }
 
-pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<MysqlWire, SqlError> {
-    let mut packets = Packets::new(address.dial(&login.endpoint).await?);
+pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<MysqlConnection, SqlError> {
+    let mut packets = PacketStream::new(address.dial(&login.endpoint).await?);
     let greeting = packets.receive().await?;
-    let greeting = parse_greeting(&greeting).ok_or_else(malformed)?;
+    let greeting = parse_greeting(&greeting).ok_or_else(malformed_message_error)?;
 
     let security = &login.security;
     let is_offered = greeting.capabilities().contains(CapabilityFlags::CLIENT_SSL);
     let is_required = security.mode >= TlsMode::Require;
     if is_required && !is_offered {
-        return Err(lacks_tls());
+        return Err(tls_unsupported_error());
     }
     let tls = security
         .tls
@@ -64,7 +66,7 @@ pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<Mys
     capabilities.set(CapabilityFlags::CLIENT_CONNECT_WITH_DB, login.database.is_some());
     if let Some(tls) = tls {
         let request = SslRequest::new(capabilities, PACKET_BYTES_MAX as u32, UTF8MB4);
-        packets.send(&encode(&request)).await?;
+        packets.send(&encode_packet(&request)).await?;
         packets.stream = tls.handshake(address.host(), packets.stream).await?.stream;
     }
 
@@ -79,9 +81,9 @@ pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<Mys
         .auth_plugin()
         .filter(|plugin| *plugin == AuthPlugin::CachingSha2Password);
     let plugin = plugin.unwrap_or(AuthPlugin::MysqlNativePassword);
-    let mut method = credentials.method(&plugin)?;
+    let mut method = credentials.select_auth_method(&plugin)?;
     let response = HandshakeResponse::new(
-        credentials.respond(&mut method, &credentials.nonce)?,
+        credentials.respond_to_challenge(&mut method, &credentials.nonce)?,
         // Any version since this one selects utf8mb4.
         (5, 5, 3),
         Some(login.user.as_bytes()),
@@ -91,26 +93,27 @@ pub(super) async fn connect(login: &MysqlLogin, address: &Address) -> Result<Mys
         None,
         PACKET_BYTES_MAX as u32,
     );
-    packets.send(&encode(&response)).await?;
+    packets.send(&encode_packet(&response)).await?;
 
     for _ in 0..STEPS_MAX {
         let packet = packets.receive().await?;
         let response = match &packet[..] {
-            [OK, ..] => return Ok(MysqlWire::new(packets.stream)),
+            [OK, ..] => return Ok(MysqlConnection::new(packets.stream)),
             [END, ..] => {
-                let switch: AuthSwitchRequest<'_> = ParseBuf(&packet).parse(()).map_err(|_| malformed())?;
-                method = credentials.method(&switch.auth_plugin())?;
+                let switch: AuthSwitchRequest<'_> =
+                    ParseBuf(&packet).parse(()).map_err(|_| malformed_message_error())?;
+                method = credentials.select_auth_method(&switch.auth_plugin())?;
                 credentials.nonce = switch.plugin_data().to_vec();
-                credentials.respond(&mut method, &credentials.nonce)?
+                credentials.respond_to_challenge(&mut method, &credentials.nonce)?
             }
-            [MORE_DATA, challenge @ ..] => credentials.respond(&mut method, challenge)?,
+            [MORE_DATA, challenge @ ..] => credentials.respond_to_challenge(&mut method, challenge)?,
             _ => break,
         };
         if let Some(response) = response {
             packets.send(&response).await?;
         }
     }
-    Err(malformed())
+    Err(malformed_message_error())
 }
 
 fn parse_greeting(packet: &[u8]) -> Option<HandshakePacket<'_>> {
@@ -121,7 +124,7 @@ fn parse_greeting(packet: &[u8]) -> Option<HandshakePacket<'_>> {
     is_plausible.then(|| ParseBuf(packet).parse(()).ok()).flatten()
 }
 
-fn encode(packet: &impl MySerialize) -> Vec<u8> {
+fn encode_packet(packet: &impl MySerialize) -> Vec<u8> {
     let mut bytes = Vec::new();
     packet.serialize(&mut bytes);
     bytes
@@ -137,11 +140,11 @@ struct Credentials<'a> {
 
 impl Credentials<'_> {
     /// Returns the method that the server asks for, unless it would expose the password.
-    fn method(&self, plugin: &AuthPlugin<'_>) -> Result<AuthProc, SqlError> {
+    fn select_auth_method(&self, plugin: &AuthPlugin<'_>) -> Result<AuthProc, SqlError> {
         let security = &self.login.security;
         let is_server_known = self.is_socket || security.mode >= TlsMode::VerifyCa;
         if *plugin == AuthPlugin::MysqlClearPassword && !security.allows_cleartext && !is_server_known {
-            return Err(broken(
+            return Err(broken_connection_error(
                 "the server requests the password in clear text; verify the server with ssl-mode=verify-ca, or add \
                  enable-cleartext-plugin=on",
             ));
@@ -149,24 +152,25 @@ impl Credentials<'_> {
 
         let is_usable = !matches!(plugin, AuthPlugin::MysqlOldPassword | AuthPlugin::Parsec);
         AuthProc::init(plugin).ok().filter(|_| is_usable).ok_or_else(|| {
-            let name = printable(&String::from_utf8_lossy(plugin.as_bytes()));
-            broken(format!(
+            let name = sanitize_server_text(&String::from_utf8_lossy(plugin.as_bytes()));
+            broken_connection_error(format!(
                 "the login plugin {name} is not supported; use an account with another one"
             ))
         })
     }
 
     /// Returns the next packet of a method, if it has one.
-    fn respond(&self, method: &mut AuthProc, challenge: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
+    fn respond_to_challenge(&self, method: &mut AuthProc, challenge: &[u8]) -> Result<Option<Vec<u8>>, SqlError> {
         let response = method.run(self, challenge);
-        let response = response.map_err(|error| broken(format!("the login method failed: {error}")))?;
+        let response =
+            response.map_err(|error| broken_connection_error(format!("the login method failed: {error}")))?;
 
         let requests_key = matches!(
             (&*method, response.data()),
             (AuthProc::CachingSha2Password(_), Some([2])) | (AuthProc::Sha256Password(_), Some([1]))
         );
         if requests_key && !self.login.security.may_request_key {
-            return Err(broken(
+            return Err(broken_connection_error(
                 "the login needs TLS, the server's public key, or get-server-public-key=true",
             ));
         }

@@ -5,16 +5,16 @@ use std::path::{Path, PathBuf};
 
 use futures_util::future::BoxFuture;
 
-use super::handshake::{self, Security};
+use super::handshake::{self, SecurityOptions};
 use super::option_files::OptionFiles;
 use crate::net::{Tls, TlsOptions, TlsVersion, read_file};
-use crate::sql::address::{Address, Attempt, Candidates, hosts_with_ports};
+use crate::sql::address::{Address, CandidateAddresses, LoginAttempt, hosts_with_ports};
 use crate::sql::settings::TlsMode::{self, Disable, Require, VerifyCa, VerifyFull};
-use crate::sql::settings::{Settings, Vocabulary, account_name, in_home, unsupported};
-use crate::sql::wire::{Login, SqlError, Wire};
-use crate::{ClientError, Endpoint, Environment, Secret, Url};
+use crate::sql::settings::{KnownSettings, Settings, existing_home_file, os_user_name, unsupported_setting_error};
+use crate::sql::wire::{Login, SqlConnection, SqlError};
+use crate::{ClientError, Endpoint, EnvVarLookup, Secret, Url};
 
-static VOCABULARY: Vocabulary = Vocabulary {
+static VOCABULARY: KnownSettings = KnownSettings {
     honored: "host port dbname=database=db user=username password=passwd protocol \
         socket=unix_socket=socketPath=localSocket defaults-file=read_default_file \
         ssl-ca=sslrootcert=serverSslCert ssl-cert ssl-key tls-version=enabledTLSProtocols=enabledSslProtocolSuites \
@@ -69,20 +69,20 @@ const SOCKETS: [&str; 3] = [
 
 pub(in crate::sql) struct MysqlLogin {
     pub endpoint: Endpoint,
-    pub candidates: Candidates,
+    pub candidates: CandidateAddresses,
     pub user: String,
     pub password: Option<Secret>,
     pub database: Option<String>,
-    pub security: Security,
+    pub security: SecurityOptions,
     notices: Vec<String>,
 }
 
 impl MysqlLogin {
     /// Reads the settings. The user's own ones are not meant for a server that Tribunal started, which has no `sources`.
-    pub fn new(endpoint: Endpoint, sources: Option<(Environment<'_>, &[&str])>) -> Result<Self, ClientError> {
+    pub fn new(endpoint: Endpoint, sources: Option<(EnvVarLookup<'_>, &[&str])>) -> Result<Self, ClientError> {
         let url = &endpoint.url;
-        let mut settings = Settings::of_url(&VOCABULARY, url)?;
-        translate_drivers(&mut settings, url)?;
+        let mut settings = Settings::from_url(&VOCABULARY, url)?;
+        translate_driver_parameters(&mut settings, url)?;
 
         // As in `mysql`, a port selects TCP and a socket selects itself, unless the other one is given in the same place.
         let has_address = settings.get("port").is_some() || endpoint.node.is_some();
@@ -102,21 +102,21 @@ impl MysqlLogin {
                 "{url} needs a database, as in mysql://HOST/test"
             )));
         }
-        let user = settings.get("user").map(str::to_owned).or_else(account_name);
+        let user = settings.get("user").map(str::to_owned).or_else(os_user_name);
         Ok(Self {
-            candidates: Candidates::new(addresses(&settings, system_socket)?, None),
+            candidates: CandidateAddresses::new(server_addresses(&settings, system_socket)?, None),
             user: user.unwrap_or_else(|| "root".to_owned()),
             password: settings.get("password").map(Secret::new),
-            security: security(&settings)?,
+            security: parse_security_options(&settings)?,
             notices: settings.notices,
             endpoint,
             database,
         })
     }
 
-    async fn attempt(&self, index: usize) -> Result<Attempt<Box<dyn Wire>>, SqlError> {
+    async fn try_log_in(&self, index: usize) -> Result<LoginAttempt<Box<dyn SqlConnection>>, SqlError> {
         let wire = handshake::connect(self, &self.candidates.addresses[index]).await?;
-        Ok(Attempt::Suitable(Box::new(wire)))
+        Ok(LoginAttempt::Suitable(Box::new(wire)))
     }
 }
 
@@ -129,13 +129,13 @@ impl Login for MysqlLogin {
         &self.notices
     }
 
-    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn Wire>, SqlError>> {
-        Box::pin(self.candidates.connect(|index| self.attempt(index)))
+    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn SqlConnection>, SqlError>> {
+        Box::pin(self.candidates.connect(|index| self.try_log_in(index)))
     }
 }
 
 /// Rewrites the parameters to which other drivers give another meaning than the official client.
-fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
+fn translate_driver_parameters(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
     // Node.js drivers take a JSON object, and verify the certificate unless it says otherwise.
     if let Some(object) = settings.get("ssl").filter(|value| value.starts_with('{')) {
         let mode = match object.replace([' ', '"'], "").as_str() {
@@ -150,9 +150,9 @@ fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientErr
     }
 
     // MariaDB's JDBC driver verifies by default.
-    let is_trusting = settings.flag("trustServerCertificate")?;
+    let is_trusting = settings.parse_flag("trustServerCertificate")?;
     let verifies = is_trusting.map_or(url.full_scheme == "jdbc:mariadb", |is_trusting| !is_trusting);
-    if verifies && settings.flag("useSSL")? == Some(true) {
+    if verifies && settings.parse_flag("useSSL")? == Some(true) {
         settings.set("useSSL", "verify-full");
     }
 
@@ -173,7 +173,7 @@ fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientErr
 /// most installations name one, and it must not divert a URL with `localhost` from TCP.
 fn add_defaults(
     settings: &mut Settings,
-    environment: Environment<'_>,
+    environment: EnvVarLookup<'_>,
     system_files: &[&str],
 ) -> Result<Option<String>, ClientError> {
     let mut files = OptionFiles {
@@ -192,13 +192,16 @@ fn add_defaults(
 
         let server_home = environment("MARIADB_HOME").or_else(|| environment("MYSQL_HOME"));
         let server_file = server_home.map(|directory| Path::new(&directory).join("my.cnf"));
-        for path in [server_file, in_home(".my.cnf", environment)].iter().flatten() {
+        for path in [server_file, existing_home_file(".my.cnf", environment)]
+            .iter()
+            .flatten()
+        {
             files.read_if_present(path)?;
         }
     }
 
     // This file is encrypted, and may choose another server.
-    if let Some(path) = in_home(".mylogin.cnf", environment) {
+    if let Some(path) = existing_home_file(".mylogin.cnf", environment) {
         let source = path.display().to_string();
         if settings.get("host").or(settings.get("socket")).is_none() {
             return Err(ClientError::Setting(format!(
@@ -220,20 +223,20 @@ fn add_defaults(
         };
         // Other unknown options are for the prompt or the pager. These may be abbreviations that ask for verification.
         if ["ssl", "tls"].iter().any(|start| name.starts_with(start)) && !settings.is_known(name) {
-            return Err(unsupported(name, &option.place));
+            return Err(unsupported_setting_error(name, &option.place));
         }
         settings.set_default(name, value, &option.place)?;
     }
     settings.notices.append(&mut files.notices);
-    settings.add_variables(VARIABLES, environment)?;
+    settings.add_environment_variables(VARIABLES, environment)?;
     Ok(system_socket)
 }
 
-fn addresses(settings: &Settings, system_socket: Option<String>) -> Result<Vec<Address>, ClientError> {
+fn server_addresses(settings: &Settings, system_socket: Option<String>) -> Result<Vec<Address>, ClientError> {
     let host = settings.get("host");
     let is_local = host.is_none_or(|host| host == "localhost");
     let has_socket = settings.get("socket").is_some() || host.is_none() && settings.get("port").is_none();
-    let uses_socket = settings.choice("protocol", &[("tcp", false), ("socket", true)])?;
+    let uses_socket = settings.parse_choice("protocol", &[("tcp", false), ("socket", true)])?;
     if uses_socket.unwrap_or(is_local && has_socket) {
         let usual = SOCKETS.into_iter().find(|path| Path::new(path).exists());
         let socket = settings.get("socket").or(system_socket.as_deref()).or(usual);
@@ -252,7 +255,7 @@ fn addresses(settings: &Settings, system_socket: Option<String>) -> Result<Vec<A
     Ok(hosts.into_iter().map(address).collect())
 }
 
-fn security(settings: &Settings) -> Result<Security, ClientError> {
+fn parse_security_options(settings: &Settings) -> Result<SecurityOptions, ClientError> {
     let file = |name| settings.get(name).map(PathBuf::from);
     let mut roots = file("ssl-ca");
     let has_explicit_mode = settings.get("ssl-mode").is_some();
@@ -271,7 +274,7 @@ fn security(settings: &Settings) -> Result<Security, ClientError> {
         None | Some((true, true)) => None,
         Some((true, false)) => Some(TlsVersion::V12),
         Some((false, true)) => Some(TlsVersion::V13),
-        Some((false, false)) => return Err(unsupported("tls-version", "the URL or an option file")),
+        Some((false, false)) => return Err(unsupported_setting_error("tls-version", "the URL or an option file")),
     };
     let options = TlsOptions {
         verification: mode.verification(),
@@ -280,13 +283,13 @@ fn security(settings: &Settings) -> Result<Security, ClientError> {
         version,
         ..TlsOptions::default()
     };
-    Ok(Security {
+    Ok(SecurityOptions {
         mode,
         tls: (mode != Disable).then(|| Tls::with_options(&options)).transpose()?,
-        allows_cleartext: settings.flag("enable-cleartext-plugin")? == Some(true),
+        allows_cleartext: settings.parse_flag("enable-cleartext-plugin")? == Some(true),
         server_key: file("server-public-key-path")
             .map(|path| read_file(&path))
             .transpose()?,
-        may_request_key: settings.flag("get-server-public-key")? != Some(false),
+        may_request_key: settings.parse_flag("get-server-public-key")? != Some(false),
     })
 }

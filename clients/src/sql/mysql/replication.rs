@@ -2,9 +2,9 @@
 
 use futures_util::future::BoxFuture;
 
-use super::{is_on, variable};
-use crate::sql::topology::Role;
-use crate::sql::wire::{SqlError, Wire, try_query};
+use super::{is_on, query_system_variable};
+use crate::sql::topology::ReplicationRole;
+use crate::sql::wire::{SqlConnection, SqlError, try_query};
 
 /// The statements that list the sources of a replica: in MariaDB, in MySQL, and in MySQL before 8.0.22.
 const STATUS_STATEMENTS: [&str; 3] = ["SHOW ALL SLAVES STATUS", "SHOW REPLICA STATUS", "SHOW SLAVE STATUS"];
@@ -26,12 +26,14 @@ const LOG_NAMES: [&str; 3] = [
     "SUBSTRING_INDEX(@@log_bin_basename, '/', -1)",
 ];
 
-pub(super) fn writable_role(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Role, SqlError>> {
+pub(super) fn query_writable_server_role(
+    wire: &mut dyn SqlConnection,
+) -> BoxFuture<'_, Result<ReplicationRole, SqlError>> {
     Box::pin(async move {
         for sql in STATUS_STATEMENTS {
             match wire.query(sql).await {
-                Ok(sources) if sources.rows.is_empty() => return Ok(Role::Source),
-                Ok(_) => return Ok(Role::WritableReplica),
+                Ok(sources) if sources.rows.is_empty() => return Ok(ReplicationRole::Source),
+                Ok(_) => return Ok(ReplicationRole::WritableReplica),
                 Err(error) if error.is_one_of(&[ACCESS_DENIED]) => break,
                 Err(SqlError::Server { .. }) => {}
                 Err(error) => return Err(error),
@@ -39,13 +41,13 @@ pub(super) fn writable_role(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Role, S
         }
 
         match has_replica_status_variable(wire).await? || has_source_position(wire).await? {
-            true => Ok(Role::WritableReplica),
-            false => Ok(Role::Unknown),
+            true => Ok(ReplicationRole::WritableReplica),
+            false => Ok(ReplicationRole::Unknown),
         }
     })
 }
 
-async fn has_replica_status_variable(wire: &mut dyn Wire) -> Result<bool, SqlError> {
+async fn has_replica_status_variable(wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
     let status = try_query(wire, REPLICA_STATUS_VARIABLES).await?.unwrap_or_default();
     let mut values = status.rows.iter().filter_map(|row| row.get(1)?.parse::<f64>().ok());
     Ok(values.any(|value| value > 0.0))
@@ -53,23 +55,23 @@ async fn has_replica_status_variable(wire: &mut dyn Wire) -> Result<bool, SqlErr
 
 /// MySQL 8 has no status variable for replicas, but lets every user wait for a position in the source's log. The result
 /// is NULL unless the server is applying a log of that name.
-async fn has_source_position(wire: &mut dyn Wire) -> Result<bool, SqlError> {
+async fn has_source_position(wire: &mut dyn SqlConnection) -> Result<bool, SqlError> {
     let waits = LOG_NAMES.map(|name| format!("SOURCE_POS_WAIT(CONCAT({name}, '.000001'), 4, 1)"));
     match wire.query(&format!("SELECT COALESCE({})", waits.join(", "))).await {
-        Ok(rows) => Ok(rows.value().parse::<i64>().is_ok()),
+        Ok(rows) => Ok(rows.first_value().parse::<i64>().is_ok()),
         Err(SqlError::Server { code, .. }) => Ok(code == MULTIPLE_CHANNELS),
         Err(error) => Err(error),
     }
 }
 
-pub(super) fn write_group(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Option<String>, SqlError>> {
+pub(super) fn query_write_group(wire: &mut dyn SqlConnection) -> BoxFuture<'_, Result<Option<String>, SqlError>> {
     Box::pin(async move {
-        if wire.query("SELECT VERSION()").await?.value().contains("TiDB") {
+        if wire.query("SELECT VERSION()").await?.first_value().contains("TiDB") {
             return Ok(Some("TiDB".to_owned()));
         }
 
-        let is_galera = is_on(variable(wire, "wsrep_on").await?.as_deref());
-        let single_primary_mode = variable(wire, "group_replication_single_primary_mode").await?;
+        let is_galera = is_on(query_system_variable(wire, "wsrep_on").await?.as_deref());
+        let single_primary_mode = query_system_variable(wire, "group_replication_single_primary_mode").await?;
         let sql = match single_primary_mode.as_deref() {
             _ if is_galera => "SHOW GLOBAL STATUS LIKE 'wsrep_cluster_state_uuid'",
             Some("0" | "OFF") => "SELECT @@group_replication_group_name",

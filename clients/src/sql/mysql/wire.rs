@@ -6,7 +6,10 @@ use mysql_common::io::ParseBuf;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::net::{Io, Stream, read_bytes};
-use crate::sql::wire::{RESPONSE_BYTES_MAX, Rows, SqlError, Wire, broken, malformed, say_goodbye};
+use crate::sql::wire::{
+    RESPONSE_BYTES_MAX, Rows, SqlConnection, SqlError, broken_connection_error, malformed_message_error,
+    try_send_terminate,
+};
 
 /// A packet of this length is continued by the next one. No row of a workload is that long.
 pub(super) const PACKET_BYTES_MAX: usize = 0xFF_FFFF;
@@ -18,13 +21,13 @@ const NULL: u8 = 0xFB;
 const ERROR: u8 = 0xFF;
 
 /// The numbered packets on a stream.
-pub(super) struct Packets<S> {
+pub(super) struct PacketStream<S> {
     pub stream: S,
     /// The number of the next packet of the current exchange.
     sequence: u8,
 }
 
-impl<S: Io> Packets<S> {
+impl<S: Io> PacketStream<S> {
     pub fn new(stream: S) -> Self {
         Self { stream, sequence: 0 }
     }
@@ -42,10 +45,10 @@ impl<S: Io> Packets<S> {
         let header = self.stream.read_u32_le().await?;
         self.sequence = ((header >> 24) as u8).wrapping_add(1);
         let length = Some(header as usize & PACKET_BYTES_MAX).filter(|length| *length < PACKET_BYTES_MAX);
-        let body = read_bytes(&mut self.stream, length.ok_or_else(malformed)?).await?;
+        let body = read_bytes(&mut self.stream, length.ok_or_else(malformed_message_error)?).await?;
         match &body[..] {
             [ERROR, low, high, b'#', _, _, _, _, _, message @ ..] | [ERROR, low, high, message @ ..] => {
-                Err(SqlError::server(u16::from_le_bytes([*low, *high]), message))
+                Err(SqlError::from_server(u16::from_le_bytes([*low, *high]), message))
             }
             _ => Ok(body),
         }
@@ -64,7 +67,7 @@ impl<S: Io> Packets<S> {
             size += packet.len() + 64;
             packets.push(packet);
         }
-        Err(broken("the response is too large"))
+        Err(broken_connection_error("the response is too large"))
     }
 
     async fn query(&mut self, sql: &str) -> Result<Rows, SqlError> {
@@ -74,7 +77,9 @@ impl<S: Io> Packets<S> {
 
         let mut rows = Rows::default();
         if let [OK, counts @ ..] = &self.receive().await?[..] {
-            rows.affected = ParseBuf(counts).checked_eat_lenenc_int().ok_or_else(malformed)?;
+            rows.affected = ParseBuf(counts)
+                .checked_eat_lenenc_int()
+                .ok_or_else(malformed_message_error)?;
             return Ok(rows);
         }
 
@@ -82,7 +87,7 @@ impl<S: Io> Packets<S> {
         for packet in self.receive_list().await? {
             let mut packet = ParseBuf(&packet);
             let values: Option<Vec<_>> = (0..columns).map(|_| next_value(&mut packet)).collect();
-            rows.rows.push(values.ok_or_else(malformed)?);
+            rows.rows.push(values.ok_or_else(malformed_message_error)?);
         }
         Ok(rows)
     }
@@ -96,22 +101,22 @@ fn next_value(packet: &mut ParseBuf<'_>) -> Option<String> {
 }
 
 /// A connection to a server, after its login.
-pub(in crate::sql) struct MysqlWire {
-    packets: Packets<BufReader<Stream>>,
+pub(in crate::sql) struct MysqlConnection {
+    packets: PacketStream<BufReader<Stream>>,
     /// True while the server waits for a statement.
     is_idle: bool,
 }
 
-impl MysqlWire {
+impl MysqlConnection {
     pub fn new(stream: Stream) -> Self {
         Self {
-            packets: Packets::new(BufReader::new(stream)),
+            packets: PacketStream::new(BufReader::new(stream)),
             is_idle: true,
         }
     }
 }
 
-impl Wire for MysqlWire {
+impl SqlConnection for MysqlConnection {
     fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
         Box::pin(async move {
             self.is_idle = false;
@@ -122,10 +127,10 @@ impl Wire for MysqlWire {
     }
 }
 
-impl Drop for MysqlWire {
+impl Drop for MysqlConnection {
     fn drop(&mut self) {
         if self.is_idle {
-            say_goodbye(&mut self.packets.stream, &[1, 0, 0, 0, Command::COM_QUIT as u8]);
+            try_send_terminate(&mut self.packets.stream, &[1, 0, 0, 0, Command::COM_QUIT as u8]);
         }
     }
 }

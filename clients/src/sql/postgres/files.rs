@@ -4,28 +4,28 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use crate::net::read_file;
-use crate::sql::settings::{Settings, in_home};
-use crate::{ClientError, Environment, Secret};
+use crate::sql::settings::{Settings, existing_home_file};
+use crate::{ClientError, EnvVarLookup, Secret};
 
 /// The directories of the system's service file, in Debian's and in Red Hat's builds.
 const SYSTEM_DIRECTORIES: [&str; 2] = ["/etc/postgresql-common", "/etc/sysconfig/pgsql"];
 
 /// Adds the settings of the service that the connection string or `PGSERVICE` names.
-pub(super) fn add_service(settings: &mut Settings, environment: Environment<'_>) -> Result<(), ClientError> {
+pub(super) fn add_service_settings(settings: &mut Settings, environment: EnvVarLookup<'_>) -> Result<(), ClientError> {
     let Some(service) = settings.take("service").or_else(|| environment("PGSERVICE")) else {
         return Ok(());
     };
     let named = settings.take("servicefile").or_else(|| environment("PGSERVICEFILE"));
     let own = named
         .map(PathBuf::from)
-        .or_else(|| in_home(".pg_service.conf", environment));
+        .or_else(|| existing_home_file(".pg_service.conf", environment));
     let directories = environment("PGSYSCONFDIR").map_or(SYSTEM_DIRECTORIES.map(String::from).into(), |one| vec![one]);
     let system = directories
         .iter()
         .map(|directory| Path::new(directory).join("pg_service.conf"));
 
     for path in own.into_iter().chain(system.filter(|path| path.is_file())) {
-        if add_section(settings, &path, &service)? {
+        if add_service_file_section(settings, &path, &service)? {
             return Ok(());
         }
     }
@@ -35,7 +35,7 @@ pub(super) fn add_service(settings: &mut Settings, environment: Environment<'_>)
 }
 
 /// Returns false if the file has no section for the service.
-fn add_section(settings: &mut Settings, path: &Path, service: &str) -> Result<bool, ClientError> {
+fn add_service_file_section(settings: &mut Settings, path: &Path, service: &str) -> Result<bool, ClientError> {
     let text = read_file(path)?;
     let header = format!("[{service}]");
     let lines = text.trim_start_matches('\u{feff}').lines().map(str::trim);
@@ -57,9 +57,12 @@ fn add_section(settings: &mut Settings, path: &Path, service: &str) -> Result<bo
 }
 
 /// Returns the text of the password file. Like libpq, it ignores a file that other users can access.
-pub(super) fn password_file(settings: &mut Settings, environment: Environment<'_>) -> Result<String, ClientError> {
+pub(super) fn read_password_file(
+    settings: &mut Settings,
+    environment: EnvVarLookup<'_>,
+) -> Result<String, ClientError> {
     let path = settings.get("passfile").map(PathBuf::from);
-    let Some(path) = path.or_else(|| in_home(".pgpass", environment)) else {
+    let Some(path) = path.or_else(|| existing_home_file(".pgpass", environment)) else {
         return Ok(String::new());
     };
 

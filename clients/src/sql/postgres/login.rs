@@ -7,15 +7,17 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
-use super::files::{add_service, find_password, password_file};
-use super::handshake::{self, Binding, Method, Security};
+use super::files::{add_service_settings, find_password, read_password_file};
+use super::handshake::{self, AuthMethod, ChannelBindingMode, SecurityOptions};
 use crate::net::{Tls, TlsOptions, TlsVersion, Verification};
-use crate::sql::address::{Address, Attempt, Candidates, hosts_with_ports};
-use crate::sql::settings::{Settings, TlsMode, Vocabulary, account_name, in_home, unsupported};
-use crate::sql::wire::{Login, SqlError, Wire, try_query};
-use crate::{ClientError, Endpoint, Environment, Secret, Url};
+use crate::sql::address::{Address, CandidateAddresses, LoginAttempt, hosts_with_ports};
+use crate::sql::settings::{
+    KnownSettings, Settings, TlsMode, existing_home_file, os_user_name, unsupported_setting_error,
+};
+use crate::sql::wire::{Login, SqlConnection, SqlError, try_query};
+use crate::{ClientError, Endpoint, EnvVarLookup, Secret, Url};
 
-static VOCABULARY: Vocabulary = Vocabulary {
+static VOCABULARY: KnownSettings = KnownSettings {
     honored: "host hostaddr port dbname=database user=username password passfile service servicefile options \
         application_name fallback_application_name connect_timeout target_session_attrs=targetServerType \
         load_balance_hosts sslrootcert sslcert sslkey sslcertmode sslsni sslnegotiation sslfactory \
@@ -66,7 +68,7 @@ const SOCKET_DIRECTORIES: [&str; 2] = ["/var/run/postgresql", "/tmp"];
 
 /// The kind of server that `target_session_attrs` asks for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Target {
+enum TargetSessionAttrs {
     Any,
     ReadWrite,
     ReadOnly,
@@ -75,55 +77,55 @@ enum Target {
     PreferStandby,
 }
 
-const TARGETS: &[(&str, Target)] = &[
-    ("any", Target::Any),
-    ("read-write", Target::ReadWrite),
-    ("read-only", Target::ReadOnly),
-    ("primary", Target::Primary),
-    ("standby", Target::Standby),
-    ("prefer-standby", Target::PreferStandby),
+const TARGETS: &[(&str, TargetSessionAttrs)] = &[
+    ("any", TargetSessionAttrs::Any),
+    ("read-write", TargetSessionAttrs::ReadWrite),
+    ("read-only", TargetSessionAttrs::ReadOnly),
+    ("primary", TargetSessionAttrs::Primary),
+    ("standby", TargetSessionAttrs::Standby),
+    ("prefer-standby", TargetSessionAttrs::PreferStandby),
     // The names in JDBC.
-    ("master", Target::Primary),
-    ("secondary", Target::Standby),
-    ("preferPrimary", Target::Any),
-    ("preferSecondary", Target::PreferStandby),
+    ("master", TargetSessionAttrs::Primary),
+    ("secondary", TargetSessionAttrs::Standby),
+    ("preferPrimary", TargetSessionAttrs::Any),
+    ("preferSecondary", TargetSessionAttrs::PreferStandby),
 ];
 
 pub(in crate::sql) struct PostgresLogin {
     pub endpoint: Endpoint,
-    pub candidates: Candidates,
+    pub candidates: CandidateAddresses,
     /// The password for each address.
     pub passwords: Vec<Option<Secret>>,
     pub user: String,
-    pub security: Security,
+    pub security: SecurityOptions,
     /// The parameters of the startup message.
     pub parameters: Vec<(&'static str, String)>,
-    target: Target,
+    target: TargetSessionAttrs,
     settings: Settings,
 }
 
 impl PostgresLogin {
-    pub fn new(endpoint: Endpoint, environment: Environment<'_>) -> Result<Self, ClientError> {
-        let mut settings = Settings::of_url(&VOCABULARY, &endpoint.url)?;
-        translate_drivers(&mut settings, &endpoint.url)?;
+    pub fn new(endpoint: Endpoint, environment: EnvVarLookup<'_>) -> Result<Self, ClientError> {
+        let mut settings = Settings::from_url(&VOCABULARY, &endpoint.url)?;
+        translate_driver_parameters(&mut settings, &endpoint.url)?;
         // The node of a system file has its own address.
         if endpoint.node.is_none() {
-            add_service(&mut settings, environment)?;
-            settings.add_variables(OTHER_VARIABLES, environment)?;
+            add_service_settings(&mut settings, environment)?;
+            settings.add_environment_variables(OTHER_VARIABLES, environment)?;
         }
-        settings.add_variables(BASIC_VARIABLES, environment)?;
+        settings.add_environment_variables(BASIC_VARIABLES, environment)?;
 
-        let user = settings.get("user").map(str::to_owned).or_else(account_name);
+        let user = settings.get("user").map(str::to_owned).or_else(os_user_name);
         let user = user.unwrap_or_else(|| "postgres".to_owned());
         let database = settings.get("dbname").unwrap_or(&user).to_owned();
         let file = match settings.get("password") {
             Some(_) => String::new(),
-            None => password_file(&mut settings, environment)?,
+            None => read_password_file(&mut settings, environment)?,
         };
 
         let mut addresses = Vec::new();
         let mut passwords = Vec::new();
-        for (address, host, port) in servers(&settings)? {
+        for (address, host, port) in server_addresses(&settings)? {
             let own = settings.get("password").map(Secret::new);
             passwords.push(own.or_else(|| find_password(&file, [&host, &port.to_string(), &database, &user])));
             addresses.push(address);
@@ -144,9 +146,11 @@ impl PostgresLogin {
         );
 
         Ok(Self {
-            candidates: Candidates::new(addresses, connect_timeout(&settings)?),
-            security: security(&settings, environment)?,
-            target: settings.choice("target_session_attrs", TARGETS)?.unwrap_or(Target::Any),
+            candidates: CandidateAddresses::new(addresses, connect_timeout(&settings)?),
+            security: parse_security_options(&settings, environment)?,
+            target: settings
+                .parse_choice("target_session_attrs", TARGETS)?
+                .unwrap_or(TargetSessionAttrs::Any),
             endpoint,
             passwords,
             user,
@@ -155,25 +159,28 @@ impl PostgresLogin {
         })
     }
 
-    async fn attempt(&self, index: usize) -> Result<Attempt<Box<dyn Wire>>, SqlError> {
-        let mut wire: Box<dyn Wire> = Box::new(handshake::connect(self, index).await?);
-        if self.target == Target::Any && self.candidates.addresses.len() == 1 {
-            return Ok(Attempt::Suitable(wire));
+    async fn try_log_in(&self, index: usize) -> Result<LoginAttempt<Box<dyn SqlConnection>>, SqlError> {
+        let mut wire: Box<dyn SqlConnection> = Box::new(handshake::connect(self, index).await?);
+        if self.target == TargetSessionAttrs::Any && self.candidates.addresses.len() == 1 {
+            return Ok(LoginAttempt::Suitable(wire));
         }
 
         let sql = match self.target {
-            Target::ReadWrite | Target::ReadOnly => "SHOW transaction_read_only",
+            TargetSessionAttrs::ReadWrite | TargetSessionAttrs::ReadOnly => "SHOW transaction_read_only",
             _ => "SELECT pg_is_in_recovery()",
         };
         let rows = try_query(&mut *wire, sql).await?;
-        let is_read_only = rows.is_some_and(|rows| matches!(rows.value(), "on" | "t"));
+        let is_read_only = rows.is_some_and(|rows| matches!(rows.first_value(), "on" | "t"));
         Ok(match (self.target, is_read_only) {
             // Any server is allowed, but a run needs one that it can write to.
-            (Target::Any, true) | (Target::PreferStandby, false) => Attempt::SecondChoice(wire),
-            (Target::ReadWrite | Target::Primary, true) | (Target::ReadOnly | Target::Standby, false) => {
-                Attempt::Unsuitable("the server does not match target_session_attrs")
+            (TargetSessionAttrs::Any, true) | (TargetSessionAttrs::PreferStandby, false) => {
+                LoginAttempt::SecondChoice(wire)
             }
-            _ => Attempt::Suitable(wire),
+            (TargetSessionAttrs::ReadWrite | TargetSessionAttrs::Primary, true)
+            | (TargetSessionAttrs::ReadOnly | TargetSessionAttrs::Standby, false) => {
+                LoginAttempt::Unsuitable("the server does not match target_session_attrs")
+            }
+            _ => LoginAttempt::Suitable(wire),
         })
     }
 }
@@ -191,16 +198,16 @@ impl Login for PostgresLogin {
         self.settings.get("schema")
     }
 
-    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn Wire>, SqlError>> {
-        Box::pin(self.candidates.connect(|index| self.attempt(index)))
+    fn connect(&self) -> BoxFuture<'_, Result<Box<dyn SqlConnection>, SqlError>> {
+        Box::pin(self.candidates.connect(|index| self.try_log_in(index)))
     }
 }
 
 /// Rewrites the parameters to which other drivers give another meaning than libpq.
-fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
+fn translate_driver_parameters(settings: &mut Settings, url: &Url) -> Result<(), ClientError> {
     let factory = settings.take("sslfactory");
     let factory = factory.as_deref().map(|name| name.strip_prefix("org.postgresql.ssl."));
-    let asks_for_tls = url.full_scheme.starts_with("jdbc:") && matches!(settings.flag("ssl"), Ok(Some(true)));
+    let asks_for_tls = url.full_scheme.starts_with("jdbc:") && matches!(settings.parse_flag("ssl"), Ok(Some(true)));
     if asks_for_tls && settings.get("sslmode").is_none() && factory != Some(Some("NonValidatingFactory")) {
         settings.set("sslmode", "verify-full");
     }
@@ -208,7 +215,7 @@ fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientErr
         None | Some(Some("LibPQFactory" | "NonValidatingFactory")) => {}
         // It verifies the authority in every mode.
         Some(Some("DefaultJavaSSLFactory")) => settings.set("ssl", "verify-ca"),
-        Some(_) => return Err(unsupported("sslfactory", "the URL")),
+        Some(_) => return Err(unsupported_setting_error("sslfactory", "the URL")),
     }
 
     // For Prisma, `sslcert` is the server's certificate.
@@ -237,7 +244,7 @@ fn translate_drivers(settings: &mut Settings, url: &Url) -> Result<(), ClientErr
 }
 
 /// Returns each address, with the host and the port under which the password file lists it.
-fn servers(settings: &Settings) -> Result<Vec<(Address, String, u16)>, ClientError> {
+fn server_addresses(settings: &Settings) -> Result<Vec<(Address, String, u16)>, ClientError> {
     let hosts = settings.get("host").or(settings.get("hostaddr")).unwrap_or_default();
     let hosts = hosts_with_ports(hosts, settings.get("port").unwrap_or_default(), 5432)?;
     let mut numeric = Vec::from_iter(settings.get("hostaddr").into_iter().flat_map(|list| list.split(',')));
@@ -268,7 +275,7 @@ fn servers(settings: &Settings) -> Result<Vec<(Address, String, u16)>, ClientErr
     }
 
     let choices = [("disable", false), ("random", true), ("false", false), ("true", true)];
-    if settings.choice("load_balance_hosts", &choices)? == Some(true) {
+    if settings.parse_choice("load_balance_hosts", &choices)? == Some(true) {
         let first = RandomState::new().hash_one(0) as usize % servers.len();
         servers.rotate_left(first);
     }
@@ -286,20 +293,20 @@ fn connect_timeout(settings: &Settings) -> Result<Option<Duration>, ClientError>
     Ok(seconds.filter(|seconds| *seconds > 0).map(Duration::from_secs))
 }
 
-fn security(settings: &Settings, environment: Environment<'_>) -> Result<Security, ClientError> {
+fn parse_security_options(settings: &Settings, environment: EnvVarLookup<'_>) -> Result<SecurityOptions, ClientError> {
     let file = |name, usual: &str| {
         let own = settings.get(name).map(PathBuf::from);
-        own.or_else(|| in_home(&format!(".postgresql/{usual}"), environment))
+        own.or_else(|| existing_home_file(&format!(".postgresql/{usual}"), environment))
     };
     let bindings = [
-        ("disable", Binding::Disable),
-        ("prefer", Binding::Prefer),
-        ("require", Binding::Require),
+        ("disable", ChannelBindingMode::Disable),
+        ("prefer", ChannelBindingMode::Prefer),
+        ("require", ChannelBindingMode::Require),
     ];
     let binding = settings
-        .choice("channel_binding", &bindings)?
-        .unwrap_or(Binding::Prefer);
-    let is_direct = settings.choice("sslnegotiation", &[("postgres", false), ("direct", true)])? == Some(true);
+        .parse_choice("channel_binding", &bindings)?
+        .unwrap_or(ChannelBindingMode::Prefer);
+    let is_direct = settings.parse_choice("sslnegotiation", &[("postgres", false), ("direct", true)])? == Some(true);
 
     let mut mode = settings.tls_mode()?.unwrap_or(TlsMode::Prefer);
     let mut roots = file("sslrootcert", "root.crt");
@@ -330,19 +337,24 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
     let sends_certificate = match settings.get("sslcertmode") {
         None | Some("allow") => true,
         Some("disable") => false,
-        Some(_) => return Err(unsupported("sslcertmode", "the connection string or the environment")),
+        Some(_) => {
+            return Err(unsupported_setting_error(
+                "sslcertmode",
+                "the connection string or the environment",
+            ));
+        }
     };
     let certificate = file("sslcert", "postgresql.crt").filter(|path| sends_certificate && path.exists());
     let options = TlsOptions {
         verification,
-        checks_key: matches!(binding, Binding::Require),
+        checks_key: matches!(binding, ChannelBindingMode::Require),
         roots,
         identity: certificate.map(|path| (path.clone(), file("sslkey", "postgresql.key").unwrap_or(path))),
         version: tls_version(settings)?,
-        hides_host: settings.flag("sslsni")? == Some(false),
+        hides_host: settings.parse_flag("sslsni")? == Some(false),
         protocol: is_direct.then_some("postgresql"),
     };
-    Ok(Security {
+    Ok(SecurityOptions {
         mode,
         tls: (mode != TlsMode::Disable)
             .then(|| Tls::with_options(&options))
@@ -351,14 +363,18 @@ fn security(settings: &Settings, environment: Environment<'_>) -> Result<Securit
         tls_options: options,
         is_direct,
         binding,
-        methods: Method::allowed_by(settings.get("require_auth"))?,
+        methods: AuthMethod::parse_allowed_list(settings.get("require_auth"))?,
     })
 }
 
 fn tls_version(settings: &Settings) -> Result<Option<TlsVersion>, ClientError> {
     let versions = [("TLSv1", 0), ("TLSv1.1", 1), ("TLSv1.2", 2), ("TLSv1.3", 3)];
-    let oldest = settings.choice("ssl_min_protocol_version", &versions)?.unwrap_or(2);
-    let newest = settings.choice("ssl_max_protocol_version", &versions)?.unwrap_or(3);
+    let oldest = settings
+        .parse_choice("ssl_min_protocol_version", &versions)?
+        .unwrap_or(2);
+    let newest = settings
+        .parse_choice("ssl_max_protocol_version", &versions)?
+        .unwrap_or(3);
     match (oldest, newest) {
         (..=2, 3) => Ok(None),
         (..=2, 2) => Ok(Some(TlsVersion::V12)),

@@ -9,10 +9,10 @@ pub(super) mod wire;
 use futures_util::future::BoxFuture;
 
 use self::login::PostgresLogin;
-use super::dialect::{Dialect, Feature, Product, Promise};
+use super::dialect::{DatabaseProduct, Dialect, Feature, PromisedConsistency};
 use super::service::SqlService;
-use super::settings::variable;
-use super::wire::{SqlError, Wire, printable};
+use super::settings::non_empty_env_var;
+use super::wire::{SqlConnection, SqlError, sanitize_server_text};
 use crate::{Api, Isolation};
 
 pub(crate) static API: Api = Api {
@@ -22,7 +22,7 @@ pub(crate) static API: Api = Api {
     open: |endpoints, options| {
         let logins = endpoints
             .into_iter()
-            .map(|endpoint| Ok(Box::new(PostgresLogin::new(endpoint, &variable)?) as _));
+            .map(|endpoint| Ok(Box::new(PostgresLogin::new(endpoint, &non_empty_env_var)?) as _));
         SqlService::open(&DIALECT, logins, options, None)
     },
     workloads: super::WORKLOADS,
@@ -48,8 +48,8 @@ pub(super) static DIALECT: Dialect = Dialect {
     begin: |level| vec![format!("BEGIN ISOLATION LEVEL {}", level.sql())],
     // A standby rejects SERIALIZABLE.
     replica_level_max: Isolation::RepeatableRead,
-    writable_role: replication::writable_role,
-    write_group: replication::write_group,
+    writable_role: replication::query_writable_server_role,
+    write_group: replication::query_write_group,
     publications: replication::PUBLICATIONS,
     is_read_only: "SELECT pg_is_in_recovery()",
     // The creator of a table has every permission on it.
@@ -57,21 +57,25 @@ pub(super) static DIALECT: Dialect = Dialect {
     has_level_dependent_writes: false,
     current_schema: "current_schema()",
     flush: "CHECKPOINT",
-    identify,
+    identify: identify_product,
     conflicts: &["40001", "40P01", "23505", "55P03"],
     duplicate_key: &["23505"],
     failed_commits: &["40001", "40P01", "23505", "25006", "25P02"],
     denials: &["42501", "25006", "3F000"],
 };
 
-fn identify(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Product, SqlError>> {
-    Box::pin(async move { Ok(product(&printable(wire.query("SELECT version()").await?.value()))) })
+fn identify_product(wire: &mut dyn SqlConnection) -> BoxFuture<'_, Result<DatabaseProduct, SqlError>> {
+    Box::pin(async move {
+        Ok(product_from_version(&sanitize_server_text(
+            wire.query("SELECT version()").await?.first_value(),
+        )))
+    })
 }
 
-fn product(version: &str) -> Product {
+fn product_from_version(version: &str) -> DatabaseProduct {
     let name = version.split(" on ").next().and_then(|name| name.split(" (").next());
     let name = name.unwrap_or(version);
-    let mut product = Product::unknown(match name.split_once("-YB-") {
+    let mut product = DatabaseProduct::unknown(match name.split_once("-YB-") {
         Some((_, release)) => format!("YugabyteDB {release}"),
         None => name.to_owned(),
     });
@@ -81,8 +85,8 @@ fn product(version: &str) -> Product {
         version.starts_with("PostgreSQL ") && version.contains("compiled by") || version.starts_with("CockroachDB ");
     if product.is_known {
         // All three have these levels, or run a stronger one instead. Source: https://github.com/ept/hermitage
-        product.promise(Isolation::ReadUncommitted, Promise::ReadCommitted);
-        product.promise(Isolation::RepeatableRead, Promise::SnapshotIsolation);
+        product.set_promised_consistency(Isolation::ReadUncommitted, PromisedConsistency::ReadCommitted);
+        product.set_promised_consistency(Isolation::RepeatableRead, PromisedConsistency::SnapshotIsolation);
     }
     product
 }
@@ -104,11 +108,17 @@ mod tests {
             ),
             ("CockroachDB CCL v24.1 (x86_64)", "CockroachDB CCL v24.1"),
         ] {
-            let known = product(version);
-            assert_eq!((&*known.name, known.promises[2]), (name, Promise::SnapshotIsolation));
+            let known = product_from_version(version);
+            assert_eq!(
+                (&*known.name, known.promises[2]),
+                (name, PromisedConsistency::SnapshotIsolation)
+            );
         }
 
-        let other = product("PostgreSQL 15.5");
-        assert_eq!((other.is_known, other.promises[2]), (false, Promise::ReadCommitted));
+        let other = product_from_version("PostgreSQL 15.5");
+        assert_eq!(
+            (other.is_known, other.promises[2]),
+            (false, PromisedConsistency::ReadCommitted)
+        );
     }
 }

@@ -2,8 +2,8 @@
 
 use futures_util::future::BoxFuture;
 
-use crate::sql::topology::Role;
-use crate::sql::wire::{SqlError, Wire, try_query};
+use crate::sql::topology::ReplicationRole;
+use crate::sql::wire::{SqlConnection, SqlError, try_query};
 
 /// The publications of all tables, and those of the schema in which the run creates its tables. The queries are
 /// separate because the second catalog exists only since PostgreSQL 15.
@@ -23,22 +23,29 @@ const IDENTITY: &str = "SELECT extract(epoch FROM pg_postmaster_start_time())::t
 /// Parts of the versions of databases in which every node accepts writes.
 const DISTRIBUTED: [&str; 2] = ["CockroachDB", "-YB-"];
 
-pub(super) fn writable_role(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Role, SqlError>> {
+pub(super) fn query_writable_server_role(
+    wire: &mut dyn SqlConnection,
+) -> BoxFuture<'_, Result<ReplicationRole, SqlError>> {
     Box::pin(async move {
         Ok(match try_query(wire, SUBSCRIPTIONS).await? {
-            Some(subscriptions) if subscriptions.rows.is_empty() => Role::Source,
-            Some(_) => Role::Subscriber,
-            None => Role::Unknown,
+            Some(subscriptions) if subscriptions.rows.is_empty() => ReplicationRole::Source,
+            Some(_) => ReplicationRole::Subscriber,
+            None => ReplicationRole::Unknown,
         })
     })
 }
 
-pub(super) fn write_group(wire: &mut dyn Wire) -> BoxFuture<'_, Result<Option<String>, SqlError>> {
+pub(super) fn query_write_group(wire: &mut dyn SqlConnection) -> BoxFuture<'_, Result<Option<String>, SqlError>> {
     Box::pin(async move {
         let version = wire.query("SELECT version()").await?;
-        match DISTRIBUTED.into_iter().find(|name| version.value().contains(name)) {
+        match DISTRIBUTED
+            .into_iter()
+            .find(|name| version.first_value().contains(name))
+        {
             Some(name) => Ok(Some(name.to_owned())),
-            None => Ok(try_query(wire, IDENTITY).await?.map(|rows| rows.value().to_owned())),
+            None => Ok(try_query(wire, IDENTITY)
+                .await?
+                .map(|rows| rows.first_value().to_owned())),
         }
     })
 }

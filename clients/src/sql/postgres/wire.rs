@@ -10,16 +10,19 @@ use postgres_protocol::message::frontend;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 
 use crate::net::{Stream, read_bytes};
-use crate::sql::wire::{RESPONSE_BYTES_MAX, Rows, SqlError, Wire, broken, malformed, say_goodbye};
+use crate::sql::wire::{
+    RESPONSE_BYTES_MAX, Rows, SqlConnection, SqlError, broken_connection_error, malformed_message_error,
+    try_send_terminate,
+};
 
 /// A connection to a server.
-pub(in crate::sql) struct PostgresWire {
+pub(in crate::sql) struct PostgresConnection {
     stream: BufReader<Stream>,
     /// True while the server waits for a statement.
     is_idle: bool,
 }
 
-impl PostgresWire {
+impl PostgresConnection {
     pub fn new(stream: Stream) -> Self {
         Self {
             stream: BufReader::new(stream),
@@ -45,15 +48,21 @@ impl PostgresWire {
             .map(|header| header.len() as usize);
         let length = length
             .filter(|length| *length <= RESPONSE_BYTES_MAX)
-            .ok_or_else(malformed)?;
+            .ok_or_else(malformed_message_error)?;
 
         let mut bytes = BytesMut::from(&header[..]);
         bytes.extend_from_slice(&read_bytes(&mut self.stream, length - 4).await?);
-        Ok((Message::parse(&mut bytes).ok().flatten().ok_or_else(malformed)?, length))
+        Ok((
+            Message::parse(&mut bytes)
+                .ok()
+                .flatten()
+                .ok_or_else(malformed_message_error)?,
+            length,
+        ))
     }
 
     /// Reads until the server is ready for the next statement. Returns the rows and the last command tag.
-    pub(super) async fn response(&mut self) -> Result<(Rows, String), SqlError> {
+    pub(super) async fn read_response(&mut self) -> Result<(Rows, String), SqlError> {
         let mut rows = Rows::default();
         let mut tag = String::new();
         let mut error: Option<SqlError> = None;
@@ -62,13 +71,13 @@ impl PostgresWire {
             let (message, length) = match self.receive().await {
                 Ok(received) => received,
                 // After a fatal error, the server closes the connection.
-                Err(lost) => return Err(error.map_or(lost, |error| broken(error.to_string()))),
+                Err(lost) => return Err(error.map_or(lost, |error| broken_connection_error(error.to_string()))),
             };
             // A row takes more memory than its bytes.
             size += length + 64;
 
             match message {
-                Message::DataRow(row) => rows.rows.push(values(&row)?),
+                Message::DataRow(row) => rows.rows.push(decode_row(&row)?),
                 Message::CommandComplete(complete) => complete.tag()?.clone_into(&mut tag),
                 Message::ErrorResponse(fields) => error = Some(server_error(&fields)),
                 Message::ReadyForQuery(_) => {
@@ -79,18 +88,18 @@ impl PostgresWire {
                 _ => {}
             }
         }
-        Err(broken("the response is too large"))
+        Err(broken_connection_error("the response is too large"))
     }
 }
 
-impl Wire for PostgresWire {
+impl SqlConnection for PostgresConnection {
     fn query<'a>(&'a mut self, sql: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
         Box::pin(async move {
             self.send(|buffer| frontend::query(sql, buffer)).await?;
-            match self.response().await? {
+            match self.read_response().await? {
                 // The commit of a failed transaction is not an error in the protocol. Only its tag shows the outcome.
                 (_, tag) if sql == "COMMIT" && tag == "ROLLBACK" => {
-                    Err(SqlError::server("25P02", b"the transaction was rolled back"))
+                    Err(SqlError::from_server("25P02", b"the transaction was rolled back"))
                 }
                 (rows, _) => Ok(rows),
             }
@@ -98,17 +107,17 @@ impl Wire for PostgresWire {
     }
 }
 
-impl Drop for PostgresWire {
+impl Drop for PostgresConnection {
     fn drop(&mut self) {
         if self.is_idle {
             let mut message = BytesMut::new();
             frontend::terminate(&mut message);
-            say_goodbye(&mut self.stream, &message);
+            try_send_terminate(&mut self.stream, &message);
         }
     }
 }
 
-fn values(row: &DataRowBody) -> io::Result<Vec<String>> {
+fn decode_row(row: &DataRowBody) -> io::Result<Vec<String>> {
     let text = |range| String::from_utf8_lossy(&row.buffer()[range]).into_owned();
     let values = row
         .ranges()
@@ -124,5 +133,5 @@ pub(super) fn server_error(error: &ErrorResponseBody) -> SqlError {
             .flatten()
             .map_or(Vec::new(), |field| field.value_bytes().to_vec())
     };
-    SqlError::server(String::from_utf8_lossy(&field(b'C')), &field(b'M'))
+    SqlError::from_server(String::from_utf8_lossy(&field(b'C')), &field(b'M'))
 }

@@ -13,12 +13,12 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use tribunal_maelstrom::{Body, ErrorCode, Value, json};
 
-use self::ranges::{range_length, range_of};
-use super::dialect::{Dialect, Feature, Promise};
+use self::ranges::{count_range_read_steps, range_index_of_key};
+use super::dialect::{Dialect, Feature, PromisedConsistency};
 use super::overlap::OverlapCounter;
-use super::statements::{Change, Row, is_plain};
+use super::statements::{Row, ValueChange, needs_no_escaping};
 use super::topology::WriteRule;
-use super::wire::{Rows, SqlError, Wire};
+use super::wire::{Rows, SqlConnection, SqlError};
 use crate::{Connection, Isolation};
 
 /// The share of the reads that lock their row. Locks prevent anomalies, so most reads take none.
@@ -32,10 +32,10 @@ const PAUSE_SHARE: f64 = 0.25;
 const PAUSE_MS_MAX: u64 = 8;
 
 /// The decisions of the setup, which all sessions of a run share.
-pub(super) struct Plan {
+pub(super) struct SessionPlan {
     pub workload: String,
     pub level: Isolation,
-    pub promise: Promise,
+    pub promise: PromisedConsistency,
     pub tables: Vec<String>,
     /// The tables that the ranges use in turn.
     pub range_tables: Vec<String>,
@@ -45,9 +45,9 @@ pub(super) struct Plan {
     pub overlaps: OverlapCounter,
 }
 
-impl Plan {
+impl SessionPlan {
     /// Returns the result of a transaction's read, given the text in the row.
-    fn value(&self, text: Option<String>) -> Value {
+    fn parse_read_result(&self, text: Option<String>) -> Value {
         match self.workload.as_str() {
             "append" => Value::from_iter(text.iter().flat_map(|list| list.split(',')).map(parse_stored_value)),
             _ => text.as_deref().map(parse_stored_value).into(),
@@ -58,12 +58,12 @@ impl Plan {
 /// The connections of one client.
 pub(super) struct Session {
     dialect: &'static Dialect,
-    plan: Arc<Plan>,
-    wire: Box<dyn Wire>,
+    plan: Arc<SessionPlan>,
+    wire: Box<dyn SqlConnection>,
     /// The condition under which the server of `wire` counts as a leader.
     write_rule: WriteRule,
     /// The client's own server if that is a replica. `wire` then leads to the primary.
-    replica: Option<Box<dyn Wire>>,
+    replica: Option<Box<dyn SqlConnection>>,
     /// True if the current transaction runs on the replica.
     is_on_replica: bool,
     /// True from the moment at which `COMMIT` may be sent until the next transaction.
@@ -78,33 +78,33 @@ pub(super) struct Session {
 }
 
 /// The reason why a transaction ends without a commit.
-enum Abort {
+enum AbortReason {
     Failed(SqlError),
     /// The client itself ends it, with this response.
     Response(Body),
 }
 
-impl From<SqlError> for Abort {
+impl From<SqlError> for AbortReason {
     fn from(error: SqlError) -> Self {
         Self::Failed(error)
     }
 }
 
-fn abort(code: ErrorCode, text: &str) -> Abort {
-    Abort::Response(Body::error(code, text))
+fn abort_with_error(code: ErrorCode, text: &str) -> AbortReason {
+    AbortReason::Response(Body::error(code, text))
 }
 
-fn invalid_request() -> Abort {
-    abort(ErrorCode::MALFORMED_REQUEST, "the request has an invalid key or value")
+fn invalid_request() -> AbortReason {
+    abort_with_error(ErrorCode::MALFORMED_REQUEST, "the request has an invalid key or value")
 }
 
-fn integer(value: Option<&Value>) -> Result<i64, Abort> {
+fn parse_integer(value: Option<&Value>) -> Result<i64, AbortReason> {
     value.and_then(Value::as_i64).ok_or_else(invalid_request)
 }
 
-fn key(value: Option<&Value>) -> Result<String, Abort> {
+fn parse_key(value: Option<&Value>) -> Result<String, AbortReason> {
     let key = value.map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned));
-    key.filter(|key| is_plain(key)).ok_or_else(invalid_request)
+    key.filter(|key| needs_no_escaping(key)).ok_or_else(invalid_request)
 }
 
 fn is_read_only(kind: &str, request: &Body) -> bool {
@@ -121,10 +121,10 @@ impl Session {
     /// Creates a session whose variations derive from the seed of the run and the number of the client.
     pub fn new(
         dialect: &'static Dialect,
-        plan: Arc<Plan>,
-        wire: Box<dyn Wire>,
+        plan: Arc<SessionPlan>,
+        wire: Box<dyn SqlConnection>,
         write_rule: WriteRule,
-        replica: Option<Box<dyn Wire>>,
+        replica: Option<Box<dyn SqlConnection>>,
         (seed, client): (u64, u32),
     ) -> Self {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
@@ -153,11 +153,11 @@ impl Session {
         let result = replica.unwrap_or(&mut self.wire).query(sql).await;
         match &result {
             Ok(rows) if sql.starts_with("SELECT val") && rows.rows.len() == 1 => {
-                sql.extend([" -- ", &super::wire::printable(rows.value())]);
+                sql.extend([" -- ", &super::wire::sanitize_server_text(rows.first_value())]);
             }
             Ok(rows) if sql.contains(" BETWEEN ") && !rows.rows.is_empty() => {
                 let rows = Vec::from_iter(rows.rows.iter().map(|row| row.join(" = ")));
-                sql.extend([" -- ", &super::wire::printable(&rows.join("; "))]);
+                sql.extend([" -- ", &super::wire::sanitize_server_text(&rows.join("; "))]);
             }
             Ok(rows) if sql.starts_with("SELECT") => sql.push_str(&format!(" -- {} rows", rows.rows.len())),
             Ok(rows)
@@ -172,7 +172,7 @@ impl Session {
         result
     }
 
-    async fn transaction(&mut self, kind: &str, request: &Body) -> Body {
+    async fn run_transaction(&mut self, kind: &str, request: &Body) -> Body {
         let began = Instant::now();
         self.long_pauses = Duration::ZERO;
         self.is_committing = false;
@@ -183,8 +183,8 @@ impl Session {
                 // Some errors of MySQL undo only their statement. Closing the connection also rolls back.
                 self.is_open = self.is_open && self.query("ROLLBACK").await.is_ok();
                 return match reason {
-                    Abort::Failed(error) => self.definite_failure(&error),
-                    Abort::Response(response) => response,
+                    AbortReason::Failed(error) => self.definite_failure(&error),
+                    AbortReason::Response(response) => response,
                 };
             }
         };
@@ -214,7 +214,7 @@ impl Session {
         }
     }
 
-    async fn begin_and_perform(&mut self, kind: &str, request: &Body) -> Result<Body, Abort> {
+    async fn begin_and_perform(&mut self, kind: &str, request: &Body) -> Result<Body, AbortReason> {
         let plan = Arc::clone(&self.plan);
         let mut level = self.plan.level;
         if self.is_on_replica || kind == "ready" {
@@ -230,8 +230,8 @@ impl Session {
                 .get("txn")
                 .and_then(Value::as_array)
                 .map_or(&[][..], Vec::as_slice);
-            let settings = plan.features.iter().filter_map(|feature| feature.setting());
-            let settings = settings.chain(self.scan_setting(&plan, steps));
+            let settings = plan.features.iter().filter_map(|feature| feature.transaction_setting());
+            let settings = settings.chain(self.choose_scan_setting(&plan, steps));
             last.extend(settings.flat_map(|setting| ["; ", setting]));
         }
         for sql in begin {
@@ -253,41 +253,52 @@ impl Session {
                 let pauses = !matches!(&steps[..], [only] if only[0] == "r");
                 let mut done = 0;
                 while done < steps.len() {
-                    done += self.statement(&plan, &mut steps[done..]).await?;
+                    done += self.perform_next_steps(&plan, &mut steps[done..]).await?;
                     if pauses {
-                        self.pause().await;
+                        self.maybe_pause().await;
                     }
                 }
                 return Ok(ok.with("txn", steps));
             }
             ("register", "read") => {
-                let value = self.read(&plan, &key(field("key"))?).await?;
+                let value = self.read(&plan, &parse_key(field("key"))?).await?;
                 return Ok(ok.with("value", value.as_deref().map(parse_stored_value)));
             }
             ("register", "write") => {
-                self.write(&plan, &key(field("key"))?, Change::Set(integer(field("value"))?))
-                    .await?;
+                self.write(
+                    &plan,
+                    &parse_key(field("key"))?,
+                    ValueChange::Set(parse_integer(field("value"))?),
+                )
+                .await?;
             }
             ("register", "cas") => {
                 let update = self
-                    .row(&plan, &key(field("key"))?)
-                    .update(Change::Set(integer(field("to"))?));
+                    .row_for_key(&plan, &parse_key(field("key"))?)
+                    .update(ValueChange::Set(parse_integer(field("to"))?));
                 if self
-                    .query(format!("{update} AND val = {}", integer(field("from"))?))
+                    .query(format!("{update} AND val = {}", parse_integer(field("from"))?))
                     .await?
                     .affected
                     == 0
                 {
-                    return Err(abort(ErrorCode::PRECONDITION_FAILED, "the register has another value"));
+                    return Err(abort_with_error(
+                        ErrorCode::PRECONDITION_FAILED,
+                        "the register has another value",
+                    ));
                 }
             }
             ("set" | "listing", "add") => {
-                let element = integer(field("element"))?;
-                let insert = self.row(&plan, &element.to_string()).insert(Change::Set(element));
+                let element = parse_integer(field("element"))?;
+                let insert = self
+                    .row_for_key(&plan, &element.to_string())
+                    .insert(ValueChange::Set(element));
                 self.query(insert).await?;
             }
             ("listing", "remove") => {
-                let delete = self.row(&plan, &integer(field("element"))?.to_string()).delete();
+                let delete = self
+                    .row_for_key(&plan, &parse_integer(field("element"))?.to_string())
+                    .delete();
                 self.query(delete).await?;
             }
             ("set", "read") | ("listing", "list") => {
@@ -298,15 +309,15 @@ impl Session {
                 ));
             }
             ("bank", "transfer") => {
-                let amount = integer(field("amount"))?;
-                self.deposit(&plan, &key(field("from"))?, amount.saturating_neg())
+                let amount = parse_integer(field("amount"))?;
+                self.deposit(&plan, &parse_key(field("from"))?, amount.saturating_neg())
                     .await?;
-                self.pause().await;
-                self.deposit(&plan, &key(field("to"))?, amount).await?;
+                self.maybe_pause().await;
+                self.deposit(&plan, &parse_key(field("to"))?, amount).await?;
             }
-            ("bank", "read") => return Ok(ok.with("value", self.balances(&plan).await?)),
+            ("bank", "read") => return Ok(ok.with("value", self.read_balances(&plan).await?)),
             _ => {
-                return Err(abort(
+                return Err(abort_with_error(
                     ErrorCode::NOT_SUPPORTED,
                     "the SQL client does not have this function",
                 ));
@@ -316,23 +327,25 @@ impl Session {
     }
 
     /// Performs the first steps of a transaction that belong together, and fills in their results. Returns their number.
-    async fn statement(&mut self, plan: &Plan, steps: &mut [Value]) -> Result<usize, Abort> {
-        if let length @ 1.. = range_length(steps) {
+    async fn perform_next_steps(&mut self, plan: &SessionPlan, steps: &mut [Value]) -> Result<usize, AbortReason> {
+        if let length @ 1.. = count_range_read_steps(steps) {
             return self.read_range(plan, steps, length).await;
         }
 
         let step = &mut steps[0];
-        let name = key(step.get(1))?;
-        match Change::of_step(step) {
+        let name = parse_key(step.get(1))?;
+        match ValueChange::from_step(step) {
             Some(change) => self.write(plan, &name, change).await?,
-            None if step[0] == "r" && step.get(2).is_some() => step[2] = plan.value(self.read(plan, &name).await?),
+            None if step[0] == "r" && step.get(2).is_some() => {
+                step[2] = plan.parse_read_result(self.read(plan, &name).await?)
+            }
             None => return Err(invalid_request()),
         }
         Ok(1)
     }
 
-    fn row<'a>(&mut self, plan: &'a Plan, key: &'a str) -> Row<'a> {
-        if let Some(index) = range_of(key).and_then(|range| range.checked_rem(plan.range_tables.len())) {
+    fn row_for_key<'a>(&mut self, plan: &'a SessionPlan, key: &'a str) -> Row<'a> {
+        if let Some(index) = range_index_of_key(key).and_then(|range| range.checked_rem(plan.range_tables.len())) {
             return Row::new(&plan.range_tables[index], key);
         }
 
@@ -345,30 +358,30 @@ impl Session {
     }
 
     /// Returns true if a read may lock its rows. On a replica, that could stall the replication.
-    fn may_lock(&self, plan: &Plan) -> bool {
+    fn may_lock(&self, plan: &SessionPlan) -> bool {
         plan.features.contains(&Feature::ForUpdate) && !self.is_on_replica
     }
 
     /// Returns the value of a key. If the server wrongly has several rows for it, their values form a list.
-    async fn read(&mut self, plan: &Plan, key: &str) -> Result<Option<String>, Abort> {
+    async fn read(&mut self, plan: &SessionPlan, key: &str) -> Result<Option<String>, AbortReason> {
         let may_lock = self.may_lock(plan);
         let select = self
-            .row(plan, key)
+            .row_for_key(plan, key)
             .select(self.rng.random_bool(LOCKING_SHARE) && may_lock);
         let rows = self.query(select).await?.rows;
         Ok((!rows.is_empty()).then(|| rows.concat().join(",")))
     }
 
-    async fn write(&mut self, plan: &Plan, key: &str, change: Change) -> Result<(), Abort> {
-        let row = self.row(plan, key);
-        match range_of(key).filter(|_| !plan.range_tables.is_empty()) {
+    async fn write(&mut self, plan: &SessionPlan, key: &str, change: ValueChange) -> Result<(), AbortReason> {
+        let row = self.row_for_key(plan, key);
+        match range_index_of_key(key).filter(|_| !plan.range_tables.is_empty()) {
             Some(_) => self.write_in_range(plan, row, change).await,
             None => self.write_row(plan, row, change).await,
         }
     }
 
     /// Changes a row, or inserts it, in one of the ways that the server supports.
-    async fn write_row(&mut self, plan: &Plan, row: Row<'_>, change: Change) -> Result<(), Abort> {
+    async fn write_row(&mut self, plan: &SessionPlan, row: Row<'_>, change: ValueChange) -> Result<(), AbortReason> {
         let ways = Vec::from_iter(Feature::UPSERTS.into_iter().filter(|way| plan.features.contains(way)));
         // The last choice is an update and an insert, which every server has.
         let way = ways.get(self.rng.random_range(0..=ways.len())).copied();
@@ -380,7 +393,7 @@ impl Session {
             }
         };
         match written.affected {
-            0 => Err(abort(
+            0 => Err(abort_with_error(
                 ErrorCode::TXN_CONFLICT,
                 "a concurrent transaction inserted the row",
             )),
@@ -388,7 +401,12 @@ impl Session {
         }
     }
 
-    async fn update_or_insert(&mut self, row: Row<'_>, change: Change, has_savepoint: bool) -> Result<Rows, SqlError> {
+    async fn update_or_insert(
+        &mut self,
+        row: Row<'_>,
+        change: ValueChange,
+        has_savepoint: bool,
+    ) -> Result<Rows, SqlError> {
         if has_savepoint {
             self.query("SAVEPOINT s").await?;
         }
@@ -406,25 +424,25 @@ impl Session {
     }
 
     /// Returns true, half of the time, if the level keeps a bank correct across separate statements.
-    fn splits_statement(&mut self) -> bool {
-        self.plan.promise >= Promise::SnapshotIsolation && self.rng.random()
+    fn should_split_statement(&mut self) -> bool {
+        self.plan.promise >= PromisedConsistency::SnapshotIsolation && self.rng.random()
     }
 
-    async fn deposit(&mut self, plan: &Plan, account: &str, amount: i64) -> Result<(), Abort> {
-        let mut change = Change::Add(amount);
-        if self.splits_statement() {
+    async fn deposit(&mut self, plan: &SessionPlan, account: &str, amount: i64) -> Result<(), AbortReason> {
+        let mut change = ValueChange::Add(amount);
+        if self.should_split_statement() {
             let balance = self
                 .read(plan, account)
                 .await?
                 .map_or(Ok(0), |text| text.parse::<i64>());
             // The next read reports a balance that is not a number.
-            change = balance.map_or(change, |balance| Change::Set(balance.saturating_add(amount)));
+            change = balance.map_or(change, |balance| ValueChange::Set(balance.saturating_add(amount)));
         }
         self.write(plan, account, change).await
     }
 
-    async fn balances(&mut self, plan: &Plan) -> Result<Value, Abort> {
-        let parts: &[&str] = if self.splits_statement() {
+    async fn read_balances(&mut self, plan: &SessionPlan) -> Result<Value, AbortReason> {
+        let parts: &[&str] = if self.should_split_statement() {
             &[" WHERE id < '4'", " WHERE id >= '4'"]
         } else {
             &[""]
@@ -440,12 +458,12 @@ impl Session {
                     balances[account] = parse_stored_value(balance);
                 }
             }
-            self.pause().await;
+            self.maybe_pause().await;
         }
         Ok(balances)
     }
 
-    async fn pause(&mut self) {
+    async fn maybe_pause(&mut self) {
         if self.rng.random_bool(PAUSE_SHARE) {
             let time = self.rng.random_range(1..=PAUSE_MS_MAX);
             self.statements.push(format!("-- pause for {time} ms"));
@@ -454,7 +472,7 @@ impl Session {
     }
 
     /// Returns one line for each row of the tables.
-    async fn rows(&mut self) -> Result<Vec<String>, SqlError> {
+    async fn dump_rows(&mut self) -> Result<Vec<String>, SqlError> {
         let plan = Arc::clone(&self.plan);
         let mut lines = Vec::new();
         let columns = if plan.workload == "set" { "val" } else { "id, val" };
@@ -471,14 +489,14 @@ impl Connection for Session {
         Box::pin(async move {
             let probed = match request.kind().unwrap_or_default() {
                 "leader" => {
-                    let is_leader = self.write_rule.allows(self.dialect, &mut *self.wire).await;
+                    let is_leader = self.write_rule.allows_writes(self.dialect, &mut *self.wire).await;
                     is_leader.map(|is_leader| Body::of_type("leader_ok").with("leader", is_leader))
                 }
                 "holds" => self
-                    .rows()
+                    .dump_rows()
                     .await
                     .map(|rows| Body::of_type("holds_ok").with("value", rows)),
-                kind => return self.transaction(kind, request).await,
+                kind => return self.run_transaction(kind, request).await,
             };
             self.is_open &= probed.is_ok();
             probed.unwrap_or_else(|error| self.definite_failure(&error))

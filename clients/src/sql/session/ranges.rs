@@ -9,9 +9,9 @@ use std::time::Duration;
 use rand::RngExt as _;
 use tribunal_maelstrom::{ErrorCode, Value};
 
-use super::{Abort, LOCKING_SHARE, Plan, Session, abort, invalid_request, key};
-use crate::sql::dialect::{Feature, Promise};
-use crate::sql::statements::{Change, Range, Row};
+use super::{AbortReason, LOCKING_SHARE, Session, SessionPlan, abort_with_error, invalid_request, parse_key};
+use crate::sql::dialect::{Feature, PromisedConsistency};
+use crate::sql::statements::{Range, Row, ValueChange};
 
 /// The share of the writes that delete their row and insert it again.
 const REINSERT_SHARE: f64 = 0.2;
@@ -33,13 +33,13 @@ const LONG_PAUSE_SHARE: f64 = 0.25;
 const LONG_PAUSE_MAX: Duration = Duration::from_millis(250);
 
 /// Returns the number of the range that a key belongs to.
-pub(super) fn range_of(key: &str) -> Option<usize> {
+pub(super) fn range_index_of_key(key: &str) -> Option<usize> {
     let name = key.rsplit('/').next()?;
     name.strip_prefix('r')?.split_once('k')?.0.parse().ok()
 }
 
 /// Returns the number of steps at the start that form one read of a range.
-pub(super) fn range_length(steps: &[Value]) -> usize {
+pub(super) fn count_range_read_steps(steps: &[Value]) -> usize {
     let key = |step: &Value| {
         step[1]
             .as_str()
@@ -47,13 +47,13 @@ pub(super) fn range_length(steps: &[Value]) -> usize {
             .map(str::to_owned)
     };
     let keys = Vec::from_iter(steps.iter().map_while(key));
-    let mut ranges = keys.chunk_by(|one, next| one < next && range_of(one) == range_of(next));
+    let mut ranges = keys.chunk_by(|one, next| one < next && range_index_of_key(one) == range_index_of_key(next));
     ranges.next().map_or(0, <[_]>::len)
 }
 
 impl Session {
     /// Returns the setting with which a transaction varies how the server scans its ranges.
-    pub(super) fn scan_setting(&mut self, plan: &Plan, steps: &[Value]) -> Option<&'static str> {
+    pub(super) fn choose_scan_setting(&mut self, plan: &SessionPlan, steps: &[Value]) -> Option<&'static str> {
         let has_range = steps.iter().any(|step| step[2] == "range");
         if !has_range || !plan.features.contains(&Feature::PlannerSettings) {
             return None;
@@ -65,10 +65,15 @@ impl Session {
     }
 
     /// Performs the read of a range in the first `length` steps. Returns the number of steps that are done.
-    pub(super) async fn read_range(&mut self, plan: &Plan, steps: &mut [Value], length: usize) -> Result<usize, Abort> {
-        let first = key(steps[0].get(1))?;
-        let number = range_of(&first).ok_or_else(invalid_request)?;
-        let range = Range::around(self.row(plan, &first));
+    pub(super) async fn read_range(
+        &mut self,
+        plan: &SessionPlan,
+        steps: &mut [Value],
+        length: usize,
+    ) -> Result<usize, AbortReason> {
+        let first = parse_key(steps[0].get(1))?;
+        let number = range_index_of_key(&first).ok_or_else(invalid_request)?;
+        let range = Range::containing_row(self.row_for_key(plan, &first));
 
         let (reads, rest) = steps.split_at_mut(length);
         let has_inserted = match rest.first() {
@@ -86,27 +91,27 @@ impl Session {
                 .filter(|row| row.first().map(String::as_str) == step[1].as_str());
             let mut values = Vec::from_iter(own.filter_map(|row| row.get(1).map(String::as_str)));
             // A scan without a snapshot meets a row twice if it moves forward.
-            if plan.promise == Promise::ReadUncommitted {
+            if plan.promise == PromisedConsistency::ReadUncommitted {
                 values.truncate(1);
             }
-            step[2] = plan.value((!values.is_empty()).then(|| values.join(",")));
+            step[2] = plan.parse_read_result((!values.is_empty()).then(|| values.join(",")));
         }
         Ok(length + usize::from(has_inserted))
     }
 
     async fn select_range(
         &mut self,
-        plan: &Plan,
+        plan: &SessionPlan,
         range: Range<'_>,
         is_first_use: bool,
-    ) -> Result<Vec<Vec<String>>, Abort> {
-        let pause_ms = self.pause_in_statement(plan, is_first_use);
+    ) -> Result<Vec<Vec<String>>, AbortReason> {
+        let pause_ms = self.choose_scan_pause_ms(plan, is_first_use);
         let locks = self.rng.random_bool(LOCKING_SHARE) && self.may_lock(plan);
         Ok(self.query(range.select(pause_ms, locks)).await?.rows)
     }
 
     /// Draws a pause between the start of a read and its scan, in milliseconds.
-    fn pause_in_statement(&mut self, plan: &Plan, is_first_use: bool) -> Option<u64> {
+    fn choose_scan_pause_ms(&mut self, plan: &SessionPlan, is_first_use: bool) -> Option<u64> {
         if !plan.features.contains(&Feature::Sleep) {
             return None;
         }
@@ -126,13 +131,18 @@ impl Session {
     }
 
     /// Sometimes performs the `next` step as an insert that requires the range to be empty. Returns true if it was.
-    async fn insert_if_empty(&mut self, plan: &Plan, range: Range<'_>, next: &Value) -> Result<bool, Abort> {
-        let Some(change) = Change::of_step(next) else {
+    async fn insert_if_empty(
+        &mut self,
+        plan: &SessionPlan,
+        range: Range<'_>,
+        next: &Value,
+    ) -> Result<bool, AbortReason> {
+        let Some(change) = ValueChange::from_step(next) else {
             return Ok(false);
         };
-        let name = key(next.get(1))?;
-        let row = self.row(plan, &name);
-        let is_possible = Range::around(row) == range && plan.features.contains(&Feature::InsertSelect);
+        let name = parse_key(next.get(1))?;
+        let row = self.row_for_key(plan, &name);
+        let is_possible = Range::containing_row(row) == range && plan.features.contains(&Feature::InsertSelect);
         if !is_possible || !self.rng.random_bool(CONDITIONAL_INSERT_SHARE) {
             return Ok(false);
         }
@@ -140,7 +150,12 @@ impl Session {
     }
 
     /// Changes a row of a range, or inserts it.
-    pub(super) async fn write_in_range(&mut self, plan: &Plan, mut row: Row<'_>, change: Change) -> Result<(), Abort> {
+    pub(super) async fn write_in_range(
+        &mut self,
+        plan: &SessionPlan,
+        mut row: Row<'_>,
+        change: ValueChange,
+    ) -> Result<(), AbortReason> {
         if self.rng.random_bool(MOVE_SHARE) {
             row.position = Some(self.rng.random_range(0..=Range::POSITION_MAX));
         }
@@ -148,13 +163,13 @@ impl Session {
             return self.write_row(plan, row, change).await;
         }
 
-        let Change::Append(element) = change else {
+        let ValueChange::Append(element) = change else {
             self.query(row.delete()).await?;
             self.query(row.insert(change)).await?;
             return Ok(());
         };
         let found = self.query(row.select(false)).await?;
-        let list = found.value();
+        let list = found.first_value();
         // The server's text goes into a statement only if it is a list of numbers.
         if list.is_empty() || !list.bytes().all(|byte| byte.is_ascii_digit() || byte == b',') {
             return self.write_row(plan, row, change).await;
@@ -167,7 +182,7 @@ impl Session {
             .affected
             == 0
         {
-            return Err(abort(
+            return Err(abort_with_error(
                 ErrorCode::TXN_CONFLICT,
                 "a concurrent transaction changed the row",
             ));

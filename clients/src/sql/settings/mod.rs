@@ -1,6 +1,6 @@
 //! The settings of a connection, collected from its URL, files and the environment.
 //!
-//! Drivers have many names for each setting, and many settings that mean nothing to a test. A [`Vocabulary`] sorts them:
+//! Drivers have many names for each setting, and many settings that mean nothing to a test. A [`KnownSettings`] sorts them:
 //! a setting is honored, ignored with a note, or rejected by name. None is dropped silently.
 
 #[cfg(all(test, feature = "postgres", feature = "mysql"))]
@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 
 use crate::net::Verification;
 use crate::url::is_same_name;
-use crate::{ClientError, Environment, Secret, Url};
+use crate::{ClientError, EnvVarLookup, Secret, Url};
 
 /// The URL parameters of Tribunal itself.
 pub(super) const PRIMARY: &str = "primary";
@@ -19,14 +19,14 @@ pub(super) const PUBLISH: &str = "publish";
 pub(super) const SAVEPOINTS: &str = "savepoints";
 pub(super) const OWN_PARAMETERS: [&str; 3] = [PRIMARY, PUBLISH, SAVEPOINTS];
 
-/// The settings of pools, and hints for hosting providers. They are separated by spaces, as are those of a [`Vocabulary`].
+/// The settings of pools, and hints for hosting providers. They are separated by spaces, as are those of a [`KnownSettings`].
 const POOL_SETTINGS: &str = "connection_limit pool_timeout pgbouncer supa socket_timeout statement_cache_size pool \
     max_idle_connection_lifetime max_connection_lifetime pool_size max_overflow pool_recycle pool_pre_ping \
     pool_max_conns pool_min_conns pool_min_idle_conns pool_max_conn_lifetime pool_max_conn_lifetime_jitter \
     pool_max_conn_idle_time pool_health_check_period max_pool_size min_pool_size reconnect encoding tcp_keep_alive";
 
 /// The settings that the drivers of one protocol have. Names match in any case, and with or without `-` and `_`.
-pub(super) struct Vocabulary {
+pub(super) struct KnownSettings {
     /// The settings that the client reads, each as `name` or as `name=alias=alias`.
     pub honored: &'static str,
     /// The settings that select a [`TlsMode`], with the mode for `true` and for `false`. Each may also name a mode.
@@ -58,7 +58,7 @@ pub(super) enum TlsMode {
 
 impl TlsMode {
     /// Returns the mode that any driver has under this name.
-    fn named(name: &str) -> Option<Self> {
+    fn from_name(name: &str) -> Option<Self> {
         let names = [
             (Self::Disable, "disable disabled"),
             (Self::Allow, "allow"),
@@ -83,7 +83,7 @@ impl TlsMode {
 
 /// The values of the honored settings, under their first names.
 pub(super) struct Settings {
-    vocabulary: &'static Vocabulary,
+    vocabulary: &'static KnownSettings,
     values: BTreeMap<&'static str, Secret>,
     /// True if the URL turns TLS off, which overrides the other sources.
     has_disabled_tls: bool,
@@ -93,7 +93,7 @@ pub(super) struct Settings {
 
 impl Settings {
     /// Reads a URL. A parameter takes precedence over the part of the URL that has the same meaning.
-    pub fn of_url(vocabulary: &'static Vocabulary, url: &Url) -> Result<Self, ClientError> {
+    pub fn from_url(vocabulary: &'static KnownSettings, url: &Url) -> Result<Self, ClientError> {
         let mut settings = Self {
             vocabulary,
             values: BTreeMap::new(),
@@ -104,14 +104,14 @@ impl Settings {
         let mut ignored = Vec::new();
         for (index, (name, value)) in url.parameters().enumerate() {
             let is_in = |list| find_entry(list, name).is_some();
-            if let Some(name) = settings.first_name(name) {
+            if let Some(name) = settings.canonical_name(name) {
                 settings.set(name, value);
             } else if is_in(vocabulary.ignored) || is_in(POOL_SETTINGS) {
                 ignored.push(name);
             } else if is_in(vocabulary.unsupported) {
                 settings.reject_unsupported(name, value, "the URL")?;
             } else if !OWN_PARAMETERS.into_iter().any(is_in) {
-                return Err(url.unknown_parameter(index, "correct or remove it").into());
+                return Err(url.unknown_parameter_error(index, "correct or remove it").into());
             }
         }
         if !ignored.is_empty() {
@@ -137,7 +137,7 @@ impl Settings {
     }
 
     /// Returns the first name of a setting that is honored.
-    fn first_name(&self, name: &str) -> Option<&'static str> {
+    fn canonical_name(&self, name: &str) -> Option<&'static str> {
         let switches = self.vocabulary.tls_switches.iter().map(|(name, ..)| *name);
         let mut entries = self.vocabulary.honored.split_whitespace().chain(switches);
         let found = entries.find(|entry| entry.split('=').any(|own| is_same_name(own, name)));
@@ -147,13 +147,15 @@ impl Settings {
     /// Returns true if the vocabulary has a setting.
     pub fn is_known(&self, name: &str) -> bool {
         let lists = [self.vocabulary.ignored, self.vocabulary.unsupported];
-        self.first_name(name).is_some() || lists.into_iter().any(|list| find_entry(list, name).is_some())
+        self.canonical_name(name).is_some() || lists.into_iter().any(|list| find_entry(list, name).is_some())
     }
 
     fn reject_unsupported(&self, name: &str, value: &str, source: &str) -> Result<(), ClientError> {
         let is_harmless = |own: &&str| own.eq_ignore_ascii_case(value);
         match find_entry(self.vocabulary.unsupported, name) {
-            Some(entry) if !value.is_empty() && !entry[1..].iter().any(is_harmless) => Err(unsupported(name, source)),
+            Some(entry) if !value.is_empty() && !entry[1..].iter().any(is_harmless) => {
+                Err(unsupported_setting_error(name, source))
+            }
             _ => Ok(()),
         }
     }
@@ -171,14 +173,14 @@ impl Settings {
     /// Adds a setting from a file or a variable, unless an earlier source has it. It may be one for other programs.
     pub fn set_default(&mut self, name: &str, value: &str, source: &str) -> Result<(), ClientError> {
         self.reject_unsupported(name, value, source)?;
-        if let Some(name) = self.first_name(name) {
+        if let Some(name) = self.canonical_name(name) {
             self.values.entry(name).or_insert_with(|| Secret::new(value));
         }
         Ok(())
     }
 
     /// Adds the environment variables in a list of `VARIABLE=setting`.
-    pub fn add_variables(&mut self, list: &str, environment: Environment<'_>) -> Result<(), ClientError> {
+    pub fn add_environment_variables(&mut self, list: &str, environment: EnvVarLookup<'_>) -> Result<(), ClientError> {
         for (variable, name) in list.split_whitespace().filter_map(|entry| entry.split_once('=')) {
             if let Some(value) = environment(variable) {
                 self.set_default(name, &value, &format!("the variable {variable}"))?;
@@ -194,7 +196,7 @@ impl Settings {
     }
 
     /// Returns the meaning of a value that must be one of the `choices`.
-    pub fn choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, ClientError> {
+    pub fn parse_choice<T: Copy>(&self, name: &str, choices: &[(&str, T)]) -> Result<Option<T>, ClientError> {
         let Some(value) = self.get(name) else { return Ok(None) };
         let found = choices.iter().find(|(own, _)| is_same_name(own, value));
         found.map(|(_, choice)| Some(*choice)).ok_or_else(|| {
@@ -204,10 +206,10 @@ impl Settings {
     }
 
     /// Returns a value that must be true or false.
-    pub fn flag(&self, name: &str) -> Result<Option<bool>, ClientError> {
+    pub fn parse_flag(&self, name: &str) -> Result<Option<bool>, ClientError> {
         let invalid = || ClientError::Setting(format!("`{name}` must be true or false"));
         self.get(name)
-            .map(|value| boolean(value).ok_or_else(invalid))
+            .map(|value| parse_bool(value).ok_or_else(invalid))
             .transpose()
     }
 
@@ -216,7 +218,7 @@ impl Settings {
         let mut strongest = None;
         for (name, if_true, if_false) in self.vocabulary.tls_switches {
             let Some(value) = self.get(name) else { continue };
-            let mode = match (boolean(value), TlsMode::named(value)) {
+            let mode = match (parse_bool(value), TlsMode::from_name(value)) {
                 (Some(true), _) if if_true.is_some() => *if_true,
                 (Some(false), _) => *if_false,
                 (_, Some(mode)) => Some(mode),
@@ -238,13 +240,13 @@ impl Settings {
 }
 
 /// Returns the error for a setting that would change the security of the connection, or its server.
-pub(super) fn unsupported(name: &str, source: &str) -> ClientError {
+pub(super) fn unsupported_setting_error(name: &str, source: &str) -> ClientError {
     ClientError::Setting(format!(
         "{source} sets `{name}`, which Tribunal does not support; remove it to connect without it"
     ))
 }
 
-fn boolean(value: &str) -> Option<bool> {
+fn parse_bool(value: &str) -> Option<bool> {
     match value.to_ascii_lowercase().as_str() {
         "true" | "1" | "on" | "yes" => Some(true),
         "false" | "0" | "off" | "no" => Some(false),
@@ -253,7 +255,7 @@ fn boolean(value: &str) -> Option<bool> {
 }
 
 /// Returns the value of one of Tribunal's own URL parameters, which are off by default.
-pub(super) fn switch(url: &Url, name: &str) -> Result<bool, ClientError> {
+pub(super) fn parse_url_flag(url: &Url, name: &str) -> Result<bool, ClientError> {
     match url.parameter(name) {
         Some("on") => Ok(true),
         Some("off") | None => Ok(false),
@@ -262,16 +264,16 @@ pub(super) fn switch(url: &Url, name: &str) -> Result<bool, ClientError> {
 }
 
 /// Returns an environment variable of this process, unless it is empty.
-pub(super) fn variable(name: &str) -> Option<String> {
+pub(super) fn non_empty_env_var(name: &str) -> Option<String> {
     std::env::var(name).ok().filter(|value| !value.is_empty())
 }
 
 /// Returns the path of a file in the home directory, if it exists.
-pub(super) fn in_home(name: &str, environment: Environment<'_>) -> Option<PathBuf> {
+pub(super) fn existing_home_file(name: &str, environment: EnvVarLookup<'_>) -> Option<PathBuf> {
     Some(Path::new(&environment("HOME")?).join(name)).filter(|path| path.is_file())
 }
 
 /// Returns the name of the account that this process runs as, which is the default user of both official clients.
-pub(super) fn account_name() -> Option<String> {
+pub(super) fn os_user_name() -> Option<String> {
     Some(nix::unistd::User::from_uid(nix::unistd::geteuid()).ok()??.name)
 }

@@ -3,7 +3,7 @@
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::PathBuf;
 
-use crate::sql::address::Candidates;
+use crate::sql::address::CandidateAddresses;
 use crate::sql::mysql::login::MysqlLogin;
 use crate::sql::postgres::login::PostgresLogin;
 use crate::sql::wire::Login;
@@ -110,7 +110,7 @@ const MYSQL: &str = r#"
     u@tcp(h)/d?tls=skip-verify | | Require
     u@tcp(h)/d?tls=custom | | unknown TLS mode in `tls`"#;
 
-fn summary(user: &str, passwords: &[Option<Secret>], candidates: &Candidates) -> String {
+fn summary(user: &str, passwords: &[Option<Secret>], candidates: &CandidateAddresses) -> String {
     let passwords = Vec::from_iter(passwords.iter().map(|one| one.as_ref().map_or("", Secret::expose)));
     let addresses = Vec::from_iter(candidates.addresses.iter().map(ToString::to_string));
     format!("{user}:{} {}", passwords.join(","), addresses.join(","))
@@ -120,7 +120,7 @@ fn summary(user: &str, passwords: &[Option<Secret>], candidates: &Candidates) ->
 fn check_table(
     name: &str,
     table: &str,
-    open: impl Fn(Endpoint, crate::Environment<'_>, &str) -> Result<String, ClientError>,
+    open: impl Fn(Endpoint, crate::EnvVarLookup<'_>, &str) -> Result<String, ClientError>,
 ) {
     let home: PathBuf = std::env::temp_dir().join(format!("tribunal-{name}-settings-{}", std::process::id()));
     let home_text = home.to_str().unwrap();
@@ -149,7 +149,7 @@ fn check_table(
 }
 
 #[test]
-fn postgres_forms_select_server_and_security() {
+fn postgres_connection_strings_select_server_and_tls_mode() {
     check_table("postgres", POSTGRES, |endpoint, environment, _| {
         let login = PostgresLogin::new(endpoint, environment)?;
         Ok(format!(
@@ -169,7 +169,7 @@ fn postgres_forms_select_server_and_security() {
 }
 
 #[test]
-fn mysql_forms_select_server_and_security() {
+fn mysql_connection_strings_select_server_and_tls_mode() {
     check_table("mysql", MYSQL, |endpoint, environment, home| {
         let login = MysqlLogin::new(endpoint, Some((environment, &[&format!("{home}/system.cnf")])))?;
         Ok(format!(

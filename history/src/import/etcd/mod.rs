@@ -30,7 +30,7 @@ mod wire;
 use error::ReportError;
 use objects::{JsonObjectSplitter, NextObject};
 use operations::Operations;
-use wire::{Answer, Content, Kv, Line, Operation, Range, Request, Txn, WatchEvent};
+use wire::{Kv, Operation, Range, ReportLine, Request, Response, Txn, ValueOrHash, WatchEvent};
 
 /// Size in bytes from which values are recorded by their hash.
 const HASHED_BYTES_MIN: usize = 20;
@@ -66,7 +66,11 @@ enum Client {
 type EventCallback<'a> = dyn FnMut(Event) -> io::Result<()> + 'a;
 
 /// Reads one file, and passes on its events.
-pub(super) fn read(path: &Path, source: impl BufRead, each: &mut EventCallback<'_>) -> Result<(), ImportError> {
+pub(super) fn read_report_file(
+    path: &Path,
+    source: impl BufRead,
+    each: &mut EventCallback<'_>,
+) -> Result<(), ImportError> {
     let mut recorded = Operations::default();
     load_file(path, source, WatchMode::AsRanges, &mut recorded)?;
     recorded
@@ -91,7 +95,7 @@ pub fn read_watches(path: &Path) -> Result<Vec<Event>, ImportError> {
         load_directory(path, WatchMode::Whole, &mut recorded)?;
     } else {
         let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
-        load_file(path, text::open(path, file)?, WatchMode::Whole, &mut recorded)?;
+        load_file(path, text::open_decoded(path, file)?, WatchMode::Whole, &mut recorded)?;
     }
     let mut events = Vec::new();
     let mut each = |event| {
@@ -134,7 +138,7 @@ fn load_directory(directory: &Path, watches: WatchMode, recorded: &mut Operation
         let file = inside
             .and_then(|_| File::open(&path))
             .map_err(|source| ImportError::io(&path, source))?;
-        load_file(&path, text::open(&path, file)?, watches, recorded)?;
+        load_file(&path, text::open_decoded(&path, file)?, watches, recorded)?;
     }
     Ok(())
 }
@@ -175,7 +179,7 @@ fn load_file(
     let mut text = Vec::new();
     loop {
         let found = objects
-            .next(&mut text)
+            .next_object(&mut text)
             .map_err(|source| ImportError::io(path, source))?;
         let begun = match found {
             NextObject::Object(line) => line,
@@ -183,7 +187,7 @@ fn load_file(
             NextObject::TooLong(line) => return Err(import_error(path, line, 1, "the object is too large")),
             NextObject::End => return Ok(()),
         };
-        let line: Line = serde_json::from_slice(&text).map_err(|error| {
+        let line: ReportLine = serde_json::from_slice(&text).map_err(|error| {
             if let Err(wrong) = std::str::from_utf8(&text) {
                 let before = text[..wrong.valid_up_to()].iter().filter(|byte| **byte == b'\n');
                 return import_error(path, begun + before.count(), 1, text::invalid_utf8_message(&text));
@@ -203,7 +207,7 @@ fn load_file(
     }
 }
 
-fn record_line(line: Line, watches: WatchMode, recorded: &mut Operations) -> Result<(), ReportError> {
+fn record_line(line: ReportLine, watches: WatchMode, recorded: &mut Operations) -> Result<(), ReportError> {
     if let (Some(request), Some(responses)) = (line.request, line.responses) {
         let client = Client::Watch(recorded.count());
         if watches == WatchMode::Whole {
@@ -458,8 +462,8 @@ fn range_input(range: Range) -> Value {
 }
 
 /// Returns a value, or its hash if it is long.
-fn value_or_hash(content: Content) -> Value {
-    let Content { value, hash } = content;
+fn value_or_hash(content: ValueOrHash) -> Value {
+    let ValueOrHash { value, hash } = content;
     if hash == 0 && value.len() < HASHED_BYTES_MIN {
         return Value::Text(value);
     }
@@ -473,7 +477,7 @@ fn value_or_hash(content: Content) -> Value {
     Value::map([("hash", i64::from(hash).into())])
 }
 
-fn convert_response(function: &str, requests: &BranchRequestKinds, answer: Answer) -> Result<Value, ReportError> {
+fn convert_response(function: &str, requests: &BranchRequestKinds, answer: Response) -> Result<Value, ReportError> {
     Ok(match function {
         "range" => {
             let range = answer.range.ok_or(ReportError::MissingResponse("range"))?;
@@ -550,7 +554,7 @@ mod tests {
 
     fn read(path: &Path, text: &[u8]) -> Result<Vec<Event>, ImportError> {
         let mut events = Vec::new();
-        super::read(path, text, &mut |event| {
+        super::read_report_file(path, text, &mut |event| {
             events.push(event);
             Ok(())
         })?;
@@ -629,7 +633,7 @@ mod tests {
     #[test]
     fn long_values_are_hashed() {
         let long = |value: &str, hash| {
-            value_or_hash(Content {
+            value_or_hash(ValueOrHash {
                 value: value.to_owned(),
                 hash,
             })

@@ -30,7 +30,7 @@ impl<R: BufRead> JsonObjectSplitter<R> {
     }
 
     /// Reads the next object into `text`.
-    pub fn next(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
+    pub fn next_object(&mut self, text: &mut Vec<u8>) -> io::Result<NextObject> {
         text.clear();
         let mut begun = 0;
         let mut depth = 0usize;

@@ -6,7 +6,7 @@ use std::mem;
 
 use serde::de::IgnoredAny;
 
-use super::super::reading::{ClientProcesses, Clients, TimeConverter, TimedRow, order_timed_rows};
+use super::super::reading::{ClientNumbering, ClientProcesses, TimeConverter, TimedRow, order_timed_rows};
 use super::error::ReportError;
 use super::{Client, EventCallback, RecordedOperation, RecordedOutcome};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, completion_event};
@@ -66,9 +66,9 @@ impl Operations {
 
     /// Passes on the events of all operations in one order. An error concerns the whole report.
     pub fn emit_events_in_order(&self, each: &mut EventCallback<'_>) -> Result<(), ReportError> {
-        let mut clients = Clients {
+        let mut clients = ClientNumbering {
             free: self.clients.len() as u32,
-            ..Clients::default()
+            ..ClientNumbering::default()
         };
         // Invocation and completion of each operation, one after the other.
         let marks = self.heads.iter().flat_map(|head| {
@@ -82,7 +82,7 @@ impl Operations {
             })
         });
         let marks: Vec<TimedRow<'_>> = marks.collect();
-        let mut times = TimeConverter::since_first(marks.iter().map(|mark| mark.time_ns));
+        let mut times = TimeConverter::relative_to_first(marks.iter().map(|mark| mark.time_ns));
         let order = order_timed_rows(&marks, &mut clients);
         let mut processes = ClientProcesses::default();
         let mut has_begun = vec![false; self.heads.len()];
@@ -99,7 +99,7 @@ impl Operations {
                     Event::Invoke(Invocation {
                         seq,
                         time_ns,
-                        process: processes.begin(client, &mut clients),
+                        process: processes.begin_operation(client, &mut clients),
                         node: NodeId::UNKNOWN,
                         function: head.function.to_owned(),
                         input,
@@ -112,7 +112,7 @@ impl Operations {
                         output,
                         revision: revision.map(Revision),
                         cause: cause.map(|text| Cause { code, text }),
-                        ..Completion::new(seq, time_ns, processes.end(client, head.ending))
+                        ..Completion::new(seq, time_ns, processes.end_operation(client, head.ending))
                     };
                     completion_event(head.ending, completion)
                 }

@@ -1,7 +1,7 @@
 //! Converts watches of the robustness tests to the form of the workload `watch`.
 
 use super::error::ReportError;
-use super::wire::{Watch, WatchAnswer, WatchEvent};
+use super::wire::{WatchEvent, WatchRequest, WatchResponse};
 use super::{Client, RecordedOperation, RecordedOutcome, prefix_end, value_or_hash};
 use crate::fields::Fields;
 use crate::value::Value;
@@ -21,8 +21,8 @@ impl WatchEvent {
 /// Converts a watch with all its responses to one operation, on its own stream.
 pub(super) fn convert_watch(
     client: Client,
-    request: Watch,
-    responses: Vec<WatchAnswer>,
+    request: WatchRequest,
+    responses: Vec<WatchResponse>,
 ) -> Result<RecordedOperation, ReportError> {
     let times = || responses.iter().map(|response| response.time);
     let call = times().min().unwrap_or(0);

@@ -4,16 +4,16 @@ use serde::Deserialize;
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Line {
+pub struct ReportLine {
     pub client_id: Option<i64>,
     pub input: Option<Request>,
     #[serde(default)]
     pub call: i64,
-    pub output: Option<Answer>,
+    pub output: Option<Response>,
     #[serde(default)]
     pub r#return: i64,
-    pub request: Option<Watch>,
-    pub responses: Option<Vec<WatchAnswer>>,
+    pub request: Option<WatchRequest>,
+    pub responses: Option<Vec<WatchResponse>>,
 }
 
 #[derive(Deserialize)]
@@ -24,7 +24,7 @@ pub struct Request {
     pub lease_revoke: Option<Lease>,
     pub range: Option<Range>,
     pub txn: Option<Txn>,
-    pub compact: Option<At>,
+    pub compact: Option<CompactRequest>,
 }
 
 #[derive(Deserialize)]
@@ -35,7 +35,7 @@ pub struct Lease {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct At {
+pub struct CompactRequest {
     pub revision: i64,
 }
 
@@ -78,7 +78,7 @@ pub struct Operation {
     pub key: String,
     pub with_prefix: bool,
     pub limit: i64,
-    pub value: Content,
+    pub value: ValueOrHash,
     #[serde(rename = "LeaseID")]
     pub lease: i64,
 }
@@ -87,7 +87,7 @@ pub struct Operation {
 #[serde(rename_all = "PascalCase", default)]
 pub struct Put {
     pub key: String,
-    pub value: Content,
+    pub value: ValueOrHash,
     #[serde(rename = "LeaseID")]
     pub lease: i64,
 }
@@ -100,16 +100,16 @@ pub struct Delete {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Content {
+pub struct ValueOrHash {
     pub value: String,
     pub hash: u32,
 }
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct Answer {
-    pub txn: Option<TxnAnswer>,
-    pub range: Option<RangeAnswer>,
+pub struct Response {
+    pub txn: Option<TxnResponse>,
+    pub range: Option<RangeResponse>,
     #[serde(default)]
     pub revision: i64,
     #[serde(default)]
@@ -124,14 +124,14 @@ pub struct Answer {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct TxnAnswer {
+pub struct TxnResponse {
     #[serde(default)]
     pub failure: bool,
-    pub results: Option<Vec<ResultOf>>,
+    pub results: Option<Vec<TxnOperationResult>>,
 }
 
 #[derive(Deserialize)]
-pub struct ResultOf {
+pub struct TxnOperationResult {
     #[serde(rename = "KVs")]
     pub kvs: Option<Vec<Kv>>,
     #[serde(rename = "Count", default)]
@@ -141,7 +141,7 @@ pub struct ResultOf {
 }
 
 #[derive(Deserialize)]
-pub struct RangeAnswer {
+pub struct RangeResponse {
     #[serde(rename = "KVs")]
     pub kvs: Option<Vec<Kv>>,
     #[serde(rename = "Count", default)]
@@ -153,7 +153,7 @@ pub struct RangeAnswer {
 pub struct Kv {
     pub key: String,
     #[serde(default)]
-    pub value: Content,
+    pub value: ValueOrHash,
     #[serde(default)]
     pub mod_revision: i64,
     #[serde(default)]
@@ -162,7 +162,7 @@ pub struct Kv {
 
 #[derive(Deserialize, Default)]
 #[serde(rename_all = "PascalCase", default)]
-pub struct Watch {
+pub struct WatchRequest {
     pub key: String,
     pub revision: i64,
     pub with_prefix: bool,
@@ -170,7 +170,7 @@ pub struct Watch {
 
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub struct WatchAnswer {
+pub struct WatchResponse {
     pub events: Option<Vec<WatchEvent>>,
     #[serde(default)]
     pub is_progress_notify: bool,
@@ -188,11 +188,11 @@ pub struct WatchEvent {
     #[serde(default)]
     pub key: String,
     #[serde(default)]
-    pub value: Content,
+    pub value: ValueOrHash,
     /// Until 2023, the operation that caused the event.
     pub op: Option<Operation>,
     pub revision: i64,
     #[serde(default)]
     pub is_create: bool,
-    pub prev_value: Option<Content>,
+    pub prev_value: Option<ValueOrHash>,
 }

@@ -3,14 +3,14 @@
 use super::super::edn::Edn;
 use super::super::mapping::{Mapping, Section};
 use super::super::reading::{LOG_FUNCTIONS, mapping_entry_name};
-use super::super::vocabulary::{Role, normalize_name};
+use super::super::vocabulary::{FieldRole, normalize_name};
 use super::{Field, FieldId, FieldScope, FieldTable};
 
-fn role_of(normalized_name: &str) -> Option<Role> {
+fn role_of(normalized_name: &str) -> Option<FieldRole> {
     match normalized_name {
-        "message" | "msg" => Some(Role::Value),
-        "messages" | "msgs" => Some(Role::Output),
-        "offset" | "offsets" => Some(Role::Offset),
+        "message" | "msg" => Some(FieldRole::Value),
+        "messages" | "msgs" => Some(FieldRole::Output),
+        "offset" | "offsets" => Some(FieldRole::Offset),
         _ => None,
     }
 }
@@ -26,8 +26,8 @@ fn is_jepsen_step_list(value: &Edn) -> bool {
 
 impl Field {
     /// Returns its role in an operation on a log. `has_value` is true if another field has the message.
-    pub(super) fn role_in_log(&self, has_value: bool) -> Option<Role> {
-        let role = role_of(&self.normalized).filter(|role| !(self.is_stated || has_value && *role == Role::Value));
+    pub(super) fn role_in_log(&self, has_value: bool) -> Option<FieldRole> {
+        let role = role_of(&self.normalized).filter(|role| !(self.is_stated || has_value && *role == FieldRole::Value));
         role.or(self.role)
     }
 }
@@ -37,7 +37,7 @@ impl FieldTable {
     /// response with the fields in them.
     pub(super) fn flatten_if_log_row(&mut self, row: &mut Vec<(FieldId, Edn)>, mapping: &Mapping) -> bool {
         let is_log_function = |(id, value): &(FieldId, Edn)| {
-            if !matches!(self[*id].role, Some(Role::Function | Role::Type)) {
+            if !matches!(self[*id].role, Some(FieldRole::Function | FieldRole::Type)) {
                 return false;
             }
             let name = match value {
@@ -52,7 +52,7 @@ impl FieldTable {
             return false;
         }
 
-        let has_type = row.iter().any(|(id, _)| self[*id].role == Some(Role::Type));
+        let has_type = row.iter().any(|(id, _)| self[*id].role == Some(FieldRole::Type));
         let is_group = |(id, value): &mut (FieldId, Edn)| {
             let Edn::Map(pairs) = value else { return false };
             let is_request_or_response = self[*id].parent.is_none() && self[*id].inner_scope() != FieldScope::Row;

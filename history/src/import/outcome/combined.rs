@@ -6,7 +6,8 @@ use super::super::interpretation::Ambiguity;
 use super::super::mapping::{Mapping, OTHER_ERRORS, Section};
 use super::super::reading::is_write;
 use super::{
-    Meaning, OutcomeCase, Precedence, Signal, WeightedMeaning, find_indeterminate_phrase, is_error, known_word_meaning,
+    OutcomeCase, OutcomeMeaning, OutcomeSignal, Precedence, WeightedMeaning, find_indeterminate_phrase, is_error,
+    known_word_meaning,
 };
 
 /// The meaning of all signals of a row together.
@@ -14,9 +15,9 @@ use super::{
 pub(super) struct CombinedOutcome {
     /// The name of its entry in a mapping.
     pub name: String,
-    pub meaning: Meaning,
+    pub meaning: OutcomeMeaning,
     /// The other possible meaning, unless the mapping has decided.
-    alternative: Option<Meaning>,
+    alternative: Option<OutcomeMeaning>,
 }
 
 impl OutcomeCase {
@@ -39,7 +40,7 @@ impl OutcomeCase {
         })
     }
 
-    fn weighted_signals(&self) -> impl Iterator<Item = (&Signal, WeightedMeaning)> {
+    fn weighted_signals(&self) -> impl Iterator<Item = (&OutcomeSignal, WeightedMeaning)> {
         let all = self.signals.iter().zip(&self.meanings);
         all.filter_map(|(signal, weighted)| Some((signal, (*weighted)?)))
     }
@@ -50,16 +51,16 @@ impl OutcomeCase {
         let definite = self.meanings[index]?;
         let is_success = definite.weight == Precedence::Success;
         // A read that did not succeed has no effect either way.
-        let is_failure = definite.meaning == Meaning::Fail && !matches!(self.function.usual, "read" | "get");
+        let is_failure = definite.meaning == OutcomeMeaning::Fail && !matches!(self.function.usual, "read" | "get");
         if !is_success && !is_failure {
             return None;
         }
 
         let mut doubts = self
             .weighted_signals()
-            .filter(|(_, weighted)| weighted.meaning == Meaning::Info);
+            .filter(|(_, weighted)| weighted.meaning == OutcomeMeaning::Info);
         let (doubt, is_doubt_stated) = doubts.find_map(|(signal, weighted)| {
-            let is_failure = is_error(&signal.word) || known_word_meaning(&signal.word) == Some(Meaning::Fail);
+            let is_failure = is_error(&signal.word) || known_word_meaning(&signal.word) == Some(OutcomeMeaning::Fail);
             let doubt = find_indeterminate_phrase(&signal.entry_name(fields))
                 .or((is_success && is_failure).then_some("error"))?;
             Some((doubt, weighted.is_stated))
@@ -76,11 +77,11 @@ impl OutcomeCase {
         }
 
         // A word that the mapping explains outranks one that it does not.
-        let has_default = mapping.get(Section::Outcomes, OTHER_ERRORS) == Some(Meaning::Info.name());
+        let has_default = mapping.get(Section::Outcomes, OTHER_ERRORS) == Some(OutcomeMeaning::Info.name());
         let is_decided = definite.is_stated && !(is_success && has_default);
         (!is_decided).then(|| CombinedOutcome {
             name,
-            meaning: Meaning::Info,
+            meaning: OutcomeMeaning::Info,
             alternative: (!is_doubt_stated && !has_default).then_some(definite.meaning),
         })
     }
@@ -95,10 +96,10 @@ impl OutcomeCase {
 
         let errors = || {
             self.weighted_signals()
-                .filter(|(_, weighted)| matches!(weighted.meaning, Meaning::Info | Meaning::Fail))
+                .filter(|(_, weighted)| matches!(weighted.meaning, OutcomeMeaning::Info | OutcomeMeaning::Fail))
         };
         let has_other_error = errors().any(|(signal, weighted)| {
-            weighted.meaning == Meaning::Info
+            weighted.meaning == OutcomeMeaning::Info
                 && !weighted.is_stated
                 && !matches!(signal.word, Edn::Nil | Edn::Bool(false))
         });
@@ -108,8 +109,10 @@ impl OutcomeCase {
         let is_read = !is_write(self.function.usual) && !matches!(self.function.usual, "txn" | "send");
 
         let applies = match self.meaning() {
-            Meaning::Info => meaning == Meaning::Info || !is_explained && (is_read || meaning != Meaning::Absent),
-            Meaning::Fail => matches!(self.function.usual, "read" | "get"),
+            OutcomeMeaning::Info => {
+                meaning == OutcomeMeaning::Info || !is_explained && (is_read || meaning != OutcomeMeaning::Absent)
+            }
+            OutcomeMeaning::Fail => matches!(self.function.usual, "read" | "get"),
             _ => false,
         };
         (has_other_error && applies).then_some(CombinedOutcome {

@@ -46,7 +46,7 @@ impl Who {
 
 /// The clients of a history.
 #[derive(Clone, Debug, Default)]
-pub(in super::super) struct Clients {
+pub(in super::super) struct ClientNumbering {
     /// The first number that is not used.
     pub free: u32,
     /// Clients with names, and their numbers.
@@ -61,25 +61,25 @@ pub(in super::super) struct Clients {
     pub overlaps: usize,
 }
 
-impl Clients {
+impl ClientNumbering {
     /// Returns an unused number.
-    pub fn next(&mut self) -> u32 {
+    pub fn allocate_number(&mut self) -> u32 {
         let number = self.free;
         self.free = self.free.saturating_add(1);
         number
     }
 
     /// Returns an unused number under which `client` continues.
-    pub fn next_for(&mut self, client: u32) -> u32 {
-        let number = self.next();
+    pub fn allocate_successor(&mut self, client: u32) -> u32 {
+        let number = self.allocate_number();
         let origin = self.origins.get(&client).copied();
         self.origins.insert(number, origin.unwrap_or(client));
         number
     }
 
-    /// Like [`next_for`](Self::next_for), for operations that follow those of `client` in its session.
-    pub fn next_in_session(&mut self, client: u32) -> u32 {
-        let number = self.next_for(client);
+    /// Like [`allocate_successor`](Self::next_for), for operations that follow those of `client` in its session.
+    pub fn allocate_session_successor(&mut self, client: u32) -> u32 {
+        let number = self.allocate_successor(client);
         let session = self.sessions.get(&client).copied().unwrap_or(client);
         self.sessions.insert(number, session);
         number
@@ -103,16 +103,16 @@ impl Clients {
 }
 
 /// Numbers the clients that have names, and distinguishes them from the nemesis.
-pub(super) fn assign_client_numbers(rows: &mut Rows) -> Clients {
+pub(super) fn assign_client_numbers(rows: &mut Rows) -> ClientNumbering {
     let numbers = rows.heads.iter().filter_map(|head| match head.who {
         ProcessKey::Number(number) => Some(number),
         _ => None,
     });
-    let mut clients = Clients {
+    let mut clients = ClientNumbering {
         free: numbers.max().map_or(0, |last| last.saturating_add(1)),
         has_ties: !rows.sessions.is_empty(),
         sessions: rows.sessions.clone(),
-        ..Clients::default()
+        ..ClientNumbering::default()
     };
     // Processes with names: true for those that acted like a client, and their numbers.
     let mut known: BTreeMap<u32, (bool, Option<u32>)> = BTreeMap::new();
@@ -135,8 +135,8 @@ pub(super) fn assign_client_numbers(rows: &mut Rows) -> Clients {
         head.who = match is_client {
             false => ProcessKey::Nemesis,
             true => ProcessKey::Number(*number.get_or_insert_with(|| {
-                let number = clients.next();
-                clients.named.push((number, rows.name(name).into()));
+                let number = clients.allocate_number();
+                clients.named.push((number, rows.interned_name(name).into()));
                 number
             })),
         };

@@ -14,7 +14,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::super::edn::Position;
-use super::clients::Clients;
+use super::clients::ClientNumbering;
 use super::{RowError, row_error};
 use crate::event::{Event, Invocation};
 use crate::fields::Fields;
@@ -191,7 +191,7 @@ impl PriorState {
     }
 
     /// Returns the writes that may have come before the excerpt, each with the position of the excerpt's first row.
-    pub fn prior_write_events(self, clients: &mut Clients) -> Result<Vec<(Event, Position)>, RowError> {
+    pub fn prior_write_events(self, clients: &mut ClientNumbering) -> Result<Vec<(Event, Position)>, RowError> {
         let Some((at, time_ns)) = self.first else {
             return Ok(Vec::new());
         };
@@ -238,7 +238,7 @@ impl PriorState {
             Event::Invoke(Invocation {
                 seq: Seq(seq),
                 time_ns,
-                process: ProcessId(clients.next()),
+                process: ProcessId(clients.allocate_number()),
                 node: NodeId::UNKNOWN,
                 function,
                 input,

@@ -24,7 +24,7 @@ const ENDS: [(&str, &[&str]); 9] = [
 
 /// State of the nemesis.
 #[derive(Debug, Default)]
-pub(super) struct Faults {
+pub(super) struct NemesisState {
     /// Number of faults so far.
     steps: u32,
     /// Active faults, with their names.
@@ -42,9 +42,9 @@ struct PendingAction {
     is_end: bool,
 }
 
-impl Faults {
+impl NemesisState {
     /// Returns the events of a row, numbered from `seq` on.
-    pub fn read(&mut self, row: Row, seq: Seq, time_ns: u64) -> Vec<Event> {
+    pub fn row_to_events(&mut self, row: Row, seq: Seq, time_ns: u64) -> Vec<Event> {
         let mut events = Vec::new();
         let mut add = |step: u32, name: &str, action, nodes, detail: &str| {
             events.push(Event::Nemesis(NemesisEvent {

@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::clients::Clients;
+use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::{RowError, row_error};
 use crate::event::Ending;
@@ -39,12 +39,16 @@ enum OrderWithinTick {
 }
 
 /// Sorts the rows, and assigns them to processes.
-pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowError> {
+pub(super) fn sort_and_assign_processes(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), RowError> {
     let mut sessions = Vec::new();
     for (client, intervals) in intervals_by_client(rows)? {
         match client {
             ProcessKey::Number(client) => sessions.extend(split_into_sessions(client, intervals, clients)),
-            _ => sessions.extend(intervals.into_iter().map(|interval| (clients.next(), vec![interval]))),
+            _ => sessions.extend(
+                intervals
+                    .into_iter()
+                    .map(|interval| (clients.allocate_number(), vec![interval])),
+            ),
         }
     }
     // The result must not depend on the names of the clients.
@@ -121,7 +125,7 @@ fn intervals_by_client(rows: &Rows) -> Result<BTreeMap<ProcessKey, Vec<Interval>
 fn split_into_sessions(
     client: u32,
     mut intervals: Vec<Interval>,
-    clients: &mut Clients,
+    clients: &mut ClientNumbering,
 ) -> BTreeMap<u32, Vec<Interval>> {
     let is_listed_in_order = intervals
         .iter()
@@ -149,7 +153,7 @@ fn split_into_sessions(
             others.insert((end, session));
             let idle = others.range(..(interval.start, 0)).next_back().copied();
             let idle = idle.and_then(|idle| others.take(&idle));
-            session = idle.map_or_else(|| clients.next_for(client), |(_, idle)| idle);
+            session = idle.map_or_else(|| clients.allocate_successor(client), |(_, idle)| idle);
         }
         if interval.is_ok {
             previous = Some(interval.bounds());
@@ -165,7 +169,7 @@ fn assign_processes(
     rows: &mut Rows,
     (session, intervals): (u32, &[Interval]),
     owns: &dyn Fn(i64) -> bool,
-    clients: &mut Clients,
+    clients: &mut ClientNumbering,
 ) {
     let mut idle = BTreeSet::from([session]);
     let mut busy: BTreeSet<(i64, u32)> = BTreeSet::new();
@@ -178,7 +182,9 @@ fn assign_processes(
         }
         clients.has_ties |= busy.first().is_some_and(|(end, _)| *end == interval.start);
 
-        let process = idle.pop_first().unwrap_or_else(|| clients.next_in_session(session));
+        let process = idle
+            .pop_first()
+            .unwrap_or_else(|| clients.allocate_session_successor(session));
         rows.heads[interval.row].who = ProcessKey::Number(process);
         if let Some(end) = interval.end {
             rows.heads[interval.row + 1].who = ProcessKey::Number(process);

@@ -17,7 +17,7 @@ use crate::text::plural;
 
 /// Certainty that the value of an invocation is a pair of key and value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum PairEvidence {
+pub(super) enum KeyValuePairEvidence {
     /// It is a pair.
     Certain,
     /// It may be a pair.
@@ -26,16 +26,16 @@ pub(super) enum PairEvidence {
     No,
 }
 
-impl PairEvidence {
-    pub fn of(row: &Row) -> Self {
+impl KeyValuePairEvidence {
+    pub fn from_row(row: &Row) -> Self {
         match row.key {
             Some(_) => Self::No,
-            None => Self::of_value(&row.function, &row.value),
+            None => Self::from_value(&row.function, &row.value),
         }
     }
 
     /// Like [`of`](Self::of), for a row without a key field.
-    pub fn of_value(function: &str, value: &Edn) -> Self {
+    pub fn from_value(function: &str, value: &Edn) -> Self {
         let Edn::List(pair) = value else { return Self::No };
         let [key, value] = pair.as_slice() else {
             return Self::No;
@@ -57,7 +57,9 @@ impl PairEvidence {
 
 /// Returns true if an invocation names its object.
 pub(in super::super) fn has_key(row: &Row) -> bool {
-    row.key.is_some() || is_transaction(&row.value) || PairEvidence::of(row) == PairEvidence::Certain
+    row.key.is_some()
+        || is_transaction(&row.value)
+        || KeyValuePairEvidence::from_row(row) == KeyValuePairEvidence::Certain
 }
 
 /// Takes the keys out of the values, if they are there.
@@ -75,12 +77,12 @@ pub(super) struct KeyExtractor {
 
 impl KeyExtractor {
     /// Determines where the keys of a history are.
-    pub fn of(rows: &Rows) -> Self {
+    pub fn from_rows(rows: &Rows) -> Self {
         let pairs = || {
             let begins = rows.client_rows().filter(|head| head.ending.is_none());
             begins.map(|head| head.pair)
         };
-        let is_keyed = pairs().any(|pair| pair == PairEvidence::Certain);
+        let is_keyed = pairs().any(|pair| pair == KeyValuePairEvidence::Certain);
         let has_key = |wanted| {
             rows.client_rows()
                 .any(|head| head.ending.is_none() && head.has_key == wanted)
@@ -90,7 +92,7 @@ impl KeyExtractor {
             is_keyed,
             lacks_members,
             open: BTreeMap::new(),
-            without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == PairEvidence::No) {
+            without_effect: match lacks_members || is_keyed && pairs().any(|pair| pair == KeyValuePairEvidence::No) {
                 true => find_no_effect_invocations(rows),
                 false => Vec::new(),
             },
@@ -99,7 +101,7 @@ impl KeyExtractor {
     }
 
     /// Returns true if the values are pairs of a key and a value.
-    pub fn are_in_values(&self) -> bool {
+    pub fn values_contain_keys(&self) -> bool {
         self.is_keyed
     }
 
@@ -122,7 +124,7 @@ impl KeyExtractor {
             return Ok(Some(row));
         }
         if row.ending.is_none() {
-            if PairEvidence::of(&row) == PairEvidence::No {
+            if KeyValuePairEvidence::from_row(&row) == KeyValuePairEvidence::No {
                 if self.without_effect[index] {
                     self.left_out += 1;
                     self.open.insert(row.who, None);

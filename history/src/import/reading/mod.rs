@@ -41,7 +41,7 @@ pub use clients::Who;
 pub use values::value_of;
 pub(crate) use values::{LOG_FUNCTIONS, name_to_value};
 
-pub(super) use clients::Clients;
+pub(super) use clients::ClientNumbering;
 pub(super) use keys::has_key;
 pub(super) use operations::{ClientProcesses, TimeConverter};
 pub(super) use order::{TimedRow, order_timed_rows};
@@ -107,7 +107,7 @@ pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     rows.iter().for_each(|row| packed.push(row));
     drop(rows);
     let mut reading = Reading::default();
-    let mut metadata = Metadata::default();
+    let mut metadata = ImportMetadata::default();
     for_each_event(packed, &ReadOptions::default(), &mut metadata, &mut |event, at| {
         reading.events.push(event);
         reading.positions.push(at);
@@ -145,7 +145,7 @@ pub(super) fn with_transaction(mut event: Event, value: PackedTransaction<'_>) -
 
 /// The notes and metadata that an import collects in addition to the events.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Metadata {
+pub(super) struct ImportMetadata {
     /// Notes for the user, one sentence each.
     pub notes: Vec<String>,
     /// Processes that are not in the file, each with the client that continued as it.
@@ -154,9 +154,9 @@ pub(super) struct Metadata {
     pub is_sessions: bool,
     /// True if an operation does not name its client.
     pub lacks_clients: bool,
-    /// See [`Clients::has_ties`].
+    /// See [`ClientNumbering::has_ties`].
     pub has_ties: bool,
-    /// See [`Clients::overlaps`].
+    /// See [`ClientNumbering::overlaps`].
     pub overlaps: usize,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
     pub interpretation: Option<Interpretation>,
@@ -166,12 +166,12 @@ pub(super) struct Metadata {
 pub(super) fn for_each_event(
     mut rows: Rows,
     options: &ReadOptions,
-    metadata: &mut Metadata,
+    metadata: &mut ImportMetadata,
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut clients = clients::assign_client_numbers(&mut rows);
     metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
-    order::sort(&mut rows, &mut clients)?;
+    order::sort_rows(&mut rows, &mut clients)?;
     let label = options
         .has_labels
         .then(|| operations::time_label(&rows, metadata))
@@ -179,7 +179,7 @@ pub(super) fn for_each_event(
     let cut = operations::add_missing_invocations(&mut rows, &mut clients, options.is_for_model)?;
     let signatures = options.is_for_model.then(|| {
         let interpretation = metadata.interpretation.get_or_insert_default();
-        signatures::Signatures::infer(&rows, &options.mapping, interpretation)
+        signatures::FunctionSignatures::infer(&rows, &options.mapping, interpretation)
     });
     let form = operations::EventOptions { label, signatures };
     let mut seq = Seq(0);
@@ -194,7 +194,7 @@ pub(super) fn for_each_event(
             &rows,
             &form,
             &mut clients.clone(),
-            &mut keys::KeyExtractor::of(&rows),
+            &mut keys::KeyExtractor::from_rows(&rows),
             seq,
             &mut look,
         )?;
@@ -210,7 +210,7 @@ pub(super) fn for_each_event(
             cut = plural(cut, "operation")
         ));
     }
-    let mut keys = keys::KeyExtractor::of(&rows);
+    let mut keys = keys::KeyExtractor::from_rows(&rows);
     operations::pair_rows(&rows, &form, &mut clients, &mut keys, seq, each)?;
     metadata.notes.extend(
         note.into_iter()

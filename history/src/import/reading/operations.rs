@@ -15,13 +15,13 @@
 
 use std::collections::BTreeMap;
 
-use super::super::clock::Clock;
-use super::clients::Clients;
+use super::super::clock::TimeNotation;
+use super::clients::ClientNumbering;
 use super::keys::KeyExtractor;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::signatures::Signatures;
+use super::signatures::FunctionSignatures;
 use super::values::{OpenOperation, empty_as_nil, invocation_value, is_transaction, operation_input, operation_output};
-use super::{EventSink, Metadata, Row, RowError, Who, faults, row_error, with_transaction};
+use super::{EventSink, ImportMetadata, Row, RowError, Who, faults, row_error, with_transaction};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, completion_event};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
@@ -36,7 +36,7 @@ const CLIENTS_USUAL: usize = 10;
 /// the history was cut; 0 if it was not.
 pub(super) fn add_missing_invocations(
     rows: &mut Rows,
-    clients: &mut Clients,
+    clients: &mut ClientNumbering,
     is_for_model: bool,
 ) -> Result<usize, RowError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
@@ -46,7 +46,7 @@ pub(super) fn add_missing_invocations(
         .find(|head| !is_transaction(head))
         .map(|head| rows.unpack_row(head).at);
     if anonymous().any(|head| head.ending.is_none()) || first_anonymous.is_some() && has_ends_only {
-        let all = ProcessKey::Number(clients.next());
+        let all = ProcessKey::Number(clients.allocate_number());
         for head in rows.heads.iter_mut().filter(|head| head.who == ProcessKey::Anonymous) {
             head.who = all;
         }
@@ -86,7 +86,7 @@ pub(super) fn add_missing_invocations(
     let mut heads = std::mem::take(&mut rows.heads);
     for &index in &first {
         if heads[index].who == ProcessKey::Anonymous {
-            heads[index].who = ProcessKey::Number(clients.next());
+            heads[index].who = ProcessKey::Number(clients.allocate_number());
         }
     }
     let mut beginning = |index: usize, is_later: bool| {
@@ -118,7 +118,7 @@ pub(super) fn add_missing_invocations(
 }
 
 /// Returns the label for the events of rows that are in order; `None` if they have times in a known unit.
-pub(super) fn time_label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
+pub(super) fn time_label(rows: &Rows, metadata: &ImportMetadata) -> Option<Label> {
     let times = || rows.client_rows().map(RowHeader::time_ns);
     if let (Some(earliest), Some(latest)) = (times().min().flatten(), times().max().flatten())
         && earliest < latest
@@ -127,7 +127,7 @@ pub(super) fn time_label(rows: &Rows, metadata: &Metadata) -> Option<Label> {
         // only numbers that would last a second are taken for nanoseconds.
         let is_jepsen = metadata.interpretation.as_ref().is_none_or(|read| read.is_jepsen);
         let limit = if is_jepsen { 1_000_000 } else { 1_000_000_000 };
-        return (earliest >= 0 && latest < limit && rows.client_rows().all(|head| head.clock == Clock::Bare))
+        return (earliest >= 0 && latest < limit && rows.client_rows().all(|head| head.clock == TimeNotation::Bare))
             .then_some(Label::Time);
     }
     let lines = || rows.heads.iter().map(|head| rows.line(head));
@@ -143,7 +143,7 @@ pub(super) struct EventOptions {
     /// The label that replaces times.
     pub label: Option<Label>,
     /// The signatures of the functions, if the events are for a user's model.
-    pub signatures: Option<Signatures>,
+    pub signatures: Option<FunctionSignatures>,
 }
 
 /// Pairs the rows, and passes each event to `each` with the position of its row, numbered from `seq` on. Errors of
@@ -151,15 +151,15 @@ pub(super) struct EventOptions {
 pub(super) fn pair_rows(
     rows: &Rows,
     form: &EventOptions,
-    clients: &mut Clients,
+    clients: &mut ClientNumbering,
     keys: &mut KeyExtractor,
     seq: Seq,
     each: &mut dyn EventSink,
 ) -> Result<(), RowError> {
     let mut pairing = PairingState {
-        times: TimeConverter::of(rows.client_rows().map(RowHeader::time_ns)),
+        times: TimeConverter::from_times(rows.client_rows().map(RowHeader::time_ns)),
         processes: ClientProcesses::default(),
-        faults: faults::Faults::default(),
+        faults: faults::NemesisState::default(),
         open: BTreeMap::new(),
         seq,
         clients,
@@ -167,7 +167,7 @@ pub(super) fn pair_rows(
     };
     // With a compare-and-set, keys are checked as registers. As in `kv`, an empty string must still be a missing key.
     let is_key_value = ["get", "cas"].into_iter().all(|function| rows.has_function(function));
-    let keeps_packed = form.signatures.is_none() && !keys.are_in_values();
+    let keeps_packed = form.signatures.is_none() && !keys.values_contain_keys();
     let mut is_final = false;
     let mut events = Vec::new();
     for (index, head) in rows.heads.iter().enumerate() {
@@ -232,11 +232,11 @@ fn with_session(mut event: Event, session: u32) -> Event {
 struct PairingState<'a> {
     times: TimeConverter,
     processes: ClientProcesses,
-    faults: faults::Faults,
+    faults: faults::NemesisState,
     open: BTreeMap<u32, OpenOperation>,
     /// Sequence number of the next event.
     seq: Seq,
-    clients: &'a mut Clients,
+    clients: &'a mut ClientNumbering,
     form: &'a EventOptions,
 }
 
@@ -258,7 +258,7 @@ impl PairingState<'_> {
         let seq = self.seq;
         let time_ns = self.time_of(&row);
         let Who::Number(client) = row.who else {
-            events.extend(self.faults.read(row, seq, time_ns));
+            events.extend(self.faults.row_to_events(row, seq, time_ns));
             return Ok(());
         };
         let signatures = self.form.signatures.as_ref();
@@ -276,7 +276,7 @@ impl PairingState<'_> {
             let invocation = Event::Invoke(Invocation {
                 seq,
                 time_ns,
-                process: self.processes.begin(client, self.clients),
+                process: self.processes.begin_operation(client, self.clients),
                 node: row.node.unwrap_or(NodeId::UNKNOWN),
                 function: row.function.clone(),
                 input: signatures.map_or_else(|| operation_input(&row), |signatures| Ok(signatures.input(&row)))?,
@@ -300,7 +300,7 @@ impl PairingState<'_> {
                 ),
             );
         }
-        let mut completion = Completion::new(seq, time_ns, self.processes.end(client, ending));
+        let mut completion = Completion::new(seq, time_ns, self.processes.end_operation(client, ending));
         if ending == Ending::Ok {
             completion.output = signatures.map_or_else(
                 || operation_output(&begun, &row),
@@ -326,16 +326,16 @@ pub(in super::super) struct ClientProcesses {
 
 impl ClientProcesses {
     /// Returns the process for a new operation of the client.
-    pub fn begin(&mut self, client: u32, clients: &mut Clients) -> ProcessId {
+    pub fn begin_operation(&mut self, client: u32, clients: &mut ClientNumbering) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         if std::mem::take(is_over) {
-            *process = clients.next_in_session(client);
+            *process = clients.allocate_session_successor(client);
         }
         ProcessId(*process)
     }
 
     /// Returns the process of the operation that the client ends.
-    pub fn end(&mut self, client: u32, ending: Ending) -> ProcessId {
+    pub fn end_operation(&mut self, client: u32, ending: Ending) -> ProcessId {
         let (process, is_over) = self.now.entry(client).or_insert((client, false));
         *is_over = ending == Ending::Info;
         ProcessId(*process)
@@ -355,7 +355,7 @@ pub(in super::super) struct TimeConverter {
 impl TimeConverter {
     /// Determines the clock from the times of all operations. Relative times are in nanoseconds since the beginning;
     /// calendar times are recognised by their size, in any unit, and by their small range.
-    fn of(times: impl Iterator<Item = Option<i64>> + Clone) -> Self {
+    fn from_times(times: impl Iterator<Item = Option<i64>> + Clone) -> Self {
         const WEEK_SECONDS: i64 = 7 * 24 * 3_600;
         let earliest = times.clone().min().flatten();
         let latest = times.max().flatten();
@@ -375,7 +375,7 @@ impl TimeConverter {
     }
 
     /// Creates a converter for times in nanoseconds, the first of which is the beginning.
-    pub fn since_first(times: impl Iterator<Item = i64>) -> Self {
+    pub fn relative_to_first(times: impl Iterator<Item = i64>) -> Self {
         Self {
             begin: times.min(),
             unit_ns: 1,

@@ -13,7 +13,7 @@
 
 use std::collections::BTreeMap;
 
-use super::clients::Clients;
+use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::{RowError, intervals, row_error};
 
@@ -32,11 +32,11 @@ pub(in super::super) struct TimedRow<'a> {
 }
 
 /// Sorts the rows.
-pub(super) fn sort(rows: &mut Rows, clients: &mut Clients) -> Result<(), RowError> {
+pub(super) fn sort_rows(rows: &mut Rows, clients: &mut ClientNumbering) -> Result<(), RowError> {
     rows.unify_time_units();
     require_shared_clock(rows)?;
     if rows.is_whole {
-        return intervals::sort(rows, clients);
+        return intervals::sort_and_assign_processes(rows, clients);
     }
     if !rows.file_starts.is_empty() {
         sort_by_time(rows, clients);
@@ -176,7 +176,7 @@ fn reconcile_index_and_time(rows: &mut Rows) -> Result<(), RowError> {
     Ok(())
 }
 
-fn sort_by_time(rows: &mut Rows, clients: &mut Clients) {
+fn sort_by_time(rows: &mut Rows, clients: &mut ClientNumbering) {
     // Rows without a process belong to one client.
     let of = |head: &RowHeader| match head.who {
         ProcessKey::Number(number) => Some(number),
@@ -234,7 +234,7 @@ fn sort_by_time(rows: &mut Rows, clients: &mut Clients) {
 
 /// Returns the order of rows with times, and the client of each. A client that begins an operation at the time at which
 /// it ended another one continues as another process, since both may be in either order with other operations of that time.
-pub(in super::super) fn order_timed_rows(marks: &[TimedRow<'_>], clients: &mut Clients) -> Vec<(u32, u32)> {
+pub(in super::super) fn order_timed_rows(marks: &[TimedRow<'_>], clients: &mut ClientNumbering) -> Vec<(u32, u32)> {
     let mut by_time: Vec<u32> = (0..marks.len() as u32).collect();
     by_time.sort_by_key(|position| marks[*position as usize].time_ns);
     // The completion of each invocation.
@@ -295,12 +295,12 @@ pub(in super::super) fn order_timed_rows(marks: &[TimedRow<'_>], clients: &mut C
         let starts_later = last_starts.insert(mark.client, mark.time_ns) < Some(mark.time_ns);
         let who = match busy.get(&mark.client) {
             Some((who, end)) if *end != u32::MAX && !is_over[*end as usize] => match mark.client {
-                u32::MAX => clients.next(),
+                u32::MAX => clients.allocate_number(),
                 client if starts_later || !unsorted_clients.contains_key(&client) => {
                     clients.has_ties = true;
-                    clients.next_in_session(*who)
+                    clients.allocate_session_successor(*who)
                 }
-                client => clients.next_for(client),
+                client => clients.allocate_successor(client),
             },
             Some((who, _)) => *who,
             None => mark.client,

@@ -73,17 +73,17 @@ impl PackedTransaction<'_> {
             left -= 1;
             let head = cursor.read_varint();
             match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
-                (tag::SMALL, number) => out.int(number as i64),
+                (tag::SMALL, number) => out.write_int(number as i64),
                 (tag::LIST, length) => {
-                    out.list(length);
+                    out.begin_list(length);
                     left += length;
                 }
-                (tag::NIL, _) => out.null(),
+                (tag::NIL, _) => out.write_null(),
                 (tag::STEP_NAME, index) => {
                     let name = STEP_NAMES[index as usize];
-                    out.string(name, name.starts_with(':'))?;
+                    out.write_string(name, name.starts_with(':'))?;
                 }
-                (tag, rest) => out.value(&value_of(&unpack_other_value(&mut cursor, tag, rest)))?,
+                (tag, rest) => out.write_value(&value_of(&unpack_other_value(&mut cursor, tag, rest)))?,
             }
         }
         Ok(())
@@ -203,7 +203,11 @@ pub(in super::super) fn unpack_value(cursor: &mut Cursor<'_>) -> Edn {
 }
 
 fn unpack_other_value(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {
-    let mut text = || str::from_utf8(cursor.take(rest)).expect("it was a string").to_owned();
+    let mut text = || {
+        str::from_utf8(cursor.read_bytes(rest))
+            .expect("it was a string")
+            .to_owned()
+    };
     match tag {
         tag::TEXT => Edn::Text(text()),
         tag::KEYWORD => Edn::Keyword(text()),

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use super::super::clock::{Clock, RecordedTime};
+use super::super::clock::{RecordedTime, TimeNotation};
 use super::super::edn::{Edn, Position};
 use super::super::row::ParsedRow;
-use super::super::row_scanner::DirectRow;
-use super::keys::PairEvidence;
+use super::super::row_scanner::ScannedRow;
+use super::keys::KeyValuePairEvidence;
 use super::packed::{PackedTransaction, StepNames};
 use super::{Row, Who, packed};
 use crate::binary::bytes::{Cursor, put_two_bytes, put_varint};
@@ -45,9 +45,9 @@ pub(super) struct RowHeader {
     /// Offset of the packed data.
     rest: usize,
     function: u32,
-    pub clock: Clock,
+    pub clock: TimeNotation,
     pub ending: Option<Ending>,
-    pub pair: PairEvidence,
+    pub pair: KeyValuePairEvidence,
     /// True if it has a key in a member of its own.
     pub has_key: bool,
     /// True if it is marked as a final read.
@@ -127,13 +127,13 @@ impl Rows {
             }
             head.is_final = parsed.is_final;
             head.has_one_value = parsed.has_one_value;
-            self.has_decimals |= matches!(clock, Clock::Decimal(_));
+            self.has_decimals |= matches!(clock, TimeNotation::Decimal(_));
             self.heads.push(head);
         }
     }
 
     /// Appends a row whose `value` is packed already. Returns true if the row names its object.
-    pub fn push_direct(&mut self, at: Position, function: &str, row: &DirectRow<'_>, value: &[u8]) -> bool {
+    pub fn push_scanned_row(&mut self, at: Position, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
         let rest = self.rest.len();
         put_varint(&mut self.rest, at.line as u64);
         put_varint(&mut self.rest, at.column as u64);
@@ -141,8 +141,8 @@ impl Rows {
         put_two_bytes(&mut self.rest, [0, 0]);
         self.rest.extend_from_slice(value);
         let pair = match row.steps.is_empty() {
-            true => PairEvidence::of_value(function, &packed::unpack_value(&mut Cursor::new(value))),
-            false => PairEvidence::No,
+            true => KeyValuePairEvidence::from_value(function, &packed::unpack_value(&mut Cursor::new(value))),
+            false => KeyValuePairEvidence::No,
         };
         self.heads.push(RowHeader {
             who: ProcessKey::Number(row.client),
@@ -150,7 +150,7 @@ impl Rows {
             time_ns: row.time.unwrap_or(NONE),
             rest,
             function: self.functions.intern(function),
-            clock: Clock::Bare,
+            clock: TimeNotation::Bare,
             ending: row.ending,
             pair,
             has_key: false,
@@ -162,7 +162,7 @@ impl Rows {
                 StepNames::default()
             },
         });
-        pair == PairEvidence::Certain || !row.steps.is_empty()
+        pair == KeyValuePairEvidence::Certain || !row.steps.is_empty()
     }
 
     /// Gives all times without a unit the same one, if any has decimals.
@@ -172,10 +172,14 @@ impl Rows {
         }
 
         let moment = |head: &RowHeader| head.time_ns().map(|ns| RecordedTime { ns, clock: head.clock });
-        let scale = self.heads.iter().filter_map(|head| moment(head)?.scale()).min();
+        let scale = self
+            .heads
+            .iter()
+            .filter_map(|head| moment(head)?.largest_fitting_scale())
+            .min();
         for head in &mut self.heads {
-            head.set_time_ns(moment(head).map(|moment| moment.rescaled(scale.unwrap_or(0))));
-            head.clock = Clock::WithUnit;
+            head.set_time_ns(moment(head).map(|moment| moment.nanoseconds_at_scale(scale.unwrap_or(0))));
+            head.clock = TimeNotation::WithUnit;
         }
     }
 
@@ -225,9 +229,9 @@ impl Rows {
             time_ns: row.time_ns.unwrap_or(NONE),
             rest: begin,
             function: self.functions.intern(&row.function),
-            clock: Clock::WithUnit,
+            clock: TimeNotation::WithUnit,
             ending: row.ending,
-            pair: PairEvidence::of(row),
+            pair: KeyValuePairEvidence::from_row(row),
             has_key: row.key.is_some(),
             is_final: false,
             has_one_value: false,
@@ -249,7 +253,7 @@ impl Rows {
             at: Position { line, column },
             who: match head.who {
                 ProcessKey::Number(number) => Who::Number(number),
-                ProcessKey::Name(name) => Who::Name(self.name(name).into()),
+                ProcessKey::Name(name) => Who::Name(self.interned_name(name).into()),
                 ProcessKey::Anonymous => Who::Nobody,
                 ProcessKey::Nemesis => Who::Nemesis,
             },
@@ -265,7 +269,7 @@ impl Rows {
     }
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
-    /// invocation or successful completion that was appended by [`push_direct`](Self::push_direct).
+    /// invocation or successful completion that was appended by [`push_scanned_row`](Self::push_direct).
     pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
         let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {
@@ -277,7 +281,7 @@ impl Rows {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
         let line = cursor.read_varint() as usize;
         let column = cursor.read_varint() as usize;
-        cursor.take(2);
+        cursor.read_bytes(2);
         let row = Row {
             at: Position { line, column },
             who: Who::Number(client),
@@ -321,7 +325,7 @@ impl Rows {
     }
 
     /// Returns the name with this number.
-    pub(super) fn name(&self, number: u32) -> &str {
+    pub(super) fn interned_name(&self, number: u32) -> &str {
         &self.names.texts[number as usize]
     }
 

@@ -9,8 +9,8 @@ use std::collections::BTreeMap;
 
 use super::super::edn::{Edn, Position};
 use super::super::fields::is_go_zero_value;
-use super::super::functions::usual_name;
-use super::super::interpretation::{Ambiguity, Entry, Interpretation};
+use super::super::functions::canonical_name;
+use super::super::interpretation::{Ambiguity, Interpretation, MappingEntry};
 use super::super::mapping::{Mapping, Section};
 use super::Row;
 use super::rows::{ProcessKey, Rows};
@@ -62,9 +62,9 @@ struct FunctionUsage {
 
 impl FunctionUsage {
     /// Returns the likely use of the function's values, and another one that is possible.
-    fn infer(&self, function: &str) -> (ValueUse, Option<ValueUse>) {
+    fn infer_value_use(&self, function: &str) -> (ValueUse, Option<ValueUse>) {
         let lowercase = function.to_ascii_lowercase();
-        let name = usual_name(function).unwrap_or(&lowercase);
+        let name = canonical_name(function).unwrap_or(&lowercase);
         let takes = is_write(name) || TAKE_A_VALUE.contains(&name);
         let returns = RETURN_A_VALUE.contains(&name);
         match self.has_one_value {
@@ -81,9 +81,9 @@ impl FunctionUsage {
 
 /// The use of the values of each function.
 #[derive(Debug)]
-pub(super) struct Signatures(BTreeMap<String, ValueUse>);
+pub(super) struct FunctionSignatures(BTreeMap<String, ValueUse>);
 
-impl Signatures {
+impl FunctionSignatures {
     /// Determines the signatures from rows that are in order, and adds them to `interpretation`.
     pub fn infer(rows: &Rows, mapping: &Mapping, interpretation: &mut Interpretation) -> Self {
         let mut signatures = BTreeMap::new();
@@ -92,10 +92,11 @@ impl Signatures {
             let stated = ValueUse::ALL
                 .into_iter()
                 .find(|value_use| Some(value_use.name()) == stated);
-            let (value_use, other) = stated.map_or_else(|| evidence.infer(&function), |stated| (stated, None));
+            let (value_use, other) =
+                stated.map_or_else(|| evidence.infer_value_use(&function), |stated| (stated, None));
             interpretation
                 .entries
-                .extend((value_use != ValueUse::Both).then(|| Entry {
+                .extend((value_use != ValueUse::Both).then(|| MappingEntry {
                     section: Section::Values,
                     name: function.clone(),
                     meaning: value_use.name().to_owned(),
@@ -146,7 +147,7 @@ impl Signatures {
 }
 
 fn is_cas(row: &Row) -> bool {
-    usual_name(&row.function) == Some("cas")
+    canonical_name(&row.function) == Some("cas")
 }
 
 fn usage_by_function(rows: &Rows) -> BTreeMap<String, FunctionUsage> {

@@ -5,7 +5,7 @@ use crate::import::reading::LOG_FUNCTIONS;
 
 impl RowParser<'_> {
     /// Returns true if Jepsen's usual rows have their usual meaning, and add nothing to the record of the file.
-    pub fn allows_direct_rows(&self) -> bool {
+    pub fn allows_scanned_rows(&self) -> bool {
         self.first_part.is_some()
             && self.pairs.has_others
             && self.options.mapping.is_empty()
@@ -21,7 +21,7 @@ impl RowParser<'_> {
     }
 
     /// Records a row that the scanner has read.
-    pub fn record_direct_row(&mut self, has_key: bool) {
+    pub fn record_scanned_row(&mut self, has_key: bool) {
         self.has_keys |= has_key;
     }
 }

@@ -5,18 +5,18 @@ use super::super::fields::RowCells;
 use super::super::interpretation::{Ambiguity, Interpretation};
 use super::super::mapping::Section;
 use super::super::reading::RowError;
-use super::super::vocabulary::Role;
+use super::super::vocabulary::FieldRole;
 use super::RowParser;
 use crate::text::grouped;
 
 impl RowParser<'_> {
     /// Returns the ambiguity of values that may be pairs of a key and a value, if nothing in the file settles it.
-    fn pair_ambiguity(&self) -> Option<Ambiguity> {
+    fn key_value_pair_ambiguity(&self) -> Option<Ambiguity> {
         let (at, guess) = match self.pairs.other.filter(|_| !self.pairs.has_others) {
-            Some(at) => (at, self.first_part.map(|_| Role::Value.name())),
+            Some(at) => (at, self.first_part.map(|_| FieldRole::Value.name())),
             None => (
                 self.pairs.first_lock.filter(|_| !self.has_keys)?,
-                Some(Role::Value.name()),
+                Some(FieldRole::Value.name()),
             ),
         };
         Some(Ambiguity {
@@ -24,8 +24,8 @@ impl RowParser<'_> {
             section: Section::Fields,
             name: self.fields.inferred_value_field()?.to_owned(),
             guess,
-            alternatives: [Role::Pair, Role::Value]
-                .map(Role::name)
+            alternatives: [FieldRole::Pair, FieldRole::Value]
+                .map(FieldRole::name)
                 .into_iter()
                 .filter(|name| Some(*name) != guess)
                 .collect(),
@@ -34,10 +34,10 @@ impl RowParser<'_> {
     }
 
     /// Returns how the rows so far were read.
-    pub(super) fn interpretation(&mut self) -> Interpretation {
-        for (id, at, is_used) in self.outcomes.flags(&self.fields) {
+    pub(super) fn build_interpretation(&mut self) -> Interpretation {
+        for (id, at, is_used) in self.outcomes.seen_flag_fields(&self.fields) {
             match is_used {
-                true => self.fields.record_role(id, Role::Flag),
+                true => self.fields.record_role(id, FieldRole::Flag),
                 false => self.fields.record_ignored_value(at, id, &Edn::Nil, false),
             }
         }
@@ -54,39 +54,39 @@ impl RowParser<'_> {
                 ),
                 name,
                 guess: None,
-                alternatives: vec![Role::Outcome.name(), Role::Output.name()],
+                alternatives: vec![FieldRole::Outcome.name(), FieldRole::Output.name()],
             });
         }
-        ambiguities.extend(self.pair_ambiguity());
+        ambiguities.extend(self.key_value_pair_ambiguity());
         let is_new = |key: &Ambiguity| !self.has_keys && self.questions.iter().all(|other| other.name != key.name);
-        ambiguities.extend(self.fields.possible_keys().filter(is_new));
-        let roles = self.fields.possible_roles();
+        ambiguities.extend(self.fields.key_field_ambiguities().filter(is_new));
+        let roles = self.fields.role_ambiguities();
         let roles: Vec<_> = roles
             .filter(|role| ambiguities.iter().all(|other| other.name != role.name))
             .collect();
         ambiguities.extend(roles);
         ambiguities.extend(self.functions.ambiguities());
         ambiguities.extend(self.outcomes.ambiguities(&self.fields));
-        let entries = self.fields.entries().chain(self.functions.entries());
+        let entries = self.fields.mapping_entries().chain(self.functions.mapping_entries());
         Interpretation {
-            entries: entries.chain(self.outcomes.entries(&self.fields)).collect(),
+            entries: entries.chain(self.outcomes.mapping_entries(&self.fields)).collect(),
             ambiguities,
             stated: self.options.mapping.clone(),
             // Jepsen's `:type` is the outcome, whatever other fields say.
-            suspects: if self.fields.is_jepsen() {
+            suspects: if self.fields.uses_only_jepsen_fields() {
                 Vec::new()
             } else {
-                self.suspects.fields(&self.fields)
+                self.suspects.possible_outcome_fields(&self.fields)
             },
-            is_jepsen: self.fields.is_jepsen(),
+            is_jepsen: self.fields.uses_only_jepsen_fields(),
             value_field: self.fields.inferred_value_field().map(str::to_owned),
-            usual_names: self.functions.usual_names(&self.options.mapping),
+            usual_names: self.functions.canonical_name_mapping(&self.options.mapping),
         }
     }
 
     /// Returns an error if the rows so far cannot be read without a mapping.
-    pub fn require_answers(&mut self) -> Result<(), RowError> {
-        self.interpretation().require_guesses()
+    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
+        self.build_interpretation().reject_unresolved_ambiguities()
     }
 
     /// Returns how the file was read, and notes for the user, one sentence each.
@@ -98,7 +98,7 @@ impl RowParser<'_> {
             cells.unknown = std::mem::take(&mut self.first_unknown);
             let what = "no row in this file is an operation: expected fields such as \"process\", \"type\", \"f\" and \
                         \"value\", or \"client\", \"op\", \"value\", \"start\" and \"end\"";
-            return self.reject(first, &cells, what);
+            return self.reject_row(first, &cells, what);
         }
         let skipped = skipped.map(|(count, first)| match count {
             1 => format!("ignored line {}, which is not an operation", first.line),
@@ -108,8 +108,8 @@ impl RowParser<'_> {
                 count = grouped(count)
             ),
         });
-        let interpretation = self.interpretation();
-        interpretation.require_guesses()?;
+        let interpretation = self.build_interpretation();
+        interpretation.reject_unresolved_ambiguities()?;
         let sums = self.first_returned_sum.map(|Position { line, .. }| {
             format!("the outputs of add, such as on line {line}, are NOT checked; to check them, use --model")
         });
@@ -117,7 +117,7 @@ impl RowParser<'_> {
             .into_iter()
             .chain(sums)
             .chain(self.fields.unknown_fields_note())
-            .chain(self.unmatched_entries())
+            .chain(self.unmatched_entries_note())
             .chain(interpretation.notes());
         let notes = notes.collect();
         Ok((interpretation, notes))
@@ -125,17 +125,17 @@ impl RowParser<'_> {
 
     /// Returns a note about the entries of the mapping that match nothing. They are not an error, since one mapping may
     /// serve many files.
-    fn unmatched_entries(&self) -> Option<String> {
+    fn unmatched_entries_note(&self) -> Option<String> {
         let mapping = &self.options.mapping;
         let mut unmatched = Vec::new();
         for section in Section::ALL {
             let names = mapping.names(section);
             let names: Vec<&str> = match section {
-                Section::Fields => names.filter(|name| !self.fields.has(name)).collect(),
-                Section::Functions => names.filter(|name| !self.functions.has(name)).collect(),
+                Section::Fields => names.filter(|name| !self.fields.has_field(name)).collect(),
+                Section::Functions => names.filter(|name| !self.functions.has_function(name)).collect(),
                 Section::Outcomes => self.outcomes.unmatched_mapping_entries(mapping).collect(),
                 Section::Values => names
-                    .filter(|name| !(self.options.is_for_model && self.functions.has(name)))
+                    .filter(|name| !(self.options.is_for_model && self.functions.has_function(name)))
                     .collect(),
             };
             unmatched.extend(names.iter().map(|name| format!("{}.{name:?}", section.name())));

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::super::edn::{Edn, Position};
 use super::{Access, Sessions, Step};
 use crate::event::{Cause, CauseCode, Completion, Event, Invocation};
-use crate::flat::{Node, Span, Store};
+use crate::flat::{FlatValueStore, Span, ValueNode};
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::time::Label;
 use crate::value::Value;
@@ -24,7 +24,7 @@ pub(in super::super) struct SessionEvents {
     /// The index of the first step of the current transaction.
     first_step: usize,
     /// The steps of the current event.
-    store: Store,
+    store: FlatValueStore,
     /// The name of each named key in `store`.
     names: Vec<Span>,
 }
@@ -42,18 +42,18 @@ impl SessionEvents {
             }
             true => Label::Transaction,
         };
-        Self::start(Arc::new(sessions), label)
+        Self::at_first_event(Arc::new(sessions), label)
     }
 
     /// Returns another cursor at the first event.
-    pub fn rewound(&self) -> Self {
-        Self::start(Arc::clone(&self.sessions), self.label)
+    pub fn clone_at_start(&self) -> Self {
+        Self::at_first_event(Arc::clone(&self.sessions), self.label)
     }
 
-    fn start(sessions: Arc<Sessions>, label: Label) -> Self {
-        let mut store = Store {
+    fn at_first_event(sessions: Arc<Sessions>, label: Label) -> Self {
+        let mut store = FlatValueStore {
             texts: STEP_NAMES.to_owned(),
-            ..Store::default()
+            ..FlatValueStore::default()
         };
         let mut names = vec![Span::default(); sessions.names.len()];
         for (name, number) in &sessions.names {
@@ -77,7 +77,7 @@ impl SessionEvents {
     }
 
     /// Returns the position of each transaction, and true if it committed.
-    pub fn transactions(&self) -> impl Iterator<Item = (Position, bool)> {
+    pub fn transaction_outcomes(&self) -> impl Iterator<Item = (Position, bool)> {
         self.sessions.transactions().map(|one| (one.at, one.is_committed))
     }
 
@@ -107,7 +107,7 @@ impl SessionEvents {
 
         let count = steps.len() as u32;
         self.store.nodes.clear();
-        self.store.nodes.push(Node::List {
+        self.store.nodes.push(ValueNode::List {
             count,
             nodes: 4 * count,
         });
@@ -149,16 +149,21 @@ impl SessionEvents {
 }
 
 /// Returns a step as `[function key value]`.
-fn step_to_flat_nodes(step: &Step, is_invocation: bool, names: &[Span]) -> [Node; 4] {
+fn step_to_flat_nodes(step: &Step, is_invocation: bool, names: &[Span]) -> [ValueNode; 4] {
     let key = if step.is_named {
-        Node::Text(names[step.key as usize])
+        ValueNode::Text(names[step.key as usize])
     } else {
-        Node::Int(step.key)
+        ValueNode::Int(step.key)
     };
     let (function, value) = match step.access {
-        Access::Write => (WRITE, Node::Int(step.value)),
-        Access::Read if !is_invocation => (READ, Node::Int(step.value)),
-        Access::Read | Access::ReadInitial => (READ, Node::Null),
+        Access::Write => (WRITE, ValueNode::Int(step.value)),
+        Access::Read if !is_invocation => (READ, ValueNode::Int(step.value)),
+        Access::Read | Access::ReadInitial => (READ, ValueNode::Null),
     };
-    [Node::List { count: 3, nodes: 3 }, Node::Literal(function), key, value]
+    [
+        ValueNode::List { count: 3, nodes: 3 },
+        ValueNode::Literal(function),
+        key,
+        value,
+    ]
 }

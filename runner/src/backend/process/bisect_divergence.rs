@@ -80,7 +80,7 @@ pub async fn narrow_with(
     progress: &(dyn Fn(usize, usize) + Sync),
 ) -> Option<MinimalRepro> {
     let difference = agreement.difference.as_ref()?;
-    let candidates = candidates(events, agreement.agreed, difference);
+    let candidates = candidate_requests(events, agreement.agreed, difference);
     let env = ToolEnv::new(0);
     let mut again = DivergenceSearch {
         system,
@@ -90,7 +90,7 @@ pub async fn narrow_with(
         started: 0,
         progress,
     };
-    let mut small = again.narrow(&candidates).await.ok().flatten()?;
+    let mut small = again.find_minimal_repro(&candidates).await.ok().flatten()?;
     // The difference was seen during the run, and the requests sent since have no time on the run's clock.
     small.finding.time_ns = nanos(difference.seen);
     Some(small)
@@ -98,7 +98,7 @@ pub async fn narrow_with(
 
 /// Returns the requests that may have caused the difference: the
 /// likeliest kind first, each kind in the order of their ends.
-fn candidates(events: &[Event], agreed: Duration, difference: &Difference) -> Vec<NodeRequest> {
+fn candidate_requests(events: &[Event], agreed: Duration, difference: &Difference) -> Vec<NodeRequest> {
     let operations = tribunal_history::operation::pair(events).unwrap_or_default();
     // A request that ended just before the comparison may not have reached all members.
     let from = nanos(agreed.saturating_sub(ANSWER_WITHIN / 2));
@@ -131,7 +131,7 @@ struct DivergenceSearch<'a> {
 }
 
 impl DivergenceSearch<'_> {
-    async fn narrow(&mut self, candidates: &[NodeRequest]) -> Result<Option<MinimalRepro>, WorldError> {
+    async fn find_minimal_repro(&mut self, candidates: &[NodeRequest]) -> Result<Option<MinimalRepro>, WorldError> {
         if candidates.is_empty() {
             return Ok(None);
         }
@@ -147,7 +147,7 @@ impl DivergenceSearch<'_> {
             return Ok(None);
         };
         let mut fresh = FreshCluster::start(self).await?;
-        let shown = fresh.show(&request, candidates.len()).await;
+        let shown = fresh.reproduce_divergence(&request, candidates.len()).await;
         fresh.cluster.shutdown().await?;
         Ok(shown.map(|finding| MinimalRepro {
             asked: request,
@@ -171,7 +171,7 @@ impl DivergenceSearch<'_> {
             }
             // The comparison shows its effect, whatever the response.
             let _ = fresh.send(&request).await;
-            if fresh.difference().await.is_some() {
+            if fresh.find_divergence().await.is_some() {
                 found = Some(request);
                 break;
             }
@@ -187,7 +187,7 @@ impl DivergenceSearch<'_> {
 fn partial_transactions(call: &Call) -> Vec<Call> {
     let Call::Txn(txn) = call else { return Vec::new() };
     let mut leaves = Vec::new();
-    collect(txn, &mut leaves);
+    collect_leaf_requests(txn, &mut leaves);
     let operations = leaves.into_iter().map(|leaf| pb::RequestOp { request: Some(leaf) });
     let subsets = (1..=KEPT_MAX).flat_map(|size| operations.clone().combinations(size));
     let calls = subsets.map(|success| {
@@ -205,11 +205,11 @@ fn reads_at_a_revision(call: &Call) -> bool {
     requests.any(|request| matches!(request, Request::RequestRange(range) if range.revision > 0))
 }
 
-fn collect(txn: &pb::TxnRequest, leaves: &mut Vec<Request>) {
+fn collect_leaf_requests(txn: &pb::TxnRequest, leaves: &mut Vec<Request>) {
     for operation in txn.success.iter().chain(&txn.failure) {
         let leaf = match &operation.request {
             Some(Request::RequestTxn(nested)) => {
-                collect(nested, leaves);
+                collect_leaf_requests(nested, leaves);
                 continue;
             }
             Some(Request::RequestRange(range)) => Request::RequestRange(pb::RangeRequest {
@@ -300,7 +300,7 @@ impl FreshCluster {
         client.call(call.clone(), ANSWER_WITHIN).await
     }
 
-    async fn difference(&mut self) -> Option<Difference> {
+    async fn find_divergence(&mut self) -> Option<Difference> {
         // Members that could not be compared may differ already, and then the next request would be blamed.
         for _ in 0..COMPARISONS_MAX {
             let mut agreement = Agreement::default();
@@ -355,9 +355,9 @@ impl FreshCluster {
     }
 
     /// Sends the request that makes the members differ, and then reads the value that each of them holds.
-    async fn show(&mut self, requested: &NodeRequest, from: usize) -> Option<Finding> {
+    async fn reproduce_divergence(&mut self, requested: &NodeRequest, from: usize) -> Option<Finding> {
         let request = self.send_and_record(requested).await;
-        let difference = self.difference().await?;
+        let difference = self.find_divergence().await?;
         let (key, held) = difference.key()?;
         let read = Call::Range(pb::RangeRequest {
             key: key.clone().into(),

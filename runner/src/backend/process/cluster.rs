@@ -15,21 +15,21 @@ use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld
 
 use crate::backend::process::bisect_divergence as narrow;
 use crate::backend::process::start_notices::with_notices;
-use crate::backend::run::{unless_stopped, within};
+use crate::backend::run::{unless_stopped, with_timeout};
 use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
-use crate::checks::observations::{FollowerProbe, Measurements, Observations};
+use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
 use crate::config::spec::RunSpec;
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
 use crate::execution::fault_target::RegistryTarget;
-use crate::execution::phases::Phases;
+use crate::execution::phases::PhaseRunner;
 use crate::execution::triggers::RunningTriggers;
 use crate::execution::{ActiveRun, Stage};
 use crate::support::nanos;
-use crate::support::threads::blocking;
+use crate::support::threads::run_blocking;
 
 /// Starts the cluster, runs the phases and shuts it down. A failure to start or stop is recorded as a harness error.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {
@@ -41,7 +41,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let config = ClusterConfig {
         heartbeat: spec.cluster.heartbeat,
         election: spec.cluster.election_timeout,
-        spares: spec.spares(),
+        spares: spec.spare_node_count(),
         seed: spec.seed,
         snapshots: spec.config.snapshots(),
         own_disks: spec.cluster.has_volatile_disks || spec.nemesis.triggers.needs_disks,
@@ -63,7 +63,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         Some(Err(error)) => {
             let overload = run
                 .load
-                .overload()
+                .describe_overload()
                 .filter(|_| matches!(error, WorldError::NotReady { .. }));
             let overload = overload.map_or_else(String::new, |overload| format!(", possibly because {overload}"));
             let error = format!("the system could not be started{overload}: {error}");
@@ -102,7 +102,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
 
     // The nodes have stopped, so their evidence files no longer change.
     seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
-    seen.snapshots = shortens_logs(system, spec).then(|| Snapshots::count(dir));
+    seen.snapshots = compacts_raft_logs(system, spec).then(|| Snapshots::count(dir));
     (seen, measured)
 }
 
@@ -117,7 +117,7 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
     let mut future = std::pin::pin!(future);
     loop {
         sample();
-        if let Some(output) = within(SAMPLE_INTERVAL, future.as_mut()).await {
+        if let Some(output) = with_timeout(SAMPLE_INTERVAL, future.as_mut()).await {
             sample();
             return output;
         }
@@ -135,7 +135,7 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
     }
 }
 
-async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Option<FollowerProbe> {
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Option<FollowerProbeResult> {
     let mut world = TestWorld {
         spec: run.spec,
         cluster,
@@ -146,11 +146,11 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
 
     let target = world.target();
     let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
-    world.triggers = triggers.as_ref().map(RunningTriggers::handle);
+    world.triggers = triggers.as_ref().map(RunningTriggers::nemesis_handle);
 
     let followers = match prepare_workload(run.spec).await {
         Ok(()) => {
-            let mut phases = Phases::of(run, &world);
+            let mut phases = PhaseRunner::new(run, &world);
             phases.load = Some(Arc::clone(&world.load));
             phases.cluster = Some(cluster);
 
@@ -180,7 +180,7 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
 }
 
 /// Returns true if the nodes make snapshots and purge their logs in this run, and record that they do.
-pub(crate) fn shortens_logs(system: &System, spec: &RunSpec) -> bool {
+pub(crate) fn compacts_raft_logs(system: &System, spec: &RunSpec) -> bool {
     let has_snapshots = spec.config.snapshot_count.is_some() || spec.nemesis.kinds.contains(&FaultKind::Snapshot);
     matches!(system, System::Builtin(_)) && has_snapshots
 }
@@ -194,12 +194,16 @@ async fn prepare_workload(spec: &RunSpec) -> anyhow::Result<()> {
     let time = spec.time_limit + failover.unwrap_or_default() * 4;
     let demand = Demand::new(spec.seed, spec.clients.count, spec.clients.rate, time);
 
-    let prepared = blocking(move || workload.prepare(&demand)).await?;
+    let prepared = run_blocking(move || workload.prepare(&demand)).await?;
     prepared.map_err(|error| anyhow!(error))
 }
 
 /// Sends the requests of the run again, to find the one that made the replicas diverge.
-pub(super) async fn narrow(system: &System, run: ActiveRun<'_>, seen: &Observations) -> Option<MinimalRepro> {
+pub(super) async fn find_diverging_request(
+    system: &System,
+    run: ActiveRun<'_>,
+    seen: &Observations,
+) -> Option<MinimalRepro> {
     let dir = run.dir.path();
     let agreement = seen.agreement.as_ref()?;
     let isolates_divergence =
@@ -254,13 +258,17 @@ impl World for TestWorld<'_> {
     }
 
     fn target(&self) -> Self::Target {
-        let nodes = self.cluster.hosts().into_iter().map(|id| Node::of(self.cluster, id));
+        let nodes = self
+            .cluster
+            .hosts()
+            .into_iter()
+            .map(|id| Node::from_cluster(self.cluster, id));
         RegistryTarget::new(self.world.target(), self.spec, nodes, self.triggers.clone(), &self.load)
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
         let world = &self.world;
-        let node = Node::of(self.cluster, node);
+        let node = Node::from_cluster(self.cluster, node);
         let workload = self.spec.clients.workload.name();
         let client = self.spec.clients.factory.client(&ClientContext {
             world,

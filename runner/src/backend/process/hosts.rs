@@ -7,15 +7,15 @@ use tribunal_world_process::ssh::Survey;
 use tribunal_world_process::{NetworkMode, System, compose, helper, try_own_disks};
 
 use crate::config::RunConfig;
-use crate::config::capabilities::Probe;
+use crate::config::capabilities::LazyCapabilityProbe;
 
 /// The limits that the hosts of a system put on a run.
-pub(super) struct Hosts {
+pub(super) struct HostCapabilities {
     /// The network that the nodes get, if the user or the system chose one. Never [`NetworkMode::Auto`].
     pub network: Option<NetworkMode>,
     /// The reason why `--network auto` did not get the private network.
     pub network_fallback: Option<String>,
-    pub volatile_disks: Probe,
+    pub volatile_disks: LazyCapabilityProbe,
     /// The error for `--disk volatile`, if no machine could allow it for such hosts.
     pub volatile_disk_error: Option<String>,
     /// Returns what a fault would need that the hosts do not have.
@@ -23,7 +23,7 @@ pub(super) struct Hosts {
 }
 
 /// Inspects the hosts of a system.
-pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<Hosts> {
+pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<HostCapabilities> {
     let network = config.network.or(NetworkMode::of(system));
     if system.is_running() {
         let name = system.name();
@@ -32,7 +32,7 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<Hosts
             "--network applies to nodes that Tribunal starts, and {name} is already running"
         );
         let error = format!("--disk volatile needs nodes that Tribunal starts, but {name} is already running");
-        return Ok(local(network)?.without_volatile_disks(error));
+        return Ok(probe_local_host(network)?.without_volatile_disks(error));
     }
     if system.details()?.compose.is_some() {
         ensure!(
@@ -40,30 +40,30 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<Hosts
             "containers cannot use proxies; remove --network"
         );
         let error = "containers cannot have a volatile disk; remove --disk, or run the image with [node]";
-        return Ok(Hosts {
+        return Ok(HostCapabilities {
             // The cluster checks that it can attach the switch before it starts a container.
             network: Some(NetworkMode::Private),
             lacks: Box::new(compose::lacks),
-            ..local(None)?.without_volatile_disks(error.to_owned())
+            ..probe_local_host(None)?.without_volatile_disks(error.to_owned())
         });
     }
     if let Some(survey) = Survey::of(system)? {
-        let mut hosts = local(network.map(|mode| survey.network(mode)).transpose()?)?;
+        let mut hosts = probe_local_host(network.map(|mode| survey.network(mode)).transpose()?)?;
         let mode = hosts.network.unwrap_or_default();
         let lack = survey.lacks(FaultKind::Isolate, mode);
         hosts.network_fallback = lack
             .filter(|_| network == Some(NetworkMode::Auto))
             .map(|lack| format!("the nodes use the network of their hosts; network faults need {lack}"));
         let obstacle = survey.disk_error();
-        hosts.volatile_disks = Probe::new(|| obstacle);
+        hosts.volatile_disks = LazyCapabilityProbe::new(|| obstacle);
         hosts.lacks = Box::new(move |kind| survey.lacks(kind, mode));
         return Ok(hosts);
     }
-    local(network)
+    probe_local_host(network)
 }
 
 /// Returns true if all runs of a system use the same servers or the same addresses.
-pub(super) fn runs_collide(system: &System) -> bool {
+pub(super) fn concurrent_runs_conflict(system: &System) -> bool {
     let compose = system.details().ok().and_then(|details| details.compose);
     system.is_running()
         || compose.is_some_and(|settings| compose::may_fix_its_subnet(&settings.file))
@@ -71,7 +71,7 @@ pub(super) fn runs_collide(system: &System) -> bool {
 }
 
 /// Inspects this machine.
-fn local(requested: Option<NetworkMode>) -> anyhow::Result<Hosts> {
+fn probe_local_host(requested: Option<NetworkMode>) -> anyhow::Result<HostCapabilities> {
     let mut network = requested;
     let mut network_fallback = None;
     if requested.is_some_and(|mode| mode != NetworkMode::Proxy) {
@@ -85,19 +85,19 @@ fn local(requested: Option<NetworkMode>) -> anyhow::Result<Hosts> {
             network_fallback = Some(format!("using proxies instead of the private network: {error}"));
         }
     }
-    Ok(Hosts {
+    Ok(HostCapabilities {
         network,
         network_fallback,
-        volatile_disks: Probe::new(|| try_own_disks(&helper::path()).err()),
+        volatile_disks: LazyCapabilityProbe::new(|| try_own_disks(&helper::path()).err()),
         volatile_disk_error: None,
         lacks: Box::new(|_| None),
     })
 }
 
-impl Hosts {
+impl HostCapabilities {
     fn without_volatile_disks(self, error: String) -> Self {
         Self {
-            volatile_disks: Probe::new(|| Some("Tribunal does not start these nodes itself".to_owned())),
+            volatile_disks: LazyCapabilityProbe::new(|| Some("Tribunal does not start these nodes itself".to_owned())),
             volatile_disk_error: Some(error),
             ..self
         }

@@ -21,11 +21,13 @@ use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route
 use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
 #[cfg(feature = "bundled")]
-pub(crate) use self::cluster::shortens_logs;
-use super::{Driver, command_on, directory_name};
+pub(crate) use self::cluster::compacts_raft_logs;
+use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::checks::agreement::MinimalRepro;
 use crate::checks::observations::{Measurements, Observations};
-use crate::config::capabilities::{Capabilities, DiskModel, Feature, Leadership, ReplicaComparison, SystemTraits};
+use crate::config::capabilities::{
+    BackendFeature, Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits,
+};
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
 use crate::config::settings::values::PerNode;
@@ -53,7 +55,7 @@ pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
     Ok(system)
 }
 
-impl Driver for System {
+impl BackendDriver for System {
     fn traits(&self) -> SystemTraits {
         let mut traits = SystemTraits::new(format!("{} {}", self.name(), self.version()).trim_end().to_owned());
         traits.takes_catchup_entries = self.keeps_entries();
@@ -62,7 +64,7 @@ impl Driver for System {
         match self {
             Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
             Self::Builtin(_) | Self::Etcd(_) => {}
-            Self::File(file) => describe_file(file, &mut traits),
+            Self::File(file) => fill_traits_from_file(file, &mut traits),
         }
         traits.takes_extra_clients = !traits.is_embedded;
         traits.promises_progress_on_slow_links = matches!(self, Self::Builtin(_));
@@ -145,25 +147,29 @@ impl Driver for System {
             }
         }
         if let Some(client) = &capabilities.system.built_in_client {
-            defaults.use_load_of(client.api);
+            defaults.set_load_for_api(client.api);
         }
 
         let missing = &mut capabilities.missing_features;
-        missing.extend(hosts.volatile_disk_error.map(|error| (Feature::VolatileDisk, error)));
+        missing.extend(
+            hosts
+                .volatile_disk_error
+                .map(|error| (BackendFeature::VolatileDisk, error)),
+        );
         if let Some(Err(error)) = self.file().map(SystemFile::require_functions) {
-            missing.insert(Feature::BuiltInWorkloads, error.to_string());
+            missing.insert(BackendFeature::BuiltInWorkloads, error.to_string());
         }
         if self.is_running() {
-            missing.insert(Feature::Triggers, super::NO_TRIGGERS.to_owned());
+            missing.insert(BackendFeature::Triggers, super::NO_TRIGGERS.to_owned());
         }
         if self.file().is_some() {
             let error =
                 "--snapshot-catchup-entries needs etcd or the bundled store; a system file has its flags in `command`";
-            missing.insert(Feature::CatchupEntries, error.to_owned());
+            missing.insert(BackendFeature::CatchupEntries, error.to_owned());
         } else if !self.keeps_entries() {
             let version = self.version();
             let error = format!("--snapshot-catchup-entries needs etcd 3.6 or later, but this is etcd {version}");
-            missing.insert(Feature::CatchupEntries, error);
+            missing.insert(BackendFeature::CatchupEntries, error);
         }
 
         let other_version = config.upgrade_to.as_deref().map(|other| self.other_version(other));
@@ -178,10 +184,10 @@ impl Driver for System {
 
     /// Makes disks that exist only to show file operations to triggers keep every write, as the real disk would.
     fn prepare(&self, spec: &RunSpec, dir: &Path, _schedule: &Schedule) -> Result<(), RunError> {
-        if !spec.nemesis.triggers.needs_disks || spec.disk().loses_unsynced_writes() {
+        if !spec.nemesis.triggers.needs_disks || spec.disk_model().loses_unsynced_writes() {
             return Ok(());
         }
-        let mut nodes = (1..=spec.cluster.nodes + spec.spares()).map(NodeId);
+        let mut nodes = (1..=spec.cluster.nodes + spec.spare_node_count()).map(NodeId);
         let prepared = nodes.try_for_each(|node| keep_all_writes(dir, node));
         prepared.map_err(RunError::write(dir))
     }
@@ -191,7 +197,7 @@ impl Driver for System {
     }
 
     fn runs_collide(&self) -> bool {
-        hosts::runs_collide(self)
+        hosts::concurrent_runs_conflict(self)
     }
 
     fn require_crash_test(&self, nodes: Option<u16>) -> anyhow::Result<()> {
@@ -231,7 +237,7 @@ impl Driver for System {
     }
 
     fn narrow<'a>(&'a self, run: ActiveRun<'a>, seen: &'a Observations) -> LocalBoxFuture<'a, Option<MinimalRepro>> {
-        Box::pin(cluster::narrow(self, run, seen))
+        Box::pin(cluster::find_diverging_request(self, run, seen))
     }
 
     fn name_and_commands(&self, spec: &RunSpec, dir: &Path) -> (String, Vec<String>) {
@@ -242,8 +248,11 @@ impl Driver for System {
             let system = spec.record.flags.get("system");
             let system = system.filter(|system| Self::names_program(system));
             let system = system.map_or_else(String::new, |system| format!(" --system {}", shell_word(system)));
-            commands.push(format!("{}{system} --repeat 10", command_on("run --from", dir)));
-            commands.push(command_on("check", dir));
+            commands.push(format!(
+                "{}{system} --repeat 10",
+                command_for_run_dir("run --from", dir)
+            ));
+            commands.push(command_for_run_dir("check", dir));
         }
         commands.push(spec.record.command());
         (directory_name(dir), commands)
@@ -271,7 +280,7 @@ impl Driver for System {
     }
 }
 
-fn describe_file(file: &SystemFile, traits: &mut SystemTraits) {
+fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     if let ClientKind::Command(..) = file.client {
         traits.protocol = Protocol::Messages;
     }

@@ -38,12 +38,12 @@ impl<'a> From<&'a str> for EtcdBinary<'a> {
 }
 
 /// Returns the client port of a member in the commands below, as in etcd's own examples.
-fn port(node: NodeId) -> u32 {
+fn client_port(node: NodeId) -> u32 {
     2379 + 10_000 * (u32::from(node.0).max(1) - 1)
 }
 
 /// Returns the commands that start a cluster of three on one machine. `$pids` holds the processes, by member.
-fn start(program: &Path) -> String {
+fn cluster_start_commands(program: &Path) -> String {
     format!("```bash\netcd={}\n{START}", shell_word(&program.display().to_string()))
 }
 
@@ -69,7 +69,7 @@ pub fn members_differ<'a>(
 ) -> String {
     let (node, call) = request;
     let EtcdBinary { name, program } = system.into();
-    let endpoint = |node: NodeId| format!("--endpoints 127.0.0.1:{}", port(node));
+    let endpoint = |node: NodeId| format!("--endpoints 127.0.0.1:{}", client_port(node));
     let mut see = String::new();
     for member in (1..=3).map(NodeId) {
         see += &format!("etcdctl {} get {}\n", endpoint(member), shell_word(key));
@@ -83,9 +83,9 @@ pub fn members_differ<'a>(
          different members:\n\n{}",
         markdown(name),
         markdown(sentence),
-        start(program),
+        cluster_start_commands(program),
         fenced("bash", &setup_commands()),
-        fenced("bash", &command(call, &endpoint(*node))),
+        fenced("bash", &etcdctl_command(call, &endpoint(*node))),
         fenced("bash", &see),
     )
 }
@@ -104,7 +104,7 @@ pub fn lease_ended<'a>(system: impl Into<EtcdBinary<'a>>, sentence: &str) -> Str
          Start\n\n{}\n{PAUSE}",
         markdown(name),
         markdown(sentence),
-        start(program)
+        cluster_start_commands(program)
     )
 }
 
@@ -135,7 +135,7 @@ kill ${pids[@]}; wait
 "#;
 
 /// Returns a request as a command of etcdctl.
-fn command(call: &Call, endpoint: &str) -> String {
+fn etcdctl_command(call: &Call, endpoint: &str) -> String {
     let words = |request| {
         let word = |bytes: &[u8]| shell_word(&String::from_utf8_lossy(bytes));
         format!(
@@ -147,7 +147,7 @@ fn command(call: &Call, endpoint: &str) -> String {
         Call::Txn(txn) => {
             let mut text = format!("etcdctl {endpoint} txn <<'EOF'\n");
             for condition in &txn.compare {
-                text += &format!("{}\n", compare(condition));
+                text += &format!("{}\n", format_txn_condition(condition));
             }
             for branch in [&txn.success, &txn.failure] {
                 text.push('\n');
@@ -231,7 +231,7 @@ fn etcdctl_arguments(request: &Request, word: &dyn Fn(&[u8]) -> String) -> Optio
     })
 }
 
-fn compare(condition: &pb::Compare) -> String {
+fn format_txn_condition(condition: &pb::Compare) -> String {
     use pb::compare::TargetUnion;
     let sign = ["=", ">", "<", "!="]
         .get(usize::try_from(condition.result).unwrap_or(0))

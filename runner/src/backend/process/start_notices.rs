@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribunal_world_process::{Harness, StartStep};
 
-use crate::backend::run::within;
+use crate::backend::run::with_timeout;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
@@ -20,7 +20,7 @@ pub(crate) async fn with_notices<T>(start: impl Future<Output = T>, notice: impl
     let mut start = std::pin::pin!(harness.scope(start));
     let mut notices = StartNotices::default();
     loop {
-        if let Some(output) = within(POLL_INTERVAL, start.as_mut()).await {
+        if let Some(output) = with_timeout(POLL_INTERVAL, start.as_mut()).await {
             return output;
         }
         if let Some(step) = harness.start_step().filter(|step| notices.is_due(step, POLL_INTERVAL)) {

@@ -17,44 +17,44 @@ use tribunal_store::points;
 use tribunal_world_process::System;
 use tribunal_world_simulation::{ABILITIES, swarm};
 
-use super::{Driver, NO_TRIGGERS, command_on};
+use super::{BackendDriver, NO_TRIGGERS, command_for_run_dir};
 use crate::checks::observations::{Measurements, Observations};
 use crate::config::RunConfig;
-use crate::config::capabilities::{Capabilities, Defaults, DiskModel, Feature, ReplicaComparison, SystemTraits};
+use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, DiskModel, ReplicaComparison, SystemTraits};
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
 use crate::execution::ActiveRun;
 use crate::output::RunError;
 
 /// The features that a simulation lacks, each with the error for requesting it.
-const MISSING_FEATURES: [(Feature, &str); 8] = [
+const MISSING_FEATURES: [(BackendFeature, &str); 8] = [
     (
-        Feature::NetworkChoice,
+        BackendFeature::NetworkChoice,
         "the simulation has its own network; remove --network",
     ),
     (
-        Feature::Upgrade,
+        BackendFeature::Upgrade,
         "--upgrade-to does not work in simulation; remove it or --world",
     ),
     (
-        Feature::SnapshotSettings,
+        BackendFeature::SnapshotSettings,
         "in simulation, the seed chooses the snapshot settings; remove the --snapshot-* flags",
     ),
     (
-        Feature::Lie,
+        BackendFeature::Lie,
         "--lie does not work in simulation; use --defect instead, or remove --world",
     ),
     (
-        Feature::FailFast,
+        BackendFeature::FailFast,
         "--fail-fast does not apply to one simulated run; to stop at the first failing seed, use `tribunal simulate \
          --fail-fast`",
     ),
     (
-        Feature::FaultComposition,
+        BackendFeature::FaultComposition,
         "--overlap, --exclude and sequence files need real processes; the simulation overlaps faults by default",
     ),
-    (Feature::Triggers, NO_TRIGGERS),
-    (Feature::CustomParts, "needs real processes"),
+    (BackendFeature::Triggers, NO_TRIGGERS),
+    (BackendFeature::CustomParts, "needs real processes"),
 ];
 
 /// The settings that only simulated runs have.
@@ -73,7 +73,7 @@ pub struct Simulated {
 }
 
 /// Returns the simulation of a seed.
-pub(super) fn select(system: &System, config: &RunConfig, seed: u64) -> anyhow::Result<Simulated> {
+pub(super) fn resolve_simulation_settings(system: &System, config: &RunConfig, seed: u64) -> anyhow::Result<Simulated> {
     ensure!(
         matches!(system, System::Builtin(_)),
         "only the bundled store can be simulated; remove --system or --world"
@@ -87,7 +87,7 @@ pub(super) fn select(system: &System, config: &RunConfig, seed: u64) -> anyhow::
     })
 }
 
-impl Driver for Simulated {
+impl BackendDriver for Simulated {
     fn traits(&self) -> SystemTraits {
         SystemTraits {
             // Until the end, the auditor compares them at every step.
@@ -127,7 +127,9 @@ impl Driver for Simulated {
 
     fn prepare(&self, spec: &RunSpec, dir: &Path, schedule: &Schedule) -> Result<(), RunError> {
         let path = dir.join(record::PLAN_FILE);
-        let saved = self.record(spec, schedule).map_or(Ok(()), |record| record.save(&path));
+        let saved = self
+            .to_replay_record(spec, schedule)
+            .map_or(Ok(()), |record| record.save(&path));
         saved.map_err(RunError::write(path))
     }
 
@@ -145,7 +147,7 @@ impl Driver for Simulated {
         if self.is_drawn {
             return (format!("seed {}", spec.seed), vec![spec.record.command()]);
         }
-        let commands = ["replay", "check"].map(|subcommand| command_on(subcommand, dir));
+        let commands = ["replay", "check"].map(|subcommand| command_for_run_dir(subcommand, dir));
         (format!("seed {}, modified", spec.seed), commands.into())
     }
 }
@@ -160,7 +162,7 @@ fn draw_schedule(spec: &RunSpec) -> Schedule {
         interval: spec.config.nemesis_interval.or(Some(mix.interval)),
         points: points::ALL.iter().map(|point| point.name.to_owned()).collect(),
         rare_points: rare_points.map(|point| point.name.to_owned()).collect(),
-        ..crate::config::nemesis::schedule::plan(spec)
+        ..crate::config::nemesis::schedule::nemesis_plan(spec)
     });
     match spec.nemesis.kinds.contains(&FaultKind::Compact) {
         true => together([faults, swarm::upkeep(spec.seed, spec.time_limit)]),

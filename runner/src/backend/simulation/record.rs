@@ -13,7 +13,7 @@ use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
 use super::Simulated;
-use crate::backend::{Backend, Driver as _, Test};
+use crate::backend::{Backend, BackendDriver as _, Test};
 #[doc(hidden)]
 pub use crate::compat::record::*;
 use crate::config::settings::values::WorldName;
@@ -37,7 +37,7 @@ impl Test {
         let Backend::Simulation(simulated) = &self.backend else {
             return None;
         };
-        simulated.record(&self.spec, &self.schedule())
+        simulated.to_replay_record(&self.spec, &self.schedule())
     }
 
     /// Returns the simulation that `record` describes, with the output directory and the checker options of this test.
@@ -45,14 +45,14 @@ impl Test {
     /// # Errors
     /// Returns an error if another version made the record, or if it has unknown names or numbers out of range.
     pub fn replaying(&self, record: &SimulatedPlan) -> anyhow::Result<Self> {
-        let simulated = simulation_of(record)?;
+        let simulated = settings_from_record(record)?;
         let workload: Workload = record.workload.parse()?;
         let check = Registry::default().checks().get(workload.specification())?;
         let spec = self
             .spec
-            .replaying(record)
+            .for_replay(record)
             .with_workload(Arc::new(workload), check, simulated.traits());
-        Ok(Self::of(Backend::Simulation(Box::new(simulated)), spec))
+        Ok(Self::from_spec(Backend::Simulation(Box::new(simulated)), spec))
     }
 
     /// Turns a simulation into the replay of its own record, which has rounded numbers. A later replay would otherwise
@@ -69,22 +69,22 @@ impl Test {
 
         let simulated = Simulated {
             is_drawn: true,
-            ..simulation_of(&record)?
+            ..settings_from_record(&record)?
         };
-        Ok(Self::of(
+        Ok(Self::from_spec(
             Backend::Simulation(Box::new(simulated)),
-            self.spec.replaying(&record),
+            self.spec.for_replay(&record),
         ))
     }
 
     /// Makes the test write its run directory into `runs_dir/name`.
     pub fn write_into(&mut self, runs_dir: &Path, name: &str) {
-        *self = self.variant(self.spec.writing_into(runs_dir, name));
+        *self = self.with_spec(self.spec.with_output_dir(runs_dir, name));
     }
 }
 
 impl Simulated {
-    pub(crate) fn record(&self, spec: &RunSpec, schedule: &Schedule) -> Option<SimulatedPlan> {
+    pub(crate) fn to_replay_record(&self, spec: &RunSpec, schedule: &Schedule) -> Option<SimulatedPlan> {
         let workload: Workload = spec.clients.workload.name().parse().ok()?;
         Some(SimulatedPlan {
             program: program(),
@@ -110,7 +110,7 @@ impl Simulated {
 }
 
 /// Validates a record, and returns the part of it that belongs to the backend.
-fn simulation_of(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
+fn settings_from_record(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
     if record.program != program() {
         bail!(
             "it was recorded by {}, but this is {}; different versions produce different runs from the same plan",

@@ -21,7 +21,7 @@ use crate::checks::observations::{FaultyCode, Measurements, Observations};
 use crate::checks::run::{CheckedHistory, FinishedRun};
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
-use crate::execution::phases::Phases;
+use crate::execution::phases::PhaseRunner;
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
 use crate::output::RunError;
@@ -74,9 +74,13 @@ pub fn run_test(
     keep_trace: bool,
 ) -> Result<(Report, PathBuf, SimulationResult), RunError> {
     let (dir, schedule, digests) = files::create_run_dir(test)?;
-    let mut simulation = simulation(test, keep_trace);
-    let recorder = Recorder::create(dir.path(), Box::new(clock(&simulation)), test.spec.total_clients())
-        .map_err(RunError::write(dir.path().join("history.jsonl")))?;
+    let mut simulation = new_simulation(test, keep_trace);
+    let recorder = Recorder::create(
+        dir.path(),
+        Box::new(harness_clock(&simulation)),
+        test.spec.total_clients(),
+    )
+    .map_err(RunError::write(dir.path().join("history.jsonl")))?;
     let options = RunOptions {
         progress,
         ..RunOptions::new(interrupted)
@@ -86,7 +90,7 @@ pub fn run_test(
     drop(simulation);
     let path = dir.path().join(record::TRACE_FILE);
     ended.summary.save(&path).map_err(RunError::write(path))?;
-    digests.end()?;
+    digests.wait_for_manifest()?;
     let finished = FinishedRun {
         spec: &test.spec,
         schedule: &schedule,
@@ -101,8 +105,8 @@ pub fn run_test(
 /// Runs a test in virtual time and checks it, without leaving anything on disk.
 pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) -> InMemoryRun {
     let schedule = test.schedule();
-    let mut simulation = simulation(test, options.keep_trace);
-    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.spec.total_clients());
+    let mut simulation = new_simulation(test, options.keep_trace);
+    let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
     let progress = options.progress;
     let ended = simulate(test, &schedule, &mut simulation, &recorder, options);
     drop(simulation);
@@ -112,7 +116,7 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
     let Ok(ClosedRecording::Memory(events)) = recorder.close() else {
         panic!("a recorder in memory writes no file");
     };
-    let checked = CheckedHistory::of(&test.spec, &events);
+    let checked = CheckedHistory::check_in_memory(&test.spec, &events);
     let finished = FinishedRun {
         spec: &test.spec,
         schedule: &schedule,
@@ -121,7 +125,7 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
         load: &MachineLoad::default(),
     };
     InMemoryRun {
-        report: test.report(Path::new(""), finished, checked, policy),
+        report: test.build_report(Path::new(""), finished, checked, policy),
         events,
         clients,
         ended,
@@ -129,9 +133,9 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
 }
 
 /// Runs a test in virtual time, and passes every event that its nodes record to `observer`. It checks nothing.
-pub(crate) fn observe(test: &Test, interrupted: &AtomicBool, observer: Heard) -> SimulationResult {
-    let mut simulation = simulation(test, false);
-    let recorder = Recorder::in_memory(Box::new(clock(&simulation)), test.spec.total_clients());
+pub(crate) fn run_with_observer(test: &Test, interrupted: &AtomicBool, observer: Heard) -> SimulationResult {
+    let mut simulation = new_simulation(test, false);
+    let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
     let options = RunOptions {
         observer: Some(observer),
         ..RunOptions::new(interrupted)
@@ -175,12 +179,12 @@ impl<'a> RunOptions<'a> {
 }
 
 /// Returns the harness's clock, which has the true time.
-fn clock(simulation: &Simulation) -> SimClock {
+fn harness_clock(simulation: &Simulation) -> SimClock {
     let env = simulation.world().env(Host::Harness);
     env.unwrap_or_else(|| panic!("the harness lives")).clock().clone()
 }
 
-fn simulation(test: &Test, keep_trace: bool) -> Simulation {
+fn new_simulation(test: &Test, keep_trace: bool) -> Simulation {
     Simulation::new(Settings {
         seed: test.seed(),
         keep_trace,
@@ -211,7 +215,7 @@ fn simulate(
     };
     let cluster = SimulatedCluster {
         nodes: spec.cluster.nodes,
-        spares: spec.spares(),
+        spares: spec.spare_node_count(),
         heartbeat: spec.cluster.heartbeat,
         election: spec.cluster.election_timeout,
         defects: simulated.defects.clone(),
@@ -226,7 +230,7 @@ fn simulate(
         match world.ready().await {
             Ok(()) => {
                 seen.started = true;
-                let phases = Phases {
+                let phases = PhaseRunner {
                     load: None,
                     cluster: None,
                     spec,

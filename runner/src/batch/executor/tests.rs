@@ -58,7 +58,7 @@ fn batch(stop: StopRule) -> Batch<'static> {
 /// Returns how many tests with these outcomes are run.
 fn tests_run(batch: &Batch<'_>, outcomes: &[Option<RunOutcome>]) -> u64 {
     let totals = batch.run(&mut numbered(outcomes.len(), 1), |test, _| Ok(outcomes[*test]));
-    totals.expect("no error").tests()
+    totals.expect("no error").test_count()
 }
 
 fn until_aborted(abort: &AtomicBool) -> anyhow::Result<Option<RunOutcome>> {
@@ -111,14 +111,14 @@ fn exhausted_budget_allows_only_the_first_test() {
 }
 
 #[test]
-fn gives_up_only_if_no_test_has_worked() {
+fn batch_gives_up_only_if_all_tests_hit_harness_errors() {
     let broken = Some(HarnessError);
     assert_eq!(tests_run(&batch(StopRule::Never), &[broken; 4]), 2);
     assert_eq!(tests_run(&batch(StopRule::Never), &[None, broken, broken, broken]), 4);
 }
 
 #[test]
-fn interruption_reaches_the_running_test_and_starts_no_other() {
+fn interrupt_aborts_running_test_and_skips_remaining() {
     let interrupted = AtomicBool::new(false);
     let batch = Batch {
         interrupted: &interrupted,
@@ -129,7 +129,7 @@ fn interruption_reaches_the_running_test_and_starts_no_other() {
         until_aborted(abort)
     });
     assert_eq!(
-        totals.map(|totals| (totals.tests(), totals.outcome())),
+        totals.map(|totals| (totals.test_count(), totals.outcome())),
         Ok((1, Interrupted))
     );
 }
@@ -151,7 +151,7 @@ fn violation_or_error_aborts_the_other_tests() {
 }
 
 #[test]
-fn panic_is_the_harness_error_of_one_test() {
+fn panic_fails_only_its_test_with_harness_error() {
     let totals = batch(StopRule::Never).run(&mut numbered(3, 1), |test, _| {
         assert_ne!(*test, 1);
         Ok(Some(Pass))
@@ -167,5 +167,5 @@ fn interruption_stops_sequential_tests() {
     let totals = in_turn([Pass, Interrupted, Pass], StopRule::Never, |outcome, _| {
         Ok::<_, ()>(*outcome)
     });
-    assert_eq!(totals.map(|totals| totals.tests()), Ok(2));
+    assert_eq!(totals.map(|totals| totals.test_count()), Ok(2));
 }

@@ -117,7 +117,7 @@ fn classifies_failures_as_new_known_or_gone() {
 }
 
 #[test]
-fn groups_symptoms_into_one_failure_that_matches_any_of_them() {
+fn failures_sharing_symptom_are_grouped_without_hiding_new_ones() {
     use FailureStatus::{Follows, Known, New};
     let plan = plan(&[]);
     let with = |seed, ids: &[&str]| {
@@ -153,7 +153,7 @@ fn groups_symptoms_into_one_failure_that_matches_any_of_them() {
 }
 
 #[test]
-fn no_failure_is_gone_while_runs_are_missing() {
+fn incomplete_campaign_marks_no_failure_as_gone() {
     let plan = plan(&[]);
     let first = summary(&plan, &[run(1, &["a"], Outcome::Pass)], None);
     let unfinished = summary(&plan, &[run(2, &[], Outcome::Pass)], Some(&first));
@@ -171,7 +171,7 @@ fn no_failure_is_gone_while_runs_are_missing() {
 }
 
 #[test]
-fn a_symptom_is_not_a_new_failure() {
+fn secondary_failure_is_not_reported_as_new() {
     let second = |seed| {
         let mut run = run(seed, &["a", "b"], Outcome::Pass);
         run.failures[1].after = Some("a".to_owned());
@@ -227,7 +227,7 @@ fn of_toy(plan: &mut CampaignPlan, path: &str, id: &str, baseline: Option<&Campa
 }
 
 #[test]
-fn a_failure_stays_known_when_faults_are_added_or_the_system_file_moves() {
+fn failure_stays_known_with_more_faults_or_moved_system_file() {
     use FailureStatus::{Gone, Known, New};
     let stale = "linearizable/stale-read/read/kill";
     let plan = &mut plan(&[]);
@@ -250,7 +250,7 @@ fn a_failure_stays_known_when_faults_are_added_or_the_system_file_moves() {
 }
 
 #[test]
-fn an_accepted_entry_matches_by_name_or_path_and_is_a_warning_otherwise() {
+fn accepted_failure_matches_system_name_or_path_else_warns() {
     for (failure, system, matches) in [
         ("no-crash", "toy", true),
         ("no-crash", "./toy/store.toml", true),
@@ -270,7 +270,7 @@ fn an_accepted_entry_matches_by_name_or_path_and_is_a_warning_otherwise() {
 
 /// A Kubernetes pod that exits with 0 has completed its index, and is not started again.
 #[test]
-fn an_interrupted_shard_never_looks_complete() {
+fn interrupted_shard_exits_130() {
     let mut plan = plan(&[]);
     plan.shard = Shard { number: 1, of: 4 };
     let comparison = Comparison {
@@ -315,7 +315,7 @@ fn coverage_is_met_if_any_run_of_a_case_meets_it() {
 }
 
 #[test]
-fn case_without_a_run_prevents_a_pass_unless_that_is_allowed() {
+fn case_without_runs_prevents_pass_unless_allowed() {
     let mut plan = plan(&[]);
     plan.cases.push(CampaignCase {
         name: "etcd.register".to_owned(),
@@ -323,10 +323,10 @@ fn case_without_a_run_prevents_a_pass_unless_that_is_allowed() {
     });
     let mut tally = Tally::new(&plan);
     tally.add(&run(1, &[], Outcome::Pass));
-    let incomplete = tally.every_case_ran();
+    let incomplete = tally.every_case_ran_property();
     assert_eq!(only_new(tally.clone(), None).exit_code, 3);
 
-    tally.allowed.push(Gap::Cases);
+    tally.allowed.push(CoverageGap::Cases);
     let accepted = only_new(tally.clone(), None);
     assert!(
         accepted.exit_code == 0 && accepted.headline.contains("not tested: some cases"),
@@ -337,7 +337,7 @@ fn case_without_a_run_prevents_a_pass_unless_that_is_allowed() {
         case: 1,
         ..run(1, &[], Outcome::Pass)
     });
-    BuiltIn::Cases.assert_both_sides([tally.every_case_ran(), incomplete]);
+    BuiltInProperty::Cases.assert_expected_outcomes([tally.every_case_ran_property(), incomplete]);
 }
 
 fn only_new(tally: Tally<'_>, baseline: Option<&CampaignSummary>) -> CampaignSummary {

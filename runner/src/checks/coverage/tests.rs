@@ -2,10 +2,10 @@ use clap::ValueEnum as _;
 use tribunal_history::{NodeId, Outcome};
 
 use super::*;
-use crate::config::capabilities::{Capabilities, Probe};
+use crate::config::capabilities::{Capabilities, LazyCapabilityProbe};
 use crate::config::resolve::tests::resolved;
 use crate::verdict::outcome::{exit_code, outcome};
-use crate::verdict::untested::{Gap, allow};
+use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
 
 const KILL: Fault = Fault::Kill { select: Select::All };
 const PAUSE: Fault = Fault::Pause { select: Select::All };
@@ -32,7 +32,9 @@ fn volatile_file(has_fuse: bool) -> impl FnOnce(&mut Capabilities) {
     move |capabilities| {
         capabilities.system.leadership = Leadership::Unknown;
         capabilities.defaults.prefers_volatile_disk = true;
-        capabilities.volatile_disks = Some(Probe::new(move || (!has_fuse).then(|| "no FUSE".to_owned())));
+        capabilities.volatile_disks = Some(LazyCapabilityProbe::new(move || {
+            (!has_fuse).then(|| "no FUSE".to_owned())
+        }));
     }
 }
 
@@ -41,13 +43,13 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
     let spec = resolved(&flags.split_whitespace().collect_vec(), machine).expect("valid flags");
     let faults = faults.iter().map(|(fault, at)| summary_of(fault, *at)).collect_vec();
     let has_no_turn = |kind: &FaultKind| faults.iter().all(|fault| fault.kind != *kind);
-    let mut activity = Activity::default();
+    let mut activity = ClientActivity::default();
     activity.writes_before_kill = faults
         .iter()
         .any(|fault| fault.fault == KILL && fault.start_ns > 10)
         .into();
     activity.writes_read_after_kill = activity.writes_before_kill;
-    let account = CoverageAccount {
+    let account = RunCoverage {
         spec: &spec,
         schedule: &Schedule::default(),
         faults: &faults,
@@ -57,8 +59,8 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         measured: &Measurements::default(),
     };
     let mut properties = account.properties();
-    properties.push(BuiltIn::NoCrash.property(Assessment::counted(1, String::new())));
-    allow(&spec.config.allow_untested, &mut properties);
+    properties.push(BuiltInProperty::NoCrash.property(Assessment::from_observation_count(1, String::new())));
+    allow_coverage_gaps(&spec.config.allow_untested, &mut properties);
     let failure = properties.iter().find(|property| property.verdict == Outcome::Fail);
     let text = failure.map_or_else(|| account.summary(&properties), |failure| failure.detail.clone());
     (exit_code(outcome(&properties, false)), text)
@@ -133,7 +135,7 @@ fn requested_fault_must_take_effect_and_dropped_default_is_reported() {
 }
 
 #[test]
-fn a_default_fault_without_an_effect_is_named() {
+fn ineffective_default_fault_is_listed_as_untested() {
     let machine = |capabilities: &mut Capabilities| {
         capabilities.system.leadership = Leadership::Unknown;
         capabilities.system.disk = DiskModel::Unused;
@@ -144,7 +146,7 @@ fn a_default_fault_without_an_effect_is_named() {
 }
 
 #[test]
-fn a_leader_that_was_never_seen_is_not_reported_as_unchanged() {
+fn reports_leader_command_that_never_returned_node() {
     let named = |capabilities: &mut Capabilities| capabilities.system.leadership = Leadership::Named;
     let (code, text) = verdict("--nemesis=pause", named, &[(PAUSE, 20)]);
     assert!(code == 3 && text.starts_with("`leader` never named a node"), "{text}");
@@ -152,7 +154,7 @@ fn a_leader_that_was_never_seen_is_not_reported_as_unchanged() {
 
 #[test]
 fn allow_untested_values_match_property_ids() {
-    for gap in Gap::value_variants() {
-        assert_eq!(Gap::from_str(gap.id(), false), Ok(*gap));
+    for gap in CoverageGap::value_variants() {
+        assert_eq!(CoverageGap::from_str(gap.id(), false), Ok(*gap));
     }
 }

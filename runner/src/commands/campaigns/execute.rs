@@ -17,13 +17,13 @@ use super::Results;
 use super::cases::{Planned, cases, combinations};
 use super::file::{CampaignFile, FileError};
 use super::folder::{FolderError, RUNS_DIR};
-use super::resolve::{Case, ignored, resolve};
+use super::resolve::{ResolvedCase, ignored, resolve};
 use crate::backend::Test;
 use crate::backend::fingerprint::fingerprint;
 use crate::backend::simulation::run as simulated;
-use crate::batch::record::{harness_error, remove_empty_case_dirs, run_record};
+use crate::batch::record::{harness_error_record, remove_empty_case_dirs, run_record};
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::resolve::ignored::IgnoredSetting;
 use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
@@ -46,7 +46,7 @@ pub struct Campaign {
     pub jobs: usize,
     /// No run starts that would not end within this time. The default is that of the file.
     pub budget: Option<Duration>,
-    cases: Vec<Case>,
+    cases: Vec<ResolvedCase>,
     ignored: Vec<IgnoredSetting>,
 }
 
@@ -132,7 +132,7 @@ impl Campaign {
 
         let simulated_dirs = AtomicUsize::new(0);
         let ended = batch.run(&mut source, |(_, config), abort| {
-            execute(config, &simulated_dirs, abort)
+            execute_run(config, &simulated_dirs, abort)
         });
         remove_empty_case_dirs(&source.results.path().join(RUNS_DIR), &self.plan);
         if !interrupted.load(Ordering::SeqCst) {
@@ -177,7 +177,7 @@ impl TestSource for CampaignSource<'_> {
             }
 
             let mut config = case.settings.with_seed(case.settings.seed.unwrap_or(seed));
-            self.results.prepare(&mut config);
+            self.results.configure_run(&mut config);
             self.simulations += usize::from(case.is_simulated);
             return Ok(Some(((index, seed), config)));
         }
@@ -199,7 +199,7 @@ impl TestSource for CampaignSource<'_> {
             took_ms: ended.took.as_millis() as u64,
             ..ended
                 .output
-                .unwrap_or_else(|error| harness_error(&format!("{error:#}")))
+                .unwrap_or_else(|error| harness_error_record(&format!("{error:#}")))
         };
 
         // A run that was cut short proves nothing, and is repeated when the campaign is resumed.
@@ -216,11 +216,15 @@ impl TestSource for CampaignSource<'_> {
     }
 }
 
-fn execute(config: &RunConfig, simulated_dirs: &AtomicUsize, abort: &Arc<AtomicBool>) -> anyhow::Result<CampaignRun> {
-    let test = Test::new(config, &Registry::default(), &Selection::generated())?;
+fn execute_run(
+    config: &RunConfig,
+    simulated_dirs: &AtomicUsize,
+    abort: &Arc<AtomicBool>,
+) -> anyhow::Result<CampaignRun> {
+    let test = Test::new(config, &Registry::default(), &CallerOptions::for_generated_test())?;
     let (report, dir) = match test.has_virtual_time() {
         true => simulate(&test, simulated_dirs, abort)?,
-        false => test.run_until(abort).map(|(report, dir)| (report, Some(dir)))?,
+        false => test.run_until_aborted(abort).map(|(report, dir)| (report, Some(dir)))?,
     };
     let dir = dir.and_then(|dir| retain_or_remove_run_dir(&test, report.verdict.outcome, dir));
     Ok(run_record(&test, report, dir))

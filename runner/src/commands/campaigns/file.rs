@@ -16,10 +16,10 @@ use tribunal_history::names::with_suggestion;
 use tribunal_world_process::system::file::Spanned as Located;
 
 use super::document::{Document, RunsTable};
-use super::resolve::flags;
+use super::resolve::allowed_flag_names;
 pub use crate::batch::plan::RUNS_MAX;
 use crate::batch::plan::sanitize_name;
-use crate::config::accepted::{accepted, not_empty, unquoted};
+use crate::config::accepted::{parse_accepted_table, require_non_empty, to_unquoted_string};
 use crate::config::settings::values::positive_duration;
 
 /// Largest size of a campaign file: no one writes a larger one by hand.
@@ -155,7 +155,7 @@ impl CampaignFile {
         let document: Document = toml::from_str(&source.text).map_err(wrong)?;
         // The flags are read from the plain table, which has the position of each value in a list.
         let table = DeTable::parse(&source.text).map_err(wrong)?;
-        Self::check(&source, document, table.get_ref()).map_err(|(at, message)| source.error(&at, message))
+        Self::from_toml(&source, document, table.get_ref()).map_err(|(at, message)| source.error(&at, message))
     }
 
     /// Makes every table test this system.
@@ -171,7 +171,7 @@ impl CampaignFile {
         }
     }
 
-    fn check(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, SpannedError> {
+    fn from_toml(source: &Source, document: Document, table: &DeTable<'_>) -> Result<Self, SpannedError> {
         let stem = source.path.file_stem().unwrap_or_default().to_string_lossy();
         let seeds = validate_count(document.seeds, RUNS_MAX)?.unwrap_or(1);
         let tables = table.get("runs").and_then(|runs| runs.get_ref().as_array());
@@ -179,12 +179,12 @@ impl CampaignFile {
         let file = Self {
             source: source.clone(),
             name: validate_name(document.name)?.unwrap_or_else(|| sanitize_name(&stem)),
-            budget: document.budget.as_ref().map(duration).transpose()?,
+            budget: document.budget.as_ref().map(parse_duration).transpose()?,
             jobs: validate_count(document.jobs, 256)?.and_then(|jobs| jobs.try_into().ok()),
             blocks: blocks
-                .map(|(own, table)| parse_block(own, table, seeds))
+                .map(|(own, table)| parse_run_matrix(own, table, seeds))
                 .try_collect()?,
-            accepted: document.accepted.into_iter().map(accepted).try_collect()?,
+            accepted: document.accepted.into_iter().map(parse_accepted_table).try_collect()?,
         };
         if file.blocks.is_empty() {
             let message = "the campaign has no runs; add a [[runs]] table with flags of `tribunal run`, such as \
@@ -216,7 +216,7 @@ fn reword_toml_error(message: &str) -> String {
         .strip_prefix("unknown field `")
         .and_then(|rest| rest.split('`').next());
     match key {
-        Some(key) if message.contains("`runs`") && flags().iter().any(|flag| flag == key) => {
+        Some(key) if message.contains("`runs`") && allowed_flag_names().iter().any(|flag| flag == key) => {
             format!("{key} is a flag of `tribunal run`; move it into a [[runs]] table")
         }
         _ => with_suggestion(message)
@@ -237,7 +237,7 @@ fn entries_in_file_order<'t, 'i>(
     entries
 }
 
-fn parse_block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, SpannedError> {
+fn parse_run_matrix(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, SpannedError> {
     let entries = table.get_ref().as_table().map(entries_in_file_order);
     let entries = entries.ok_or_else(|| (table.span(), "expected a [[runs]] table".to_owned()))?;
     let has_seed = entries.iter().any(|(key, _)| key.get_ref() == "seed");
@@ -266,16 +266,19 @@ fn parse_block(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Resu
         name: validate_name(own.name)?,
         seeds: runs,
         settings: flags
-            .map(|(key, value)| setting(key.get_ref(), key.span(), value))
+            .map(|(key, value)| parse_setting(key.get_ref(), key.span(), value))
             .try_collect()?,
     })
 }
 
-fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result<Setting, SpannedError> {
+fn parse_setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result<Setting, SpannedError> {
     let array = value.get_ref().as_array();
     let values = match array {
-        Some(array) => array.iter().map(|value| Ok((scalar(value)?, value.span()))).collect(),
-        None => scalar(value).map(|text| vec![(text, value.span())]),
+        Some(array) => array
+            .iter()
+            .map(|value| Ok((scalar_to_flag_value(value)?, value.span())))
+            .collect(),
+        None => scalar_to_flag_value(value).map(|text| vec![(text, value.span())]),
     }?;
     if values.is_empty() {
         return Err((value.span(), format!("{flag} has no values, so nothing would run")));
@@ -294,9 +297,9 @@ fn setting(flag: &str, at: Range<usize>, value: &Spanned<DeValue<'_>>) -> Result
 }
 
 /// Returns a value as it is written on the command line; empty for a flag that takes none.
-fn scalar(value: &Spanned<DeValue<'_>>) -> Result<String, SpannedError> {
+fn scalar_to_flag_value(value: &Spanned<DeValue<'_>>) -> Result<String, SpannedError> {
     match value.get_ref() {
-        DeValue::String(text) => not_empty(text, value.span()),
+        DeValue::String(text) => require_non_empty(text, value.span()),
         DeValue::Integer(number) => match u64::from_str_radix(number.as_str(), number.radix()) {
             Ok(number) => Ok(number.to_string()),
             Err(_) => Err((value.span(), "expected a non-negative integer".to_owned())),
@@ -324,8 +327,8 @@ fn validate_count(value: Option<Located<u64>>, max: u64) -> Result<Option<u64>, 
     }
 }
 
-fn duration(value: &Located<toml::Value>) -> Result<Duration, SpannedError> {
-    positive_duration(&unquoted(value.get_ref())).map_err(|message| (value.span(), message))
+fn parse_duration(value: &Located<toml::Value>) -> Result<Duration, SpannedError> {
+    positive_duration(&to_unquoted_string(value.get_ref())).map_err(|message| (value.span(), message))
 }
 
 /// Checks a name that becomes a directory and a part of a test's name.

@@ -7,11 +7,11 @@ use anyhow::bail;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary, Shard};
 use tribunal_reports::campaign::Notes;
 
-use crate::backend::fingerprint::of_sources;
+use crate::backend::fingerprint::source_fingerprint;
 use crate::batch::folder;
 use crate::batch::folder::{FolderError, difference, load_plan};
 use crate::batch::results::Results;
-use crate::batch::resume::{has_finished, tested_system};
+use crate::batch::resume::{has_finished, tested_system_fingerprint};
 use crate::batch::summary::Comparison;
 use crate::commands::search::journal;
 use crate::commands::search::summary::SearchSummary;
@@ -128,10 +128,10 @@ impl Shards {
         let mut warnings = Vec::new();
         let mut systems = parts
             .iter()
-            .filter_map(|(path, _)| Some((path.display(), tested_system(path)?)));
+            .filter_map(|(path, _)| Some((path.display(), tested_system_fingerprint(path)?)));
         if let Some((first, expected)) = systems.next() {
             for (other, system) in systems.filter(|(_, system)| *system != expected) {
-                match of_sources(&system) == of_sources(&expected) {
+                match source_fingerprint(&system) == source_fingerprint(&expected) {
                     true => warnings.push(format!(
                         "{first} and {other} have tested different programs or settings"
                     )),

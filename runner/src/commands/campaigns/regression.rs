@@ -101,7 +101,7 @@ impl Regression {
         }
 
         let mut settings = settings.clone();
-        sequence::restore(&mut settings, dir)?;
+        sequence::apply_shrunk_faults(&mut settings, dir)?;
         let test = settings.test(&Registry::default())?;
         let mut flags = match settings.crash_test {
             true => chosen_flags(&settings),

@@ -33,7 +33,7 @@ pub(crate) const RESERVED: [&str; 11] = [
 
 /// A case that can be run.
 #[derive(Debug)]
-pub(super) struct Case {
+pub(super) struct ResolvedCase {
     /// Settings, without a seed unless the file fixes it.
     pub settings: RunConfig,
     /// True if it runs in virtual time.
@@ -48,7 +48,7 @@ pub(super) fn resolve(
     file: &CampaignFile,
     combinations: &[Combination<'_>],
     cases: &[CampaignCase],
-) -> Result<Vec<Case>, FileError> {
+) -> Result<Vec<ResolvedCase>, FileError> {
     check_flags(file)?;
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
         resolve_case(&case.flags, &case.name)
@@ -58,7 +58,11 @@ pub(super) fn resolve(
 }
 
 /// Returns the settings that have no effect on any case of their table.
-pub(super) fn ignored(file: &CampaignFile, combinations: &[Combination<'_>], cases: &[Case]) -> Vec<IgnoredSetting> {
+pub(super) fn ignored(
+    file: &CampaignFile,
+    combinations: &[Combination<'_>],
+    cases: &[ResolvedCase],
+) -> Vec<IgnoredSetting> {
     let tables = (1..).zip(&file.blocks).flat_map(|(number, block)| {
         let mut usage = SettingUsage::default();
         for (combination, case) in combinations.iter().zip(cases) {
@@ -68,13 +72,16 @@ pub(super) fn ignored(file: &CampaignFile, combinations: &[Combination<'_>], cas
         }
 
         let table = format!("[[runs]] table {number}");
-        usage.ignored().into_iter().map(move |setting| setting.in_table(&table))
+        usage
+            .ignored_settings()
+            .into_iter()
+            .map(move |setting| setting.in_table(&table))
     });
     tables.unique().collect()
 }
 
 /// Returns the names of the flags that a campaign file can set, with their aliases.
-pub(super) fn flags() -> Vec<String> {
+pub(super) fn allowed_flag_names() -> Vec<String> {
     let command = RunConfig::augment_args(clap::Command::new("run"));
     let names = command.get_arguments().flat_map(|arg| {
         arg.get_long()
@@ -100,8 +107,8 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
             };
             return Err(file.source.error(&setting.at, message));
         }
-        if !flags().contains(&setting.flag) {
-            let known = flags()
+        if !allowed_flag_names().contains(&setting.flag) {
+            let known = allowed_flag_names()
                 .into_iter()
                 .chain(RunsTable::KEYS.iter().map(ToString::to_string));
             return Err(file
@@ -140,7 +147,7 @@ enum CaseError {
 }
 
 /// Checks the flags of a case.
-fn resolve_case(flags: &[String], name: &str) -> Result<Case, CaseError> {
+fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError> {
     let written = RunConfig::parse_words(flags.iter().cloned()).map_err(CaseError::Flags)?;
     let settings = RunConfig {
         name: name.to_owned(),
@@ -150,8 +157,8 @@ fn resolve_case(flags: &[String], name: &str) -> Result<Case, CaseError> {
         .with_seed(settings.seed.unwrap_or(1))
         .test(&Registry::default());
     let test = test.map_err(CaseError::Settings)?;
-    Ok(Case {
-        usage: SettingUsage::of(&settings, &test.spec),
+    Ok(ResolvedCase {
+        usage: SettingUsage::from_run(&settings, &test.spec),
         settings,
         is_simulated: test.has_virtual_time(),
         time_limit: test.time_limit(),

@@ -11,8 +11,8 @@ use tribunal_workload::drive::perform_once;
 use tribunal_workload::{Client as _, ClientIndex, Completion, Generator, Op, RegisterSettings, Worker};
 use tribunal_world_process::disk::monotonic_ns;
 
-use super::execute::{DEPTH_MAX, Session};
-use super::history::ClientStep;
+use super::execute::{ClusterSession, DEPTH_MAX};
+use super::history::ClientOperation;
 use super::symptom::Symptom;
 use crate::config::BoxClient;
 use crate::config::spec::RunSpec;
@@ -24,7 +24,7 @@ pub(super) fn generator_count(spec: &RunSpec) -> u32 {
 }
 
 pub(super) struct CrashClient<'a> {
-    session: &'a Session<'a>,
+    session: &'a ClusterSession<'a>,
     /// Its identity in the history.
     number: u32,
     pub connection: BoxClient,
@@ -33,12 +33,12 @@ pub(super) struct CrashClient<'a> {
 
 impl<'a> CrashClient<'a> {
     /// Creates client `number` of the workload.
-    pub fn of_workload(session: &'a Session<'a>, number: u32, node: NodeId) -> Self {
+    pub fn for_workload(session: &'a ClusterSession<'a>, number: u32, node: NodeId) -> Self {
         Self::new(session, number, number, node)
     }
 
     /// Creates the client of a node for a recovery that follows `depth` earlier runs.
-    pub fn of_recovery(session: &'a Session<'a>, depth: u32, node: NodeId) -> Self {
+    pub fn for_recovery(session: &'a ClusterSession<'a>, depth: u32, node: NodeId) -> Self {
         let spec = &session.executor.spec;
         let index = spec.clients.count + (depth - 1) * u32::from(spec.cluster.nodes) + u32::from(node.0 - 1);
 
@@ -47,12 +47,12 @@ impl<'a> CrashClient<'a> {
         Self::new(session, number, index, node)
     }
 
-    fn new(session: &'a Session<'a>, number: u32, index: u32, node: NodeId) -> Self {
+    fn new(session: &'a ClusterSession<'a>, number: u32, index: u32, node: NodeId) -> Self {
         let executor = session.executor;
         let spec = &executor.spec;
         let settings = RegisterSettings {
             keys: NonZeroU32::new(spec.clients.keys).unwrap_or(NonZeroU32::MIN),
-            mix: spec.mix(index),
+            mix: spec.operation_mix(index),
             value_bytes: spec.clients.value_bytes,
             ..RegisterSettings::default()
         };
@@ -100,7 +100,10 @@ impl<'a> CrashClient<'a> {
             match self.perform_within(&op, self.timeout().max(began.elapsed())).await {
                 Ok(()) => return Ok(()),
                 Err(error) if began.elapsed() >= patience => {
-                    let error = self.session.nodes.about(self.connection.node(), &error.to_string());
+                    let error = self
+                        .session
+                        .nodes
+                        .prefix_with_node_name(self.connection.node(), &error.to_string());
                     return Err(Symptom::timeout(kind, patience, &error));
                 }
                 Err(_) => sleep(began.elapsed() / 4).await,
@@ -147,7 +150,7 @@ impl<'a> CrashClient<'a> {
         let error = steps
             .iter()
             .rfind(|step| step.client == self.number)
-            .and_then(ClientStep::error);
+            .and_then(ClientOperation::error);
         error.map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error.to_owned())))
     }
 }
@@ -163,12 +166,12 @@ pub(super) enum OperationError {
 
 /// Records the operations of all clients, in the order of their invocations. A process ID is the number of a client.
 #[derive(Clone, Default)]
-pub(super) struct StepRecorder(pub Arc<Mutex<Vec<ClientStep>>>);
+pub(super) struct StepRecorder(pub Arc<Mutex<Vec<ClientOperation>>>);
 
 impl tribunal_workload::Recorder for StepRecorder {
     fn invoked(&self, client: ProcessId, node: NodeId, function: &str, input: &Value) {
         let now_ns = monotonic_ns();
-        lock(&self.0).push(ClientStep {
+        lock(&self.0).push(ClientOperation {
             client: client.0,
             node,
             function: function.to_owned(),

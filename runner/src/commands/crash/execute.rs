@@ -15,18 +15,18 @@ use tribunal_world_process::cluster::{RecordedCluster, StartOptions};
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 use tribunal_world_process::{ProcessWorld, ToolEnv, log_tail};
 
-use super::SharedSearch;
+use super::SharedSearchState;
 use super::client::StepRecorder;
-use super::history::ClientStep;
+use super::history::ClientOperation;
 use super::nodes::{ClusterFiles, DiskActivity, Nodes};
-use super::plan::Roles;
+use super::plan::NodeRoles;
 use super::symptom::Symptom;
 use super::tour::TourLog;
 use crate::checks::load::{MachineLoad, SAMPLE_INTERVAL};
 use crate::config::client::ClientChoice;
 use crate::config::nemesis::trigger_set::KILL;
 use crate::config::spec::RunSpec;
-use crate::config::variation::Variation;
+use crate::config::variation::SettingsVariation;
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::support::nanos;
 use crate::support::threads::lock;
@@ -39,8 +39,8 @@ pub(super) const DEPTH_MAX: u32 = 3;
 
 /// What one run of the nodes did.
 #[derive(Default)]
-pub(super) struct Execution {
-    pub steps: Vec<ClientStep>,
+pub(super) struct ExecutionRecord {
+    pub steps: Vec<ClientOperation>,
     pub disks: DiskActivity,
     pub tour: TourLog,
     pub keys: BTreeSet<String>,
@@ -60,29 +60,29 @@ pub(super) struct Execution {
 }
 
 /// The reason why a run ends early.
-pub(super) enum Abort {
+pub(super) enum AbortReason {
     Store(Symptom),
     Harness(anyhow::Error),
 }
 
-impl From<Symptom> for Abort {
+impl From<Symptom> for AbortReason {
     fn from(symptom: Symptom) -> Self {
         Self::Store(symptom)
     }
 }
 
-impl From<anyhow::Error> for Abort {
+impl From<anyhow::Error> for AbortReason {
     fn from(error: anyhow::Error) -> Self {
         Self::Harness(error)
     }
 }
 
 /// A worker's nodes, with their settings.
-pub(super) struct Executor<'a> {
-    pub shared: &'a SharedSearch,
+pub(super) struct ClusterExecutor<'a> {
+    pub shared: &'a SharedSearchState,
     /// The test, with `variation` applied.
     pub spec: RunSpec,
-    pub variation: Variation,
+    pub variation: SettingsVariation,
     pub dir: PathBuf,
     pub env: ToolEnv,
     /// The client of a single node's last recovery. A client process often takes as long to start as the node, so it is
@@ -92,27 +92,27 @@ pub(super) struct Executor<'a> {
 }
 
 /// One run of the nodes, while it lasts.
-pub(super) struct Session<'a> {
-    pub executor: &'a Executor<'a>,
+pub(super) struct ClusterSession<'a> {
+    pub executor: &'a ClusterExecutor<'a>,
     pub nodes: Nodes<'a>,
     /// The time that each stage may take.
     pub patience: Duration,
     pub steps: StepRecorder,
     /// The faults of the tour that have not been undone.
     pub faults: RefCell<Vec<(Fault, Vec<NodeId>)>>,
-    pub execution: RefCell<Execution>,
+    pub execution: RefCell<ExecutionRecord>,
 }
 
-impl<'a> Executor<'a> {
-    pub fn open(shared: &'a SharedSearch, mut variation: Variation, dir: PathBuf) -> anyhow::Result<Self> {
-        let spec = shared.test.spec.varied(&variation);
+impl<'a> ClusterExecutor<'a> {
+    pub fn open(shared: &'a SharedSearchState, mut variation: SettingsVariation, dir: PathBuf) -> anyhow::Result<Self> {
+        let spec = shared.test.spec.with_variation(&variation);
         let config = shared
             .test
             .backend
             .driver()
             .crash_test_cluster(&spec, &mut variation.options, &dir)?;
         let client =
-            ClientChoice::of(&spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
+            ClientChoice::from_spec(&spec).map(|choice| Arc::new(BuiltInClient::new(choice.api, choice.options, None)));
         let options = StartOptions::default()
             .client(client)
             .workload(spec.clients.workload.name())
@@ -128,11 +128,11 @@ impl<'a> Executor<'a> {
         })
     }
 
-    pub fn roles(&self) -> Roles {
+    pub fn roles(&self) -> NodeRoles {
         let cluster = self.cluster.cluster();
         let nodes = cluster.hosts().into_iter();
         let (replicas, supporting) = nodes.clone().partition(|node| cluster.serves_clients(*node));
-        Roles {
+        NodeRoles {
             replicas,
             supporting,
             killable: nodes
@@ -146,13 +146,13 @@ impl<'a> Executor<'a> {
         self.spec.clients.factory.client(&ClientContext {
             world: &ProcessWorld::new(self.env.clone(), cluster),
             number,
-            node: Node::of(cluster, node),
+            node: Node::from_cluster(cluster, node),
             workload: self.spec.clients.workload.name(),
         })
     }
 
     /// Returns the end of each node's output in the last run.
-    pub fn logs(&self) -> BTreeMap<NodeId, String> {
+    pub fn log_tails(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.cluster.cluster().hosts().into_iter();
         nodes
             .map(|node| (node, log_tail(&self.cluster.log(node), 200)))
@@ -165,13 +165,13 @@ impl<'a> Executor<'a> {
         files: &ClusterFiles,
         settings: RecordingSettings,
         patience: Duration,
-        script: impl AsyncFnOnce(&Session<'_>) -> Result<(), Abort>,
-    ) -> anyhow::Result<Option<Execution>> {
+        script: impl AsyncFnOnce(&ClusterSession<'_>) -> Result<(), AbortReason>,
+    ) -> anyhow::Result<Option<ExecutionRecord>> {
         self.cluster.clear_logs()?;
         if self.kept_client.borrow().is_none() {
             self.cluster.reset_probes();
         }
-        let session = Session {
+        let session = ClusterSession {
             executor: self,
             nodes: Nodes::new(&self.cluster, files, settings),
             patience,
@@ -185,7 +185,7 @@ impl<'a> Executor<'a> {
         let load = MachineLoad::default();
         let ended = tokio::select! {
             biased;
-            ended = self.watch(nodes, &load) => ended,
+            ended = self.watch_for_node_failure(nodes, &load) => ended,
             ended = script(&session) => ended,
         };
         let mut execution = session.execution.take();
@@ -196,20 +196,20 @@ impl<'a> Executor<'a> {
 
         let symptom = match ended {
             Ok(()) => None,
-            Err(Abort::Store(mut symptom)) => {
+            Err(AbortReason::Store(mut symptom)) => {
                 if symptom.is_timeout {
                     let wait_ns = execution.end_ns.saturating_sub(nanos(patience))..execution.end_ns;
-                    symptom.starvation = load.starvation(&wait_ns);
+                    symptom.starvation = load.describe_cpu_starvation(&wait_ns);
                 }
                 Some(symptom)
             }
-            Err(Abort::Harness(error)) => return Err(error),
+            Err(AbortReason::Harness(error)) => return Err(error),
         };
         // A client often notices an exit first.
         execution.symptom = nodes
             .protocol_error()
             .or(symptom)
-            .map(|symptom| nodes.exit().unwrap_or(symptom));
+            .map(|symptom| nodes.detect_node_exit().unwrap_or(symptom));
         execution.disks = nodes.finish().await?;
         if let Some(error) = self.cluster.harness_error() {
             bail!(error);
@@ -222,7 +222,7 @@ impl<'a> Executor<'a> {
     }
 
     /// Completes when a node misbehaves, or without a symptom when the test is stopped.
-    async fn watch(&self, nodes: &Nodes<'_>, load: &MachineLoad) -> Result<(), Abort> {
+    async fn watch_for_node_failure(&self, nodes: &Nodes<'_>, load: &MachineLoad) -> Result<(), AbortReason> {
         // Most recoveries end before the first sample, and so pay nothing for it.
         let mut sampled = Instant::now();
         while !self.shared.is_stopped() {
@@ -233,9 +233,9 @@ impl<'a> Executor<'a> {
             }
 
             if let Some(symptom) = nodes
-                .exit()
+                .detect_node_exit()
                 .or_else(|| nodes.protocol_error())
-                .or_else(|| nodes.flood())
+                .or_else(|| nodes.detect_excessive_output())
             {
                 return Err(symptom.into());
             }

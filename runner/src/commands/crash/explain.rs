@@ -3,7 +3,7 @@
 use itertools::Itertools as _;
 use tribunal_world_process::disk::FileOperation;
 
-use super::finding::{Condition, FailedState};
+use super::finding::{FailedState, FailureCondition};
 use super::recording::{CrashKind, CrashState};
 use super::tour::TourLog;
 
@@ -11,14 +11,14 @@ use super::tour::TourLog;
 const PAGE_BYTES: u64 = 4096;
 
 /// Returns the clause of a headline that says what the crash did.
-pub(super) fn cause(state: &CrashState) -> String {
+pub(super) fn describe_cause(state: &CrashState) -> String {
     let mut crashes = std::iter::once(state).chain(&state.recording.origin);
-    let loss = crashes.find_map(|crash| losses(crash).into_iter().next());
+    let loss = crashes.find_map(|crash| describe_data_losses(crash).into_iter().next());
     loss.unwrap_or_else(|| format!("the crash was {}", describe_crash_point(state)))
 }
 
 /// Returns the sentences that follow the symptom in a finding.
-pub(super) fn explanation(failed: &FailedState) -> String {
+pub(super) fn explain_failure(failed: &FailedState) -> String {
     let state = &failed.state;
     let recording = &state.recording;
     let mut sentences = Vec::from_iter(
@@ -48,9 +48,9 @@ pub(super) fn explanation(failed: &FailedState) -> String {
         None => "The power failed",
     };
     sentences.push(crash_sentence(subject, state));
-    sentences.push(missing_sync(state));
-    sentences.extend(restart_in_between(state));
-    sentences.extend(split_write(state));
+    sentences.push(describe_missing_sync(state));
+    sentences.extend(describe_intervening_restart(state));
+    sentences.extend(describe_split_write(state));
     if !state.loss.is_empty()
         && recording
             .last_operation(state.node, state.position)
@@ -65,14 +65,14 @@ pub(super) fn explanation(failed: &FailedState) -> String {
     if let Some(order) = &failed.harmless_order {
         sentences.push(format!("The same files recovered when {}.", order.describe()));
     }
-    if failed.conditions.contains(&Condition::NoResponse) {
+    if failed.conditions.contains(&FailureCondition::NoResponse) {
         sentences.push("No operation had been acknowledged yet.".to_owned());
     }
-    sentences.push(match failed.is_ext4() {
+    sentences.push(match failed.is_possible_on_ext4() {
         true => "This can happen on ext4 or XFS.".to_owned(),
         false => "POSIX allows this state, but ext4 and XFS do not produce it by default.".to_owned(),
     });
-    if failed.conditions.contains(&Condition::ReadAfterKill) {
+    if failed.conditions.contains(&FailureCondition::ReadAfterKill) {
         let remark = "No acknowledged write was lost, only data that a read returned after the kill, which \
                       `--filesystem ext4` tolerates.";
         sentences.push(remark.to_owned());
@@ -85,7 +85,7 @@ pub(super) fn explanation(failed: &FailedState) -> String {
 }
 
 /// Returns a clause for the headline of a failure during a tour, and the sentences that say what the tour had done.
-pub(super) fn tour_until(tour: &TourLog, time_ns: u64) -> (String, String) {
+pub(super) fn describe_tour_until(tour: &TourLog, time_ns: u64) -> (String, String) {
     let visits = tour.visits.iter().take_while(|visit| visit.began_ns <= time_ns);
     let steps = visits.map(|visit| format!("\"{}\"", visit.step.name())).collect_vec();
     let cause = steps.last().map_or("before its first step".to_owned(), |step| {
@@ -96,7 +96,7 @@ pub(super) fn tour_until(tour: &TourLog, time_ns: u64) -> (String, String) {
         steps.join(", ")
     );
 
-    let last_step = tour.visit_at(time_ns).map_or(0, |visit| visit.began_ns)..=time_ns;
+    let last_step = tour.step_at(time_ns).map_or(0, |visit| visit.began_ns)..=time_ns;
     let actions = tour.actions.iter().filter(|(time_ns, _)| last_step.contains(time_ns));
     let actions = actions.map(|(_, text)| text.trim_start_matches("the tour ")).join("; ");
     if !actions.is_empty() {
@@ -106,15 +106,17 @@ pub(super) fn tour_until(tour: &TourLog, time_ns: u64) -> (String, String) {
 }
 
 fn crash_sentence(subject: &str, state: &CrashState) -> String {
-    let mut losses = losses(state).into_iter().map(|loss| match loss.strip_prefix("on ") {
-        Some(of_node) => format!(". On {of_node}"),
-        None => format!(", and {loss}"),
-    });
+    let mut losses = describe_data_losses(state)
+        .into_iter()
+        .map(|loss| match loss.strip_prefix("on ") {
+            Some(of_node) => format!(". On {of_node}"),
+            None => format!(", and {loss}"),
+        });
     format!("{subject} {}{}.", describe_crash_point(state), losses.join(""))
 }
 
 /// Returns a clause for each node that loses something.
-fn losses(state: &CrashState) -> Vec<String> {
+fn describe_data_losses(state: &CrashState) -> Vec<String> {
     let losing = state.disks().into_iter().filter(|(.., loss)| !loss.is_empty());
     let clauses = losing.map(|(node, model, loss)| match state.recording.is_cluster() {
         true => format!("on {node}, {}", model.unsynced().describe(&loss)),
@@ -123,7 +125,7 @@ fn losses(state: &CrashState) -> Vec<String> {
     clauses.collect()
 }
 
-fn missing_sync(state: &CrashState) -> String {
+fn describe_missing_sync(state: &CrashState) -> String {
     match state.disks().into_iter().find(|(.., loss)| !loss.is_empty()) {
         Some((_, model, loss)) => model.unsynced().missing_sync(&loss),
         None if state.recording.flushed_at.is_some() => {
@@ -134,10 +136,10 @@ fn missing_sync(state: &CrashState) -> String {
 }
 
 /// A node that was killed right before a sync looks as if it never meant to sync.
-fn restart_in_between(state: &CrashState) -> Option<String> {
+fn describe_intervening_restart(state: &CrashState) -> Option<String> {
     let recording = &state.recording;
     let (node, model, loss) = state.disks().into_iter().find(|(.., loss)| !loss.is_empty())?;
-    let (before, _) = recording.split_at(node, state.position);
+    let (before, _) = recording.split_operations_at(node, state.position);
     let age = model.operations() - 1 - model.unsynced().first_lost_operation(&loss)?;
     let lost_ns = recording.operation(*before.iter().nth_back(age)?).time_ns();
 
@@ -149,7 +151,7 @@ fn restart_in_between(state: &CrashState) -> Option<String> {
 }
 
 fn next_operation(state: &CrashState) -> Option<&FileOperation> {
-    let (_, after) = state.recording.split_at(state.node, state.position);
+    let (_, after) = state.recording.split_operations_at(state.node, state.position);
     Some(state.recording.operation(*after.first()?))
 }
 
@@ -166,7 +168,7 @@ fn describe_crash_point(state: &CrashState) -> String {
 }
 
 /// The kernel can pass one call to the disk in several parts, so a crash between two writes may have torn a single one.
-fn split_write(state: &CrashState) -> Option<String> {
+fn describe_split_write(state: &CrashState) -> Option<String> {
     let last = state.recording.last_operation(state.node, state.position)?;
     let next = next_operation(state).filter(|next| next.path() == last.path() && !next.is_mapped_write())?;
     let missing = next.written()?;
@@ -189,7 +191,7 @@ fn is_never_synced(state: &CrashState) -> bool {
     let Some(lost) = model.unsynced().first_lost_operation(&loss) else {
         return false;
     };
-    for index in state.recording.split_at(node, state.position).1 {
+    for index in state.recording.split_operations_at(node, state.position).1 {
         let operation = state.recording.operation(*index);
         model.apply(operation).expect("it was applied before");
         if !model.unsynced().has_operation(lost) {

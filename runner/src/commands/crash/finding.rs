@@ -7,14 +7,14 @@ use tribunal_history::report::FaultSummary;
 use tribunal_history::{AnomalyClass, Event, Finding, NodeId};
 use tribunal_reports::FileOperationRow;
 
-use super::execute::{Execution, Executor};
+use super::execute::{ClusterExecutor, ExecutionRecord};
 use super::recording::CrashState;
 use super::recover::RestartOrder;
 use super::saved::SavedState;
 use super::series::FindingKind;
 use super::symptom::Symptom;
 use super::{explain, picture};
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// A crash state from which the nodes did not recover.
 pub(super) struct FailedState {
@@ -23,14 +23,14 @@ pub(super) struct FailedState {
     pub history: Vec<Event>,
     /// The end of each node's output during the recovery.
     pub logs: BTreeMap<NodeId, String>,
-    pub conditions: BTreeSet<Condition>,
+    pub conditions: BTreeSet<FailureCondition>,
     /// Another order of the restarts, in which the same files recover.
     pub harmless_order: Option<RestartOrder>,
 }
 
 /// Something that a failure may depend on. A finding with fewer conditions is simpler or more serious.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Condition {
+pub(super) enum FailureCondition {
     /// This kind of change is lost.
     Loses(String),
     /// The crash comes in this step of the tour.
@@ -48,21 +48,22 @@ pub(super) enum Condition {
 
 impl FailedState {
     /// Returns true if it fails in the same way as `other`.
-    pub fn is_like(&self, other: &Self) -> bool {
-        let needs_reads = |failed: &Self| failed.conditions.contains(&Condition::ReadAfterKill);
-        self.symptom.is_like(&other.symptom) && needs_reads(self) == needs_reads(other)
+    pub fn is_same_failure(&self, other: &Self) -> bool {
+        let needs_reads = |failed: &Self| failed.conditions.contains(&FailureCondition::ReadAfterKill);
+        self.symptom.is_same_symptom(&other.symptom) && needs_reads(self) == needs_reads(other)
     }
 
-    pub fn is_ext4(&self) -> bool {
-        !self.conditions.contains(&Condition::Posix)
+    pub fn is_possible_on_ext4(&self) -> bool {
+        !self.conditions.contains(&FailureCondition::Posix)
     }
 
     /// Returns the conditions that identify its cause. The step of the tour counts only if neither a message nor a lost change
     /// does, since most bugs show in several steps.
-    pub fn cause(&self) -> BTreeSet<Condition> {
+    pub fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
         let mut conditions = self.conditions.clone();
-        if !self.symptom.signature.is_empty() || conditions.iter().any(|one| matches!(one, Condition::Loses(_))) {
-            conditions.retain(|condition| !matches!(condition, Condition::Step(_)));
+        if !self.symptom.signature.is_empty() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_)))
+        {
+            conditions.retain(|condition| !matches!(condition, FailureCondition::Step(_)));
         }
         conditions
     }
@@ -72,7 +73,7 @@ impl FailedState {
 pub(super) struct CrashFinding {
     pub kind: FindingKind,
     pub symptom: Symptom,
-    pub conditions: BTreeSet<Condition>,
+    pub conditions: BTreeSet<FailureCondition>,
     pub states: u64,
     pub headline: String,
     pub finding: Finding,
@@ -88,12 +89,12 @@ pub(super) struct CrashFinding {
 impl CrashFinding {
     /// Creates a finding without files. `when` is a phrase such as `after a crash`, and `cause` a clause for the headline.
     pub fn new(mut symptom: Symptom, when: &str, cause: &str, explanation: &str, history: Vec<Event>) -> Self {
-        let property = BuiltIn::CrashRecovery.id();
+        let property = BuiltInProperty::CrashRecovery.id();
         let kind = symptom.finding_kind();
         let (effect, mut finding) = match symptom.finding.take() {
             Some(finding) => (symptom.detail.clone(), *finding),
             None => {
-                let sentence = format!("{}{}, {}.", when[..1].to_uppercase(), &when[1..], symptom.clause());
+                let sentence = format!("{}{}, {}.", when[..1].to_uppercase(), &when[1..], symptom.describe());
                 let mut finding = Finding::new(
                     property,
                     AnomalyClass::BrokenPromise,
@@ -111,7 +112,7 @@ impl CrashFinding {
             .find(" T1 must precede T")
             .unwrap_or(finding.sentence.len());
         let (lead, edges) = finding.sentence.split_at(edges_at);
-        finding.sentence = format!("{} {explanation}{edges}", with_short_lists(lead));
+        finding.sentence = format!("{} {explanation}{edges}", abbreviate_long_lists(lead));
         Self {
             kind,
             symptom,
@@ -127,48 +128,53 @@ impl CrashFinding {
         }
     }
 
-    pub fn of_state(failed: FailedState, executor: &Executor<'_>) -> Self {
-        let cause = explain::cause(&failed.state);
-        let explanation = explain::explanation(&failed) + &executor.variation.sentence();
+    pub fn from_failed_state(failed: FailedState, executor: &ClusterExecutor<'_>) -> Self {
+        let cause = explain::describe_cause(&failed.state);
+        let explanation = explain::explain_failure(&failed) + &executor.variation.describe();
         Self {
-            conditions: failed.cause(),
+            conditions: failed.causal_conditions(),
             saved: Some(SavedState::new(
-                failed.state.recovery(executor.shared.plan.level),
+                failed.state.to_recovery_input(executor.shared.plan.level),
                 executor,
                 &cause,
                 &explanation,
             )),
-            rows: picture::rows(&failed.state),
-            crashes: picture::crashes(&failed.state),
+            rows: picture::file_operation_rows(&failed.state),
+            crashes: picture::crash_fault_summaries(&failed.state),
             logs: failed.logs,
             ..Self::new(failed.symptom, "after a crash", &cause, &explanation, failed.history)
         }
     }
 
-    pub fn of_tour(symptom: Symptom, execution: &Execution, history: Vec<Event>, executor: &Executor<'_>) -> Self {
+    pub fn from_tour_failure(
+        symptom: Symptom,
+        execution: &ExecutionRecord,
+        history: Vec<Event>,
+        executor: &ClusterExecutor<'_>,
+    ) -> Self {
         // The times of a history begin with its first operation.
         let first_ns = execution.steps.first().map_or(0, |step| step.invoked_ns);
         let time_ns = symptom
             .finding
             .as_ref()
             .map_or(execution.end_ns, |finding| first_ns + finding.time_ns);
-        let (cause, explanation) = explain::tour_until(&execution.tour, time_ns);
+        let (cause, explanation) = explain::describe_tour_until(&execution.tour, time_ns);
         Self {
-            conditions: [Condition::DuringTour].into(),
+            conditions: [FailureCondition::DuringTour].into(),
             states: 0,
-            logs: executor.logs(),
+            logs: executor.log_tails(),
             ..Self::new(
                 symptom,
                 "during the tour",
                 &cause,
-                &(explanation + &executor.variation.sentence()),
+                &(explanation + &executor.variation.describe()),
                 history,
             )
         }
     }
 
     /// Says that the state does not always fail.
-    pub fn note_rate(&mut self, failures: u32, recoveries: u32) {
+    pub fn note_failure_rate(&mut self, failures: u32, recoveries: u32) {
         let rate = format!("failed in {failures} of {recoveries} recoveries from the same files");
         self.headline += &format!(" · it {rate}");
         let lead = format!("This state {rate}, which suggests a race, or state outside {{data}}. ");
@@ -176,22 +182,22 @@ impl CrashFinding {
     }
 
     /// Returns true if a failure has the same symptom, and meets all conditions of this finding.
-    pub fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<Condition>) -> bool {
-        self.symptom.is_like(symptom) && self.conditions.is_subset(conditions)
+    pub fn explains(&self, symptom: &Symptom, conditions: &BTreeSet<FailureCondition>) -> bool {
+        self.symptom.is_same_symptom(symptom) && self.conditions.is_subset(conditions)
     }
 
     /// Returns true if the store has printed the same message after the same losses. When the crash came is then no reason
     /// to list both findings.
     pub fn is_same_cause(&self, other: &Self) -> bool {
         let mut differences = self.conditions.symmetric_difference(&other.conditions);
-        self.symptom.is_like(&other.symptom)
+        self.symptom.is_same_symptom(&other.symptom)
             && !self.symptom.signature.is_empty()
-            && differences.all(|one| matches!(one, Condition::SecondCrash | Condition::NoResponse))
+            && differences.all(|one| matches!(one, FailureCondition::SecondCrash | FailureCondition::NoResponse))
     }
 
     /// Combines two findings of one cause. The more serious one remains as the example.
     pub fn merge(self, other: Self) -> Self {
-        let (mut kept, dropped) = if other.rank() < self.rank() {
+        let (mut kept, dropped) = if other.severity_sort_key() < self.severity_sort_key() {
             (other, self)
         } else {
             (self, other)
@@ -203,15 +209,15 @@ impl CrashFinding {
     }
 
     /// Returns a key that sorts the most serious finding first, and among those one that can be started again.
-    pub fn rank(&self) -> impl Ord + use<> {
-        use Condition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
+    pub fn severity_sort_key(&self) -> impl Ord + use<> {
+        use FailureCondition::{DuringTour, NoResponse, Posix, ReadAfterKill, SecondCrash};
         let has = [ReadAfterKill, NoResponse, Posix, SecondCrash, DuringTour].map(|one| self.conditions.contains(&one));
         (has, self.conditions.len())
     }
 }
 
 /// Leaves out the middle of long lists. A recovery reads everything that the workload has written.
-fn with_short_lists(sentence: &str) -> String {
+fn abbreviate_long_lists(sentence: &str) -> String {
     let list = Regex::new(r"\[((?:[^\s\[\]]+ ){4})(?:[^\s\[\]]+ ){4,}((?:[^\s\[\]]+ ){3}[^\s\[\]]+)\]");
     list.expect("a valid pattern")
         .replace_all(sentence, "[$1… $2]")
@@ -222,7 +228,7 @@ fn with_short_lists(sentence: &str) -> String {
 mod tests {
     use super::*;
 
-    fn finding(message: &str, conditions: &[Condition]) -> CrashFinding {
+    fn finding(message: &str, conditions: &[FailureCondition]) -> CrashFinding {
         let symptom = Symptom::with_message("the node exits", message);
         CrashFinding {
             conditions: conditions.iter().cloned().collect(),
@@ -231,17 +237,22 @@ mod tests {
     }
 
     #[test]
-    fn same_message_and_losses_share_a_cause_across_crash_points() {
-        let early = finding("the log is empty", &[Condition::NoResponse]);
-        let second = finding("the log is empty", &[Condition::SecondCrash]);
-        assert!(!early.is_same_cause(&finding("bad checksum", &[Condition::SecondCrash])));
-        assert!(!early.is_same_cause(&finding("the log is empty", &[Condition::Loses("write log".into())])));
-        assert!(!finding("", &[Condition::NoResponse]).is_same_cause(&finding("", &[Condition::SecondCrash])));
+    fn findings_with_same_message_and_data_loss_are_merged() {
+        let early = finding("the log is empty", &[FailureCondition::NoResponse]);
+        let second = finding("the log is empty", &[FailureCondition::SecondCrash]);
+        assert!(!early.is_same_cause(&finding("bad checksum", &[FailureCondition::SecondCrash])));
+        assert!(!early.is_same_cause(&finding(
+            "the log is empty",
+            &[FailureCondition::Loses("write log".into())]
+        )));
+        assert!(
+            !finding("", &[FailureCondition::NoResponse]).is_same_cause(&finding("", &[FailureCondition::SecondCrash]))
+        );
         assert!(early.is_same_cause(&second));
 
         let merged = early.merge(second);
         assert!(merged.headline.contains("SecondCrash"), "{}", merged.headline);
         assert_eq!(merged.states, 2);
-        assert!(merged.explains(&merged.symptom, &[Condition::NoResponse].into()));
+        assert!(merged.explains(&merged.symptom, &[FailureCondition::NoResponse].into()));
     }
 }

@@ -14,7 +14,7 @@ pub(super) const DOWNTIME_NS: u64 = 100_000_000;
 
 /// An operation of a client. Its times are on the clock of the file operations.
 #[derive(Clone, Debug)]
-pub(super) struct ClientStep {
+pub(super) struct ClientOperation {
     pub client: u32,
     pub node: NodeId,
     pub function: String,
@@ -33,7 +33,7 @@ pub(super) struct ClientStep {
     pub is_provisional: bool,
 }
 
-impl ClientStep {
+impl ClientOperation {
     pub fn is_ok(&self) -> bool {
         matches!(self.completion, Some(Completion::Ok(_)))
     }
@@ -59,9 +59,9 @@ impl ClientStep {
 }
 
 /// Returns the history of the operations before a crash, and of those of the recovery.
-pub(super) fn history(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Vec<Event> {
+pub(super) fn build_history(before: &[Arc<ClientOperation>], after: &[ClientOperation]) -> Vec<Event> {
     let mut builder = HistoryBuilder::default();
-    builder.add(before.iter().map(|step| &**step), 0);
+    builder.add_operations(before.iter().map(|step| &**step), 0);
 
     let (provisional, last) = after.split_at(after.partition_point(|step| step.is_provisional));
     builder.add_phase(Phase::Heal, provisional);
@@ -83,18 +83,18 @@ impl HistoryBuilder {
     }
 
     /// Adds a phase of a recovery, unless it is empty.
-    fn add_phase(&mut self, phase: Phase, steps: &[ClientStep]) {
+    fn add_phase(&mut self, phase: Phase, steps: &[ClientOperation]) {
         if steps.is_empty() {
             return;
         }
         let time_ns = self.events.last().map_or(0, Event::time_ns) + DOWNTIME_NS;
         let seq = self.next_seq();
         self.events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
-        self.add(steps.iter(), time_ns);
+        self.add_operations(steps.iter(), time_ns);
     }
 
     /// Adds the events of these steps in their real order, with times that begin at `start_ns`.
-    fn add<'a>(&mut self, steps: impl Iterator<Item = &'a ClientStep>, start_ns: u64) {
+    fn add_operations<'a>(&mut self, steps: impl Iterator<Item = &'a ClientOperation>, start_ns: u64) {
         let ends = steps.flat_map(|step| [(step.invoked_ns, false, step), (step.completed_ns, true, step)]);
         let ends = ends.sorted_by_key(|(time_ns, ..)| *time_ns).collect_vec();
         for &(time_ns, is_completion, step) in &ends {
@@ -104,7 +104,7 @@ impl HistoryBuilder {
                 ProcessId(self.process_count - 1)
             });
             let event = match is_completion {
-                true => self.complete(step, process, time_ns),
+                true => self.completion_event(step, process, time_ns),
                 false => Event::Invoke(Invocation {
                     seq: self.next_seq(),
                     time_ns,
@@ -118,7 +118,7 @@ impl HistoryBuilder {
         }
     }
 
-    fn complete(&mut self, step: &ClientStep, process: ProcessId, time_ns: u64) -> Event {
+    fn completion_event(&mut self, step: &ClientOperation, process: ProcessId, time_ns: u64) -> Event {
         let mut end = tribunal_history::Completion::new(self.next_seq(), time_ns, process);
         let crashed = || {
             Completion::Info(Cause {
@@ -153,8 +153,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_overlap_and_an_open_request_is_indeterminate() {
-        let step = |client, invoked_ns, completed_ns, is_done: bool| ClientStep {
+    fn history_keeps_concurrency_and_marks_open_requests_indeterminate() {
+        let step = |client, invoked_ns, completed_ns, is_done: bool| ClientOperation {
             client,
             node: NodeId(1),
             function: "write".to_owned(),
@@ -167,7 +167,7 @@ mod tests {
             is_provisional: false,
         };
         let before = [step(0, 10, 40, false), step(1, 20, 30, true)].map(Arc::new);
-        let operations = pair(&history(&before, &[step(0, 5, 6, true)])).expect("a valid history");
+        let operations = pair(&build_history(&before, &[step(0, 5, 6, true)])).expect("a valid history");
 
         let summary = operations.iter().map(|one| (one.process.0, one.invoked.0, one.ending));
         assert_eq!(
@@ -184,7 +184,7 @@ mod tests {
                 true => serde_json::json!({"key": "k"}),
                 false => serde_json::json!({"key": "k", "value": value}),
             };
-            ClientStep {
+            ClientOperation {
                 client: u32::from(is_read),
                 node: NodeId(node),
                 function: function.to_owned(),
@@ -204,7 +204,11 @@ mod tests {
         let outcome = |last_value| {
             // n2 is still replaying its log when the client moves on to the leader.
             let after = [step(30, 2, "read", 1, true), step(40, 3, "read", last_value, false)];
-            let verdict = tribunal_checker::check("eventual-register", &history(&before, &after), &Default::default());
+            let verdict = tribunal_checker::check(
+                "eventual-register",
+                &build_history(&before, &after),
+                &Default::default(),
+            );
             verdict.expect("a valid history").outcome
         };
         assert_eq!(outcome(2), tribunal_history::Outcome::Pass);

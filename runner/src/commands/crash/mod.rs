@@ -55,7 +55,7 @@ use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
 use crate::support::job_limit::JobLimit;
-use crate::support::threads::{block_on, blocking, cores, lock, on_threads};
+use crate::support::threads::{block_on, cores, lock, on_threads, run_blocking};
 use crate::verdict::outcome::ExitPolicy;
 
 /// The directory in a run directory with the nodes of the workers.
@@ -73,7 +73,7 @@ const ADMISSION_TIME_MIN: Duration = Duration::from_secs(45);
 const TICK: Duration = Duration::from_millis(100);
 
 /// What the workers of a crash test share.
-struct SharedSearch {
+struct SharedSearchState {
     test: Test,
     plan: CrashPlan,
     dir: PathBuf,
@@ -92,7 +92,7 @@ struct SharedSearch {
     results: Mutex<SearchResults>,
 }
 
-impl SharedSearch {
+impl SharedSearchState {
     fn is_stopped(&self) -> bool {
         self.stop.load(Ordering::SeqCst) || self.harness.has_failed()
     }
@@ -112,7 +112,7 @@ impl SharedSearch {
         // The default time limit is too short for a node that starts slowly.
         let mut results = lock(&self.results);
         results.overtime = overtime;
-        let needs_more = results.findings.is_empty() && properties::shortfall(&results, &self.plan).is_some();
+        let needs_more = results.findings.is_empty() && properties::coverage_shortfall(&results, &self.plan).is_some();
         !needs_more || overtime >= OVERTIME_MAX
     }
 
@@ -144,7 +144,7 @@ impl SharedSearch {
                 }
                 std::thread::sleep(TICK / 5);
             }
-            self.run_worker(search::work(self, number));
+            self.run_worker(search::run_search_worker(self, number));
         });
     }
 
@@ -156,11 +156,11 @@ impl SharedSearch {
 
     /// Adds a worker if the machine is idle although most workers are trying states, as with long election timeouts. Tours
     /// mostly wait, so they say nothing about that.
-    fn admit_worker(&self, limit: &mut JobLimit) {
+    fn add_worker_if_idle(&self, limit: &mut JobLimit) {
         let admitted = self.admitted_workers.load(Ordering::SeqCst);
         if self.recovering_workers.load(Ordering::SeqCst) * 3 < admitted * 2 {
             *limit = JobLimit::new();
-        } else if self.time_left() > Some(admission_time(lock(&self.results).longest_recording)) {
+        } else if self.time_left() > Some(time_needed_by_new_worker(lock(&self.results).longest_recording)) {
             self.admitted_workers
                 .fetch_max(limit.current(admitted), Ordering::SeqCst);
         }
@@ -168,7 +168,7 @@ impl SharedSearch {
 }
 
 /// Returns the time that a new worker needs to record a tour and to try some of its states.
-fn admission_time(longest_recording: Duration) -> Duration {
+fn time_needed_by_new_worker(longest_recording: Duration) -> Duration {
     (2 * longest_recording).max(ADMISSION_TIME_MIN)
 }
 
@@ -182,14 +182,14 @@ pub(crate) async fn run(
     mut interrupt: BoxFuture<'static, ()>,
 ) -> Result<(Report, PathBuf, Vec<FindingKind>), RunError> {
     let (dir, _, digests) = files::create_run_dir(test)?;
-    let plan = CrashPlan::of(&test.spec);
-    let obstacle = plan.obstacle(&test.spec);
+    let plan = CrashPlan::from_spec(&test.spec);
+    let obstacle = plan.inapplicable_reason(&test.spec);
     let jobs = if series.is_some() {
         Some(1)
     } else {
         test.spec.config.jobs
     };
-    let shared = Arc::new(SharedSearch {
+    let shared = Arc::new(SharedSearchState {
         test: test.clone(),
         plan,
         dir: dir.path().to_owned(),
@@ -207,7 +207,7 @@ pub(crate) async fn run(
             ..SearchResults::default()
         }),
     });
-    let mut workers = std::pin::pin!(blocking({
+    let mut workers = std::pin::pin!(run_blocking({
         let shared = Arc::clone(&shared);
         move || shared.run_workers()
     }));
@@ -221,7 +221,7 @@ pub(crate) async fn run(
             () = tokio::time::sleep(TICK) => {}
         }
         shared.stop.fetch_or(is_interrupted, Ordering::SeqCst);
-        shared.admit_worker(&mut limit);
+        shared.add_worker_if_idle(&mut limit);
 
         let mut results = lock(&shared.results);
         for headline in results.news.drain(..) {
@@ -238,9 +238,9 @@ pub(crate) async fn run(
             .report(format_args!("a worker of the crash test failed: {error}"));
     }
     progress.stage(Stage::Report);
-    digests.end()?;
+    digests.wait_for_manifest()?;
     let mut results = std::mem::take(&mut *lock(&shared.results));
-    results.findings.sort_by_key(CrashFinding::rank);
+    results.findings.sort_by_key(CrashFinding::severity_sort_key);
     let kinds = results.findings.iter().map(|finding| finding.kind.clone()).collect();
     lock(&shared.series.symptoms).extend(results.findings.iter().map(|finding| finding.symptom.clone()));
 
@@ -263,9 +263,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_new_worker_needs_more_time_than_a_tour_takes() {
+    fn worker_admission_time_exceeds_tour_duration() {
         let slow_tour = Duration::from_secs(280);
-        assert!(admission_time(slow_tour) > slow_tour);
-        assert_eq!(admission_time(Duration::from_secs(5)), ADMISSION_TIME_MIN);
+        assert!(time_needed_by_new_worker(slow_tour) > slow_tour);
+        assert_eq!(time_needed_by_new_worker(Duration::from_secs(5)), ADMISSION_TIME_MIN);
     }
 }

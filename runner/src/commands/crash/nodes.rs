@@ -69,7 +69,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Returns those of `nodes` to which clients connect.
-    pub fn serving(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+    pub fn client_facing_nodes(&self, nodes: &[NodeId]) -> Vec<NodeId> {
         let cluster = self.cluster.cluster();
         nodes
             .iter()
@@ -87,7 +87,7 @@ impl<'a> Nodes<'a> {
     }
 
     /// Puts the name of a node before a message about it, unless it is the only one.
-    pub fn about(&self, node: NodeId, message: &str) -> String {
+    pub fn prefix_with_node_name(&self, node: NodeId, message: &str) -> String {
         match self.initial_files.len() {
             1 => message.to_owned(),
             _ => format!("{node}: {message}"),
@@ -118,7 +118,7 @@ impl<'a> Nodes<'a> {
                     return Err(Symptom::timeout(
                         "the node does not start",
                         patience,
-                        &self.about(node, &reason),
+                        &self.prefix_with_node_name(node, &reason),
                     ));
                 }
                 sleep((began.elapsed() / 10).max(Duration::from_millis(3))).await;
@@ -197,8 +197,8 @@ impl<'a> Nodes<'a> {
         self.activity.borrow().bytes + current.sum::<u64>() > RECORDING_BYTES_MAX / 2
     }
 
-    pub fn exit(&self) -> Option<Symptom> {
-        let exit = |node| Some(self.about(node, &self.cluster.exit(node)?));
+    pub fn detect_node_exit(&self) -> Option<Symptom> {
+        let exit = |node| Some(self.prefix_with_node_name(node, &self.cluster.exit(node)?));
         Some(Symptom::with_message(
             EXITS,
             &self.running().into_iter().find_map(exit)?,
@@ -212,7 +212,7 @@ impl<'a> Nodes<'a> {
         Some(Symptom::new(BREAKS_PROTOCOL, &error))
     }
 
-    pub fn flood(&self) -> Option<Symptom> {
+    pub fn detect_excessive_output(&self) -> Option<Symptom> {
         let mut sizes = self.running().into_iter().flat_map(|node| {
             [
                 (
@@ -232,7 +232,7 @@ impl<'a> Nodes<'a> {
         let (node, kind, _, limit) = sizes.find(|(.., size, limit)| size > limit)?;
         Some(Symptom::new(
             kind,
-            &self.about(node, &format!("more than {} MiB", limit >> 20)),
+            &self.prefix_with_node_name(node, &format!("more than {} MiB", limit >> 20)),
         ))
     }
 }

@@ -7,7 +7,7 @@ use tribunal_history::report::FaultSummary;
 use tribunal_history::{Fault, NodeId};
 use tribunal_reports::{FileOperationMark as Mark, FileOperationRow};
 
-use super::history::{ClientStep, DOWNTIME_NS};
+use super::history::{ClientOperation, DOWNTIME_NS};
 use super::recording::{CrashKind, CrashState};
 
 /// Number of rows that a picture shows before and after each lost operation, and before each crash.
@@ -19,16 +19,16 @@ const LOST_ROWS_MAX: usize = 12;
 const KILL: &str = "kill, and restart";
 
 /// What a power failure did to the unsynced operations, by their node and their number in its model.
-type Outcomes = BTreeMap<(NodeId, usize), Option<String>>;
+type UnsyncedOutcomes = BTreeMap<(NodeId, usize), Option<String>>;
 
-struct Row {
+struct TimedRow {
     time_ns: u64,
     /// True if it is shown however far it is from the crash.
     is_pinned: bool,
     shown: FileOperationRow,
 }
 
-impl Row {
+impl TimedRow {
     fn across_lanes(time_ns: u64, is_pinned: bool, mark: Mark, text: &str) -> Self {
         Self {
             time_ns,
@@ -38,8 +38,8 @@ impl Row {
     }
 }
 
-pub(super) fn rows(state: &CrashState) -> Vec<FileOperationRow> {
-    let mut rows = abridged(rows_until(state, &Outcomes::new(), "power failure"));
+pub(super) fn file_operation_rows(state: &CrashState) -> Vec<FileOperationRow> {
+    let mut rows = omit_distant_rows(rows_until_crash(state, &UnsyncedOutcomes::new(), "power failure"));
     if state.recording.is_cluster() {
         rows.push(FileOperationRow::new(Mark::Response, "", state.order.describe(), ""));
     }
@@ -47,7 +47,7 @@ pub(super) fn rows(state: &CrashState) -> Vec<FileOperationRow> {
 }
 
 /// Returns every file operation and response up to a crash. `later` has what a later power failure did to them.
-fn rows_until(state: &CrashState, later: &Outcomes, crash: &str) -> Vec<Row> {
+fn rows_until_crash(state: &CrashState, later: &UnsyncedOutcomes, crash: &str) -> Vec<TimedRow> {
     let recording = &state.recording;
     let mut outcomes = later.clone();
     let mut rows = Vec::new();
@@ -59,7 +59,7 @@ fn rows_until(state: &CrashState, later: &Outcomes, crash: &str) -> Vec<Row> {
             *known = known.take().or(outcome);
         }
 
-        let (before, _) = recording.split_at(node, state.position);
+        let (before, _) = recording.split_operations_at(node, state.position);
         let pinned = if node == state.node { CONTEXT_ROWS } else { 1 };
         for (age, index) in before.iter().rev().enumerate() {
             let operation = recording.operation(*index);
@@ -69,7 +69,7 @@ fn rows_until(state: &CrashState, later: &Outcomes, crash: &str) -> Vec<Row> {
                 None if operation.is_failed_sync() => (Mark::Lost, ""),
                 None => (Mark::Durable, ""),
             };
-            rows.push(Row {
+            rows.push(TimedRow {
                 time_ns: operation.time_ns(),
                 is_pinned: recording.is_cluster() && age < pinned,
                 shown: match recording.is_cluster() {
@@ -86,32 +86,33 @@ fn rows_until(state: &CrashState, later: &Outcomes, crash: &str) -> Vec<Row> {
     }
 
     let now_ns = recording.time_ns(state.position);
-    let step_began_ns = recording.tour.visit_at(now_ns).map_or(0, |visit| visit.began_ns);
+    let step_began_ns = recording.tour.step_at(now_ns).map_or(0, |visit| visit.began_ns);
     let actions = recording.tour.actions.iter();
     rows.extend(
-        actions.map(|(time_ns, text)| Row::across_lanes(*time_ns, *time_ns >= step_began_ns, Mark::Response, text)),
+        actions
+            .map(|(time_ns, text)| TimedRow::across_lanes(*time_ns, *time_ns >= step_began_ns, Mark::Response, text)),
     );
     rows.extend(
         recording
             .steps
             .iter()
             .filter(|step| step.is_ok())
-            .map(|step| response(step, recording.is_cluster())),
+            .map(|step| response_row(step, recording.is_cluster())),
     );
     rows.retain(|row| row.time_ns <= now_ns);
     rows.sort_by_key(|row| row.time_ns);
-    rows.push(Row::across_lanes(now_ns, true, Mark::Crash, crash));
+    rows.push(TimedRow::across_lanes(now_ns, true, Mark::Crash, crash));
 
     let mut earlier = match &recording.origin {
-        Some(origin) if recording.kind == CrashKind::AfterKill => rows_until(origin, &outcomes, KILL),
-        Some(origin) => rows_until(origin, &Outcomes::new(), "power failure, and restart"),
+        Some(origin) if recording.kind == CrashKind::AfterKill => rows_until_crash(origin, &outcomes, KILL),
+        Some(origin) => rows_until_crash(origin, &UnsyncedOutcomes::new(), "power failure, and restart"),
         None => Vec::new(),
     };
     earlier.append(&mut rows);
     earlier
 }
 
-fn response(step: &ClientStep, is_cluster: bool) -> Row {
+fn response_row(step: &ClientOperation, is_cluster: bool) -> TimedRow {
     let request = match step.input.is_null() {
         true => step.function.clone(),
         false => format!("{} {}", step.function, step.input),
@@ -120,11 +121,11 @@ fn response(step: &ClientStep, is_cluster: bool) -> Row {
         true => format!("{} acknowledges {request}", step.node),
         false => format!("the client's {request} is acknowledged"),
     };
-    Row::across_lanes(step.binding_ns, false, Mark::Response, &text)
+    TimedRow::across_lanes(step.binding_ns, false, Mark::Response, &text)
 }
 
 /// Leaves out the rows that are far from a lost operation and from a crash.
-fn abridged(rows: Vec<Row>) -> Vec<FileOperationRow> {
+fn omit_distant_rows(rows: Vec<TimedRow>) -> Vec<FileOperationRow> {
     let with = |mark| rows.iter().positions(move |row| row.shown.mark == mark);
     let anchors = with(Mark::Lost).take(LOST_ROWS_MAX).chain(with(Mark::Crash));
     let near: BTreeSet<usize> = anchors
@@ -148,11 +149,11 @@ fn abridged(rows: Vec<Row>) -> Vec<FileOperationRow> {
 }
 
 /// Returns the crash of a state, after the one whose recovery it interrupts. Their times are those of its history.
-pub(super) fn crashes(state: &CrashState) -> Vec<FaultSummary> {
-    let steps = state.steps(true);
+pub(super) fn crash_fault_summaries(state: &CrashState) -> Vec<FaultSummary> {
+    let steps = state.client_operations(true);
     let origin_ns = steps.iter().map(|step| step.invoked_ns).min().unwrap_or(0);
     let crash = |crashed: &CrashState, step: u32, name: &str| {
-        let before = crashed.steps(true);
+        let before = crashed.client_operations(true);
         let start_ns = before
             .iter()
             .map(|step| step.completed_ns)
@@ -169,7 +170,7 @@ pub(super) fn crashes(state: &CrashState) -> Vec<FaultSummary> {
             start_ns,
             stop_ns: Some(next_ns.unwrap_or(start_ns + DOWNTIME_NS)),
             effective: true,
-            detail: super::explain::cause(crashed),
+            detail: super::explain::describe_cause(crashed),
             ok_meanwhile: 0,
         }
     };

@@ -7,7 +7,7 @@ use tribunal_world_process::disk::model::Level;
 use super::recover::RestartOrder;
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger_set::KILL;
-use crate::config::search_table::Assumption;
+use crate::config::search_table::ToleranceAssumption;
 use crate::config::spec::RunSpec;
 
 /// Number of quorums that are tried for each node.
@@ -30,7 +30,7 @@ pub(super) struct CrashPlan {
 }
 
 impl CrashPlan {
-    pub fn of(spec: &RunSpec) -> Self {
+    pub fn from_spec(spec: &RunSpec) -> Self {
         let is_cluster = spec.cluster.nodes > 1;
         let requested = spec.config.filesystem.as_deref();
         let is_ext4 = requested.map_or(is_cluster, |name| name == "ext4");
@@ -39,9 +39,9 @@ impl CrashPlan {
             is_cluster,
             level: if is_ext4 { Level::Ext4 } else { Level::Posix },
             // Power failures are the purpose of a test of one node, and of `--filesystem`.
-            fails_power: tolerates(Assumption::PowerFailures) || !is_cluster || requested.is_some(),
+            fails_power: tolerates(ToleranceAssumption::PowerFailures) || !is_cluster || requested.is_some(),
             // A search tests only what the store claims.
-            fails_syncs: !is_cluster && (!spec.config.is_part_of_search || tolerates(Assumption::DiskErrors)),
+            fails_syncs: !is_cluster && (!spec.config.is_part_of_search || tolerates(ToleranceAssumption::DiskErrors)),
             promises_failover: spec.system.promises_failover || spec.system.leadership == Leadership::Elected,
             scale: (spec.time_limit.as_secs() / 30).clamp(1, SCALE_MAX) as usize,
         }
@@ -53,7 +53,7 @@ impl CrashPlan {
     }
 
     /// Returns the reason if the store does not promise to survive any state of this test.
-    pub fn obstacle(&self, spec: &RunSpec) -> Option<String> {
+    pub fn inapplicable_reason(&self, spec: &RunSpec) -> Option<String> {
         let mut exclusions = spec.nemesis.exclusions.iter().filter(|_| self.is_cluster);
         let exclusion = exclusions.find(|exclusion| exclusion.applies_to(&KILL))?;
         Some(format!(
@@ -74,7 +74,7 @@ impl CrashPlan {
 }
 
 /// The nodes of a cluster, by their part in a crash.
-pub(super) struct Roles {
+pub(super) struct NodeRoles {
     /// The nodes that serve clients, of which a majority is a quorum.
     pub replicas: Vec<NodeId>,
     /// The others, which always start first.
@@ -83,15 +83,15 @@ pub(super) struct Roles {
     pub killable: Vec<NodeId>,
 }
 
-impl Roles {
-    pub fn quorum(&self) -> usize {
+impl NodeRoles {
+    pub fn quorum_size(&self) -> usize {
         self.replicas.len() / 2 + 1
     }
 
     /// Returns an order for each bare quorum that includes `node`. There is at least one.
     pub fn restart_orders(&self, node: NodeId) -> Vec<RestartOrder> {
         let replicas = self.replicas.iter().copied().sorted_by_key(|other| *other != node);
-        let quorums = replicas.combinations(self.quorum());
+        let quorums = replicas.combinations(self.quorum_size());
         let quorums = quorums.take_while(|quorum| quorum[0] == node || self.supporting.contains(&node));
         let orders = quorums.take(QUORUMS_MAX).map(|quorum| RestartOrder {
             rest: self
@@ -111,9 +111,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_quorum_includes_the_interrupted_node_and_the_supporting_ones() {
+    fn restart_quorums_include_crashed_and_supporting_nodes() {
         let orders = |replicas: &[u16], supporting: &[u16], node| {
-            let roles = Roles {
+            let roles = NodeRoles {
                 replicas: replicas.iter().copied().map(NodeId).collect(),
                 supporting: supporting.iter().copied().map(NodeId).collect(),
                 killable: Vec::new(),

@@ -9,12 +9,12 @@ use tribunal_reports::{grouped, plural};
 
 use super::plan::CrashPlan;
 use super::recording::CrashKind;
-use super::results::{KindCoverage, SearchResults};
+use super::results::{FileOperationCoverage, SearchResults};
 use crate::checks::exercised;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
-use crate::verdict::untested::allow;
-use crate::verdict::{Assessment, BuiltIn, harness_status};
+use crate::verdict::untested::allow_coverage_gaps;
+use crate::verdict::{Assessment, BuiltInProperty, harness_status};
 
 /// Number of kinds of file that a property lists.
 const LISTED_MAX: usize = 12;
@@ -37,11 +37,11 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
     let status = errors
         .first()
         .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
-    let mut properties = vec![recovery(results, spec)];
+    let mut properties = vec![recovery_property(results, spec)];
 
     // More time would not help in these cases, so no property should suggest it.
     if let Some(obstacle) = &results.obstacle {
-        properties.push(BuiltIn::PowerFailure.property(Assessment::untested(obstacle).required()));
+        properties.push(BuiltInProperty::PowerFailure.property(Assessment::untested(obstacle).fail_if_untested()));
     } else if spec.config.crash_state.is_none() && errors.is_empty() {
         add_coverage(results, spec, &mut properties);
     }
@@ -50,46 +50,48 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
 }
 
 fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Property>) {
-    let plan = CrashPlan::of(spec);
+    let plan = CrashPlan::from_spec(spec);
     if let Some(exit) = &results.unprovoked_exit {
-        properties.push(BuiltIn::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
+        properties.push(BuiltInProperty::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
     }
     properties.extend([
-        crash_points(results, &plan, spec.time_limit),
-        recordings(results, &plan),
+        crash_points_property(results, &plan, spec.time_limit),
+        recordings_property(results, &plan),
     ]);
-    properties.extend(exercised::property(properties, &[], None).or_else(|| exercised::unreachable_check(spec)));
+    properties.extend(
+        exercised::unexercised_property(properties, &[], None).or_else(|| exercised::unreachable_check_property(spec)),
+    );
 
     // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
     let mut kinds = results.coverage.iter();
     if kinds.any(|(name, kind)| name != "start" && kind.points_tried > 0) && !results.tried.is_empty() {
-        allow(&spec.config.allow_untested, properties);
+        allow_coverage_gaps(&spec.config.allow_untested, properties);
     }
 
-    properties.extend(other_workloads(spec));
+    properties.extend(untested_workloads_property(spec));
     if !plan.fails_power {
         let reason = "the system file does not claim to tolerate them; to test them anyway, use --filesystem ext4";
-        properties.push(BuiltIn::PowerFailure.property(Assessment::untested(reason)));
+        properties.push(BuiltInProperty::PowerFailure.property(Assessment::untested(reason)));
     }
-    properties.extend(tour_steps(results));
-    properties.extend(plan.is_cluster.then(|| bare_quorums(results)));
-    properties.extend(by_file_operation(results));
+    properties.extend(tour_step_properties(results));
+    properties.extend(plan.is_cluster.then(|| bare_quorum_property(results)));
+    properties.extend(file_operation_properties(results));
     for (kind, id, situation) in SITUATIONS
         .into_iter()
         .filter(|(kind, ..)| plan.fails_syncs || *kind != CrashKind::FailedSync)
     {
         let count = results.tried.get(&kind).copied().unwrap_or(0);
-        let tried = Assessment::counted(count, plural(count, "state"));
-        properties.push(BuiltIn::CrashSituation.named(id, &format!("Crashes {situation}"), tried));
+        let tried = Assessment::from_observation_count(count, plural(count, "state"));
+        properties.push(BuiltInProperty::CrashSituation.property_with_name(id, &format!("Crashes {situation}"), tried));
     }
 }
 
 /// Returns a row for each step of the tour.
-fn tour_steps(results: &SearchResults) -> impl Iterator<Item = Property> {
+fn tour_step_properties(results: &SearchResults) -> impl Iterator<Item = Property> {
     results.tour.iter().map(|(name, step)| {
         let states = plural(step.states_tried, "state");
         let reason = step.miss.as_ref().map_or("no tour has finished it", |miss| &miss.0);
-        let effective = Assessment::unrefuted(
+        let effective = Assessment::pass_if_observed(
             step.effective,
             |count| {
                 format!(
@@ -99,7 +101,7 @@ fn tour_steps(results: &SearchResults) -> impl Iterator<Item = Property> {
             },
             format!("{reason} ({states} tried)"),
         );
-        BuiltIn::TourStep.named(
+        BuiltInProperty::TourStep.property_with_name(
             &format!("tour-{}", name.replace(' ', "-")),
             &format!("Tour: {name}"),
             effective,
@@ -107,10 +109,15 @@ fn tour_steps(results: &SearchResults) -> impl Iterator<Item = Property> {
     })
 }
 
-fn bare_quorums(results: &SearchResults) -> Property {
-    BuiltIn::BareQuorum.property(Assessment::unrefuted(
+fn bare_quorum_property(results: &SearchResults) -> Property {
+    BuiltInProperty::BareQuorum.property(Assessment::pass_if_observed(
         results.quorums.values().map(|served| served.succeeded).sum::<u64>(),
-        |count| format!("{} served before the other nodes had started", count.of("bare quorum")),
+        |count| {
+            format!(
+                "{} served before the other nodes had started",
+                count.format_with_noun("bare quorum")
+            )
+        },
         match results.quorums.is_empty() {
             true => "no bare quorum was started",
             false => "the store served only once all nodes had started",
@@ -134,7 +141,9 @@ pub(super) fn describe_limits(results: &SearchResults, spec: &RunSpec) -> String
     ];
 
     // A register is removed only by a client that can also create it.
-    let functions = spec.functions().filter(|_| spec.clients.workload.name() == "register");
+    let functions = spec
+        .supported_functions()
+        .filter(|_| spec.clients.workload.name() == "register");
     match functions.map(|functions| [functions.contains("create"), functions.contains("remove")]) {
         Some([false, true]) => parts.push("no `remove`, which needs `create`".to_owned()),
         Some([true, false]) => parts.push("no `create`, which needs `remove`".to_owned()),
@@ -152,7 +161,7 @@ pub(super) fn describe_limits(results: &SearchResults, spec: &RunSpec) -> String
 }
 
 /// Names the workloads of the system that this test leaves out. Only some of them check that a transaction is atomic.
-fn other_workloads(spec: &RunSpec) -> Option<Property> {
+fn untested_workloads_property(spec: &RunSpec) -> Option<Property> {
     let tested = spec.clients.workload.name();
     let others = spec
         .system
@@ -161,10 +170,10 @@ fn other_workloads(spec: &RunSpec) -> Option<Property> {
         .filter(|name| *name != tested)
         .collect_vec();
     let reason = format!("only {tested} was run; to test {}, use --workload", listed(&others));
-    (!others.is_empty()).then(|| BuiltIn::Workloads.property(Assessment::untested(reason)))
+    (!others.is_empty()).then(|| BuiltInProperty::Workloads.property(Assessment::untested(reason)))
 }
 
-fn recovery(results: &SearchResults, spec: &RunSpec) -> Property {
+fn recovery_property(results: &SearchResults, spec: &RunSpec) -> Property {
     let tried = plural(results.tried.values().sum::<u64>(), "state");
     let retried = match (results.retried.count, &results.retried.last) {
         (0, _) => String::new(),
@@ -176,7 +185,7 @@ fn recovery(results: &SearchResults, spec: &RunSpec) -> Property {
         (results.undecided.count, &results.undecided.last),
     ) {
         ([], (0, _)) if results.tried.is_empty() => Assessment::untested("no state was tried"),
-        ([], (0, _)) => Assessment::unrefuted(
+        ([], (0, _)) => Assessment::pass_if_observed(
             results.witnesses,
             |count| format!("{tried} recovered, {count} of them with acknowledged writes to lose{retried}"),
             "no crash came between an acknowledged write and a read; make sure that the workload has both",
@@ -193,16 +202,16 @@ fn recovery(results: &SearchResults, spec: &RunSpec) -> Property {
         )),
     };
     match is_cluster {
-        true => BuiltIn::CrashRecovery.named(
-            BuiltIn::CrashRecovery.id(),
+        true => BuiltInProperty::CrashRecovery.property_with_name(
+            BuiltInProperty::CrashRecovery.id(),
             "The cluster recovers from every crash state",
             assessment,
         ),
-        false => BuiltIn::CrashRecovery.property(assessment),
+        false => BuiltInProperty::CrashRecovery.property(assessment),
     }
 }
 
-fn recordings(results: &SearchResults, plan: &CrashPlan) -> Property {
+fn recordings_property(results: &SearchResults, plan: &CrashPlan) -> Property {
     let cut = format!(
         "cut short after {} file operations",
         grouped(plan.file_operations_max() as u64)
@@ -216,11 +225,13 @@ fn recordings(results: &SearchResults, plan: &CrashPlan) -> Property {
         true => format!("every recording was {cut}; raise --time-limit, or configure the store to write less"),
         false => "nothing was recorded".to_owned(),
     };
-    BuiltIn::Recordings.property(Assessment::unrefuted(results.whole_recordings, sentence, reason).required_if(is_cut))
+    BuiltInProperty::Recordings.property(
+        Assessment::pass_if_observed(results.whole_recordings, sentence, reason).fail_if_required_and_untested(is_cut),
+    )
 }
 
 /// Describes what more time would add to a test that is too short for a pass, with the share that it has done.
-pub(super) fn shortfall(results: &SearchResults, plan: &CrashPlan) -> Option<(String, f64)> {
+pub(super) fn coverage_shortfall(results: &SearchResults, plan: &CrashPlan) -> Option<(String, f64)> {
     let states: u64 = results.tried.values().sum();
     if states == 0 {
         return Some(("before the first crash".to_owned(), 0.0));
@@ -255,8 +266,8 @@ pub(super) fn shortfall(results: &SearchResults, plan: &CrashPlan) -> Option<(St
 }
 
 /// Returns the property that keeps a test which was too short from passing.
-fn crash_points(results: &SearchResults, plan: &CrashPlan, time_limit: Duration) -> Property {
-    let assessment = match shortfall(results, plan) {
+fn crash_points_property(results: &SearchResults, plan: &CrashPlan, time_limit: Duration) -> Property {
+    let assessment = match coverage_shortfall(results, plan) {
         _ if results.coverage.len() == 1 => Assessment::untested("the node did not write to {data}"),
         Some((when, share)) => {
             // Twice the time that the rest would take at this pace, rounded up to half minutes. The factor is capped,
@@ -267,31 +278,35 @@ fn crash_points(results: &SearchResults, plan: &CrashPlan, time_limit: Duration)
         }
         None => {
             let kinds = results.coverage.values().filter(|kind| kind.points_tried > 0).count();
-            Assessment::counted(kinds, counted(kinds, "kind"))
+            Assessment::from_observation_count(kinds, counted(kinds, "kind"))
         }
     };
     let title = "The power failed after every kind of file operation";
-    BuiltIn::CrashPoints.named(BuiltIn::CrashPoints.id(), title, assessment.required())
+    BuiltInProperty::CrashPoints.property_with_name(
+        BuiltInProperty::CrashPoints.id(),
+        title,
+        assessment.fail_if_untested(),
+    )
 }
 
-fn by_file_operation(results: &SearchResults) -> Vec<Property> {
+fn file_operation_properties(results: &SearchResults) -> Vec<Property> {
     let kinds = results.coverage.iter();
     let by_verb = kinds.filter_map(|(name, kind)| Some((name.split_once(' ')?, kind)));
 
     let mut properties = Vec::new();
     for (verb, kinds) in &by_verb.chunk_by(|((verb, _), _)| *verb) {
         let kinds: Vec<_> = kinds.map(|((_, file), kind)| (file, kind)).collect();
-        let all = total(kinds.iter().map(|(_, kind)| *kind));
+        let all = sum_coverage(kinds.iter().map(|(_, kind)| *kind));
         let listed = kinds.iter().take(LISTED_MAX);
         let mut detail = listed
-            .map(|(file, kind)| format!("{file}: {}", counts(kind)))
+            .map(|(file, kind)| format!("{file}: {}", format_coverage_counts(kind)))
             .join("; ");
         if kinds.len() > 1 {
-            detail = format!("{} · {detail}", counts(&all));
+            detail = format!("{} · {detail}", format_coverage_counts(&all));
         }
 
-        let tried = Assessment::counted(all.points_tried, detail);
-        properties.push(BuiltIn::CrashSituation.named(
+        let tried = Assessment::from_observation_count(all.points_tried, detail);
+        properties.push(BuiltInProperty::CrashSituation.property_with_name(
             &format!("crashes-after-{verb}"),
             &format!("Crashes after {verb}"),
             tried,
@@ -300,8 +315,8 @@ fn by_file_operation(results: &SearchResults) -> Vec<Property> {
     properties
 }
 
-pub(super) fn total<'a>(kinds: impl Iterator<Item = &'a KindCoverage>) -> KindCoverage {
-    kinds.fold(KindCoverage::default(), |sum, kind| KindCoverage {
+pub(super) fn sum_coverage<'a>(kinds: impl Iterator<Item = &'a FileOperationCoverage>) -> FileOperationCoverage {
+    kinds.fold(FileOperationCoverage::default(), |sum, kind| FileOperationCoverage {
         points: sum.points + kind.points,
         points_tried: sum.points_tried + kind.points_tried,
         states: sum.states + kind.states,
@@ -310,7 +325,7 @@ pub(super) fn total<'a>(kinds: impl Iterator<Item = &'a KindCoverage>) -> KindCo
     })
 }
 
-fn counts(kind: &KindCoverage) -> String {
+fn format_coverage_counts(kind: &FileOperationCoverage) -> String {
     let tried = grouped(kind.points_tried);
     let points = grouped(kind.points);
     format!(
@@ -320,7 +335,7 @@ fn counts(kind: &KindCoverage) -> String {
     )
 }
 
-fn format_possible_states(kind: &KindCoverage) -> String {
+fn format_possible_states(kind: &FileOperationCoverage) -> String {
     match kind.states.max(kind.states_tried as f64) {
         states if states < 1e7 => format!("about {}", grouped(states as u64)),
         states if states < 1e60 => format!("about 10^{:.0}", states.log10()),
@@ -373,33 +388,33 @@ mod tests {
     }
 
     #[test]
-    fn recovery_needs_a_crash_after_an_acknowledged_write() {
-        let id = BuiltIn::CrashRecovery.id();
+    fn recovery_passes_only_with_crash_after_acknowledged_write() {
+        let id = BuiltInProperty::CrashRecovery.id();
         let [held, untested] = with_gap(id, |results| results.witnesses = 0);
         let (_, failed) = verdict_after_change(id, &[], |results| {
             results
                 .findings
                 .push(CrashFinding::new(Symptom::new("", ""), "later", "", "", Vec::new()))
         });
-        BuiltIn::CrashRecovery.assert_both_sides([held, failed, untested]);
+        BuiltInProperty::CrashRecovery.assert_expected_outcomes([held, failed, untested]);
     }
 
     #[test]
-    fn limits_and_truncation_prevent_a_pass() {
-        BuiltIn::CrashPoints.assert_both_sides(with_gap("crash-points", |results| {
+    fn search_limits_and_truncated_recordings_prevent_pass() {
+        BuiltInProperty::CrashPoints.assert_expected_outcomes(with_gap("crash-points", |results| {
             results.tried.insert(CrashKind::Workload, 11);
         }));
-        BuiltIn::CrashSituation.assert_both_sides(with_gap("crashes-after-failed-sync", |results| {
+        BuiltInProperty::CrashSituation.assert_expected_outcomes(with_gap("crashes-after-failed-sync", |results| {
             results.tried.remove(&CrashKind::FailedSync);
         }));
-        BuiltIn::Recordings.assert_both_sides(with_gap("recordings", |results| {
+        BuiltInProperty::Recordings.assert_expected_outcomes(with_gap("recordings", |results| {
             results.whole_recordings = 0;
             results.truncated_recordings = 1;
         }));
     }
 
     #[test]
-    fn allow_untested_accepts_missing_crash_points_but_not_an_empty_test() {
+    fn allow_untested_accepts_partial_but_not_zero_crash_coverage() {
         let code = |tried: &str, flags| {
             let only = |results: &mut SearchResults| {
                 for (name, kind) in &mut results.coverage {
@@ -427,17 +442,17 @@ mod tests {
             })
         };
         assert_eq!([with(1, 1).0, with(1, 0).0, with(0, 0).0], [0, 0, 3]);
-        BuiltIn::TourStep.assert_both_sides([with(1, 1).1, with(1, 0).1]);
+        BuiltInProperty::TourStep.assert_expected_outcomes([with(1, 1).1, with(1, 0).1]);
     }
 
     #[test]
-    fn store_that_needs_all_nodes_passes() {
+    fn store_unavailable_with_bare_quorum_still_passes() {
         let cases = [true, false].map(|has_served| {
             verdict_after_change("bare-quorum", CLUSTER, |results| {
                 results.quorums.entry([].into()).or_default().add(has_served)
             })
         });
         assert_eq!([cases[0].0, cases[1].0], [0, 0]);
-        BuiltIn::BareQuorum.assert_both_sides(cases.map(|(_, property)| property));
+        BuiltInProperty::BareQuorum.assert_expected_outcomes(cases.map(|(_, property)| property));
     }
 }

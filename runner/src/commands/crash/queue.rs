@@ -25,8 +25,8 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::{DiskModel, Fate, LossPattern};
 
-use super::SharedSearch;
-use super::plan::{CrashPlan, Roles};
+use super::SharedSearchState;
+use super::plan::{CrashPlan, NodeRoles};
 use super::recording::{CrashKind, Recording};
 use super::recover::RestartOrder;
 use crate::support::threads::lock;
@@ -52,12 +52,12 @@ const COUNTERS_MAX: usize = 200_000;
 pub(super) struct TryCounts(Mutex<BTreeMap<String, Arc<AtomicU64>>>);
 
 impl TryCounts {
-    fn counter(&self, name: String) -> Counter {
-        Counter(Arc::clone(lock(&self.0).entry(name).or_default()))
+    fn counter(&self, name: String) -> TryCounter {
+        TryCounter(Arc::clone(lock(&self.0).entry(name).or_default()))
     }
 
     #[cfg(feature = "bundled")]
-    pub fn nonzero(&self) -> BTreeMap<String, u64> {
+    pub fn nonzero_counts(&self) -> BTreeMap<String, u64> {
         let counters = lock(&self.0);
         let counts = counters
             .iter()
@@ -66,7 +66,7 @@ impl TryCounts {
     }
 
     #[cfg(feature = "bundled")]
-    pub fn raise(&self, name: &str, count: u64) {
+    pub fn raise_to_at_least(&self, name: &str, count: u64) {
         // The count comes from a file, and must not overflow the cost of a class.
         const INHERITED_MAX: u64 = 1_000;
         self.counter(name.to_owned())
@@ -75,7 +75,7 @@ impl TryCounts {
     }
 
     /// Forgets the classes that have neither a try nor a waiting state.
-    pub fn prune(&self) {
+    pub fn remove_unused_counters(&self) {
         let mut counters = lock(&self.0);
         counters.retain(|_, tries| Arc::strong_count(tries) > 1 || tries.load(Ordering::Relaxed) > 0);
         if counters.len() > COUNTERS_MAX {
@@ -84,16 +84,16 @@ impl TryCounts {
     }
 }
 
-struct Counter(Arc<AtomicU64>);
+struct TryCounter(Arc<AtomicU64>);
 
-impl Counter {
+impl TryCounter {
     fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
 /// A crash state that has not been built yet.
-pub(super) struct Candidate {
+pub(super) struct CandidateState {
     pub recording: Arc<Recording>,
     pub position: usize,
     pub node: NodeId,
@@ -104,11 +104,11 @@ pub(super) struct Candidate {
 }
 
 struct StateClass {
-    tries: Counter,
+    tries: TryCounter,
     /// The tries after the same kind of operation, between the same two kinds, and in the same step of the tour.
-    kind_tries: Counter,
-    pair_tries: Counter,
-    step_tries: Counter,
+    kind_tries: TryCounter,
+    pair_tries: TryCounter,
+    step_tries: TryCounter,
     /// How often the rarest operation near the crash occurs in the recording.
     rarity: u64,
     is_bystander: bool,
@@ -117,12 +117,12 @@ struct StateClass {
     loses: LossPattern,
     /// Breaks ties.
     lot: u32,
-    waiting: Vec<Candidate>,
+    waiting: Vec<CandidateState>,
 }
 
 impl StateClass {
     /// Returns a key that is low for simple losses near rare operations that have seldom been tried.
-    fn cost(&self) -> (u64, u32) {
+    fn priority_key(&self) -> (u64, u32) {
         let tries = (self.tries.get() + 1).pow(2) * (self.pair_tries.get() + 1);
         let role = if self.is_bystander { BYSTANDER_COST } else { 1 };
         ((tries * self.rarity * role) << (2 * self.complexity), self.lot)
@@ -152,12 +152,12 @@ pub(super) struct StateQueue {
 
 impl StateQueue {
     /// Adds the states of a recording. `context` keeps their classes apart from those of other recordings.
-    pub fn add(
+    pub fn add_recording(
         &mut self,
         recording: &Arc<Recording>,
         context: &str,
-        shared: &SharedSearch,
-        roles: &Roles,
+        shared: &SharedSearchState,
+        roles: &NodeRoles,
         rng: &mut ChaCha8Rng,
     ) {
         self.has_tour |= !recording.tour.visits.is_empty();
@@ -166,7 +166,7 @@ impl StateQueue {
 
         recording.for_each_position(|position, node, model| {
             let Some(around) = positions.get(&position) else { return };
-            let patterns = patterns(model, &shared.plan, roles.killable.contains(&node), rng);
+            let patterns = loss_patterns(model, &shared.plan, roles.killable.contains(&node), rng);
             let orders = roles.restart_orders(node).into_iter().enumerate();
             for ((pattern, name), (quorum, order)) in patterns.into_iter().cartesian_product(orders) {
                 let key = format!(
@@ -175,7 +175,7 @@ impl StateQueue {
                 );
                 let class = self.classes.entry(key).or_insert_with_key(|key| StateClass {
                     tries: counter(key),
-                    kind_tries: counter(&recording.kind_before(node, position)),
+                    kind_tries: counter(&recording.operation_kind_before(node, position)),
                     pair_tries: counter(&around.pair),
                     step_tries: counter(&around.step),
                     rarity: around.rarity,
@@ -188,7 +188,7 @@ impl StateQueue {
                 if class.waiting.len() == CLASS_SIZE_MAX {
                     class.waiting.swap_remove(rng.random_range(0..CLASS_SIZE_MAX));
                 }
-                class.waiting.push(Candidate {
+                class.waiting.push(CandidateState {
                     recording: Arc::clone(recording),
                     position,
                     node,
@@ -201,7 +201,7 @@ impl StateQueue {
     }
 
     /// Removes the next state.
-    pub fn take(&mut self, rng: &mut ChaCha8Rng) -> Option<Candidate> {
+    pub fn pop_candidate(&mut self, rng: &mut ChaCha8Rng) -> Option<CandidateState> {
         let has_untried_pair = self.has_tour && self.classes.values().any(|class| class.pair_tries.get() == 0);
         let classes = self.classes.iter_mut();
         let (key, class) = match (self.taken % 8, self.has_tour) {
@@ -220,11 +220,11 @@ impl StateQueue {
                     class.kind_tries.get() > 0,
                     class.pair_tries.get(),
                     class.loses != LossPattern::Nothing,
-                    class.cost(),
+                    class.priority_key(),
                 )
             }),
-            (4 | 6, true) => classes.min_by_key(|(_, class)| (class.step_tries.get(), class.cost())),
-            (_, true) => classes.min_by_key(|(_, class)| class.cost()),
+            (4 | 6, true) => classes.min_by_key(|(_, class)| (class.step_tries.get(), class.priority_key())),
+            (_, true) => classes.min_by_key(|(_, class)| class.priority_key()),
             _ => classes.min_by_key(|(_, class)| {
                 (
                     class.kind_tries.get() > 0,
@@ -248,7 +248,7 @@ impl StateQueue {
     }
 
     /// Returns true if a class with one of the simplest losses has never been tried.
-    pub fn has_simple_untried(&self) -> bool {
+    pub fn has_untried_simple_loss(&self) -> bool {
         self.classes
             .values()
             .any(|class| class.complexity == 0 && class.tries.get() == 0)
@@ -260,12 +260,12 @@ impl StateQueue {
     }
 
     /// Returns the number of classes with a waiting state.
-    pub fn classes(&self) -> usize {
+    pub fn waiting_class_count(&self) -> usize {
         self.classes.len()
     }
 }
 
-fn patterns(
+fn loss_patterns(
     model: &DiskModel,
     plan: &CrashPlan,
     is_killable: bool,
@@ -291,7 +291,7 @@ fn complexity(pattern: &LossPattern) -> u8 {
 
 /// Returns the only positions at which a recording may be cut, if not all are fair. Elsewhere, a state would lack stores to
 /// mapped memory, which only a power failure loses.
-pub(super) fn fair_positions(recording: &Recording, plan: &CrashPlan) -> Option<BTreeSet<usize>> {
+pub(super) fn valid_crash_positions(recording: &Recording, plan: &CrashPlan) -> Option<BTreeSet<usize>> {
     let flushes = recording.flushed_at.as_ref().filter(|_| !plan.fails_power)?;
     Some(flushes.iter().map(|time_ns| recording.position_at(*time_ns)).collect())
 }
@@ -308,7 +308,7 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
         .map(|(_, operation)| operation.kind())
         .collect_vec();
     let frequencies = kinds.iter().counts();
-    let fair = fair_positions(recording, plan);
+    let fair = valid_crash_positions(recording, plan);
     let is_tour = !recording.tour.visits.is_empty();
 
     let mut alike: BTreeMap<CrashContext, Vec<usize>> = BTreeMap::new();
@@ -317,8 +317,8 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
             .operations
             .get(position.saturating_sub(1))
             .map_or(NodeId(1), |(node, _)| *node);
-        let (before, after) = recording.split_at(node, position);
-        let visit = recording.visit_at(position);
+        let (before, after) = recording.split_operations_at(node, position);
+        let visit = recording.tour_step_at(position);
         let last = before.last().map_or("start", |index| &kinds[*index]);
         let next = after.first().map_or("end", |index| &kinds[*index]);
 

@@ -13,11 +13,11 @@ use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::{DiskModel, Level, Loss, LossPattern, UnknownPath};
 use tribunal_world_process::disk::{FileKinds, FileOperation};
 
-use super::execute::Execution;
-use super::history::ClientStep;
+use super::execute::ExecutionRecord;
+use super::history::ClientOperation;
 use super::nodes::ClusterFiles;
-use super::recover::{Recovery, RestartOrder};
-use super::tour::{TourLog, Visit};
+use super::recover::{RecoveryInput, RestartOrder};
+use super::tour::{StepRecord, TourLog};
 use crate::execution::tour::TourStep;
 
 /// Number of models that a recording keeps of each disk, so that the one at any position takes few operations to rebuild.
@@ -52,7 +52,7 @@ pub(super) struct Recording {
     pub kind: CrashKind,
     pub origin: Option<CrashState>,
     pub operations: Vec<(NodeId, FileOperation)>,
-    pub steps: Vec<Arc<ClientStep>>,
+    pub steps: Vec<Arc<ClientOperation>>,
     pub tour: TourLog,
     pub is_truncated: bool,
     /// The times at which the disks had seen every store to mapped memory; `None` if the nodes make no such stores.
@@ -60,11 +60,11 @@ pub(super) struct Recording {
     keys: BTreeSet<String>,
     setup_end_ns: u64,
     end_ns: u64,
-    disks: BTreeMap<NodeId, DiskTrack>,
+    disks: BTreeMap<NodeId, NodeDiskRecording>,
 }
 
 /// The part of a recording that belongs to one node.
-struct DiskTrack {
+struct NodeDiskRecording {
     /// The indexes of its operations.
     indexes: Vec<usize>,
     /// The model before every `stride`-th of them.
@@ -89,7 +89,7 @@ impl Recording {
     /// Creates a recording, which ends `operations_max` file operations after the first response.
     pub fn new(
         start: RunStart,
-        mut execution: Execution,
+        mut execution: ExecutionRecord,
         kinds: &FileKinds,
         operations_max: usize,
     ) -> Result<Self, UnknownPath> {
@@ -124,7 +124,7 @@ impl Recording {
         let tracks = start
             .disks
             .into_iter()
-            .map(|(node, model)| Ok((node, DiskTrack::new(node, model, &operations)?)));
+            .map(|(node, model)| Ok((node, NodeDiskRecording::new(node, model, &operations)?)));
         let has_mappings = operations.iter().any(|(_, operation)| operation.is_mapped_write())
             || start
                 .origin
@@ -154,12 +154,12 @@ impl Recording {
     }
 
     /// Returns the number of runs up to this one.
-    pub fn depth(&self) -> u32 {
-        1 + self.origin.as_ref().map_or(0, |origin| origin.recording.depth())
+    pub fn run_count(&self) -> u32 {
+        1 + self.origin.as_ref().map_or(0, |origin| origin.recording.run_count())
     }
 
     /// Returns the indexes of a node's operations before a position, and of those after it.
-    pub fn split_at(&self, node: NodeId, position: usize) -> (&[usize], &[usize]) {
+    pub fn split_operations_at(&self, node: NodeId, position: usize) -> (&[usize], &[usize]) {
         let indexes = &self.disks[&node].indexes;
         indexes.split_at(indexes.partition_point(|index| *index < position))
     }
@@ -170,18 +170,18 @@ impl Recording {
 
     /// Returns a node's last operation before a position.
     pub fn last_operation(&self, node: NodeId, position: usize) -> Option<&FileOperation> {
-        Some(self.operation(*self.split_at(node, position).0.last()?))
+        Some(self.operation(*self.split_operations_at(node, position).0.last()?))
     }
 
-    pub fn kind_before(&self, node: NodeId, position: usize) -> String {
+    pub fn operation_kind_before(&self, node: NodeId, position: usize) -> String {
         self.last_operation(node, position)
             .map_or("start".to_owned(), FileOperation::kind)
     }
 
     /// Returns a node's disk at a position.
-    pub fn model(&self, node: NodeId, position: usize) -> DiskModel {
+    pub fn disk_model_at(&self, node: NodeId, position: usize) -> DiskModel {
         let track = &self.disks[&node];
-        let (before, _) = self.split_at(node, position);
+        let (before, _) = self.split_operations_at(node, position);
         let checkpoint = before.len() / track.stride;
         let mut model = track.checkpoints[checkpoint].clone();
         for index in &before[checkpoint * track.stride..] {
@@ -229,20 +229,20 @@ impl Recording {
     }
 
     /// Returns the step of the tour in which the operation before a position happened.
-    pub fn visit_at(&self, position: usize) -> Option<&Visit> {
+    pub fn tour_step_at(&self, position: usize) -> Option<&StepRecord> {
         let time_ns = self.operation(position.checked_sub(1)?).time_ns();
-        self.tour.visit_at(time_ns)
+        self.tour.step_at(time_ns)
     }
 
     /// Returns an estimate of the memory that it takes, in bytes.
-    pub fn bytes(&self) -> u64 {
+    pub fn estimated_memory_bytes(&self) -> u64 {
         let written = self.operations.iter().filter_map(|(_, operation)| operation.written());
         let bytes = written.map(|range| range.end - range.start).sum::<u64>() + 100 * self.operations.len() as u64;
         ((self.disks.len() as u64) << 20) + 4 * bytes
     }
 }
 
-impl DiskTrack {
+impl NodeDiskRecording {
     fn new(node: NodeId, mut model: DiskModel, operations: &[(NodeId, FileOperation)]) -> Result<Self, UnknownPath> {
         let indexes = operations.iter().positions(|(owner, _)| *owner == node).collect_vec();
         let stride = indexes.len().div_ceil(CHECKPOINTS_MAX).max(8);
@@ -261,15 +261,15 @@ impl DiskTrack {
 
 impl CrashState {
     /// Returns the disk of the node that the crash is aimed at, right before it.
-    pub fn model(&self) -> DiskModel {
-        self.recording.model(self.node, self.position)
+    pub fn target_disk_model(&self) -> DiskModel {
+        self.recording.disk_model_at(self.node, self.position)
     }
 
     /// Returns each node with its disk and its loss, starting with the one that the crash is aimed at.
     pub fn disks(&self) -> Vec<(NodeId, DiskModel, Loss)> {
         let nodes = self.recording.nodes().sorted_by_key(|node| *node != self.node);
         let disks = nodes.map(|node| {
-            let model = self.recording.model(node, self.position);
+            let model = self.recording.disk_model_at(node, self.position);
             let loss = match self.others.get(&node) {
                 Some(level) => model.unsynced().loss(*level, &LossPattern::Everything),
                 None if node == self.node => self.loss.clone(),
@@ -288,48 +288,51 @@ impl CrashState {
     }
 
     /// Returns true if level `ext4` allows its files, and those of the crash before it.
-    pub fn is_ext4(&self) -> bool {
+    pub fn is_possible_on_ext4(&self) -> bool {
         let is_allowed = |(_, model, loss): (NodeId, DiskModel, Loss)| {
             let on_ext4 = model.unsynced().restrict(Level::Ext4, &loss);
             on_ext4 == loss || model.state(&on_ext4).digest() == model.state(&loss).digest()
         };
-        self.disks().into_iter().all(is_allowed) && self.recording.origin.as_ref().is_none_or(Self::is_ext4)
+        self.disks().into_iter().all(is_allowed) && self.recording.origin.as_ref().is_none_or(Self::is_possible_on_ext4)
     }
 
     /// Returns the state at the same position with another loss.
-    pub fn with(&self, loss: Loss) -> Self {
+    pub fn with_loss(&self, loss: Loss) -> Self {
         Self { loss, ..self.clone() }
     }
 
     /// Returns the earliest state of the workload that has led to this one. It loses nothing, and starts all nodes.
-    pub fn before_workload(&self) -> Self {
+    pub fn state_before_workload(&self) -> Self {
         if let Some(origin) = &self.recording.origin {
-            return origin.before_workload();
+            return origin.state_before_workload();
         }
         Self {
             position: self.recording.position_at(self.recording.setup_end_ns),
             others: BTreeMap::new(),
             order: self.order.all_at_once(),
-            ..self.with(Loss::new())
+            ..self.with_loss(Loss::new())
         }
     }
 
     /// Returns the closest state that level `ext4` allows.
-    pub fn on_ext4(&self) -> Self {
+    pub fn closest_ext4_state(&self) -> Self {
         Self {
             others: self.others.keys().map(|node| (*node, Level::Ext4)).collect(),
-            ..self.with(self.model().unsynced().restrict(Level::Ext4, &self.loss))
+            ..self.with_loss(self.target_disk_model().unsynced().restrict(Level::Ext4, &self.loss))
         }
     }
 
     /// Returns the state with the same loss at an earlier position, if there is one.
-    pub fn backdated(&self, position: usize, level: Level) -> Option<Self> {
-        let earlier = self.recording.model(self.node, position);
-        let loss = self.model().unsynced().backdate(&self.loss, earlier.unsynced())?;
+    pub fn at_earlier_position(&self, position: usize, level: Level) -> Option<Self> {
+        let earlier = self.recording.disk_model_at(self.node, position);
+        let loss = self
+            .target_disk_model()
+            .unsynced()
+            .backdate(&self.loss, earlier.unsynced())?;
         let is_possible = self.recording.is_after_setup(position) && earlier.unsynced().restrict(level, &loss) == loss;
         is_possible.then(|| Self {
             position,
-            ..self.with(loss)
+            ..self.with_loss(loss)
         })
     }
 
@@ -337,7 +340,7 @@ impl CrashState {
     pub fn tour_step(&self) -> Option<&TourStep> {
         match &self.recording.origin {
             Some(origin) => origin.tour_step(),
-            None => Some(&self.recording.visit_at(self.position)?.step),
+            None => Some(&self.recording.tour_step_at(self.position)?.step),
         }
     }
 
@@ -345,7 +348,7 @@ impl CrashState {
     ///
     /// What a program reads after a plain kill may not be durable yet. Unless `trusts_reads`, those reads count as
     /// indeterminate, so that only the loss of an acknowledged write is a violation.
-    pub fn steps(&self, trusts_reads: bool) -> Vec<Arc<ClientStep>> {
+    pub fn client_operations(&self, trusts_reads: bool) -> Vec<Arc<ClientOperation>> {
         let recording = &self.recording;
         // After a flush, a store can acknowledge writes to mapped memory without any file operation.
         let flush = recording
@@ -355,14 +358,15 @@ impl CrashState {
             .rfind(|time_ns| recording.position_at(**time_ns) == self.position);
         let now_ns = flush.copied().unwrap_or(u64::MAX).min(recording.time_ns(self.position));
 
-        let mut steps = (recording.origin.as_ref()).map_or_else(Vec::new, |origin| origin.steps(trusts_reads));
+        let mut steps =
+            (recording.origin.as_ref()).map_or_else(Vec::new, |origin| origin.client_operations(trusts_reads));
         for step in recording.steps.iter().take_while(|step| step.invoked_ns <= now_ns) {
             let is_doubted = !trusts_reads && step.is_read_back && recording.kind == CrashKind::AfterKill;
             steps.push(match step.binding_ns > now_ns || is_doubted {
-                true => Arc::new(ClientStep {
+                true => Arc::new(ClientOperation {
                     completion: None,
                     completed_ns: step.completed_ns.min(now_ns),
-                    ..ClientStep::clone(step)
+                    ..ClientOperation::clone(step)
                 }),
                 false => Arc::clone(step),
             });
@@ -370,13 +374,13 @@ impl CrashState {
         steps
     }
 
-    pub fn recovery(&self, level: Level) -> Recovery {
-        Recovery {
+    pub fn to_recovery_input(&self, level: Level) -> RecoveryInput {
+        RecoveryInput {
             files: self.files(),
             order: self.order.clone(),
-            before: self.steps(level == Level::Posix),
+            before: self.client_operations(level == Level::Posix),
             keys: self.recording.keys.clone(),
-            depth: self.recording.depth(),
+            depth: self.recording.run_count(),
         }
     }
 }

@@ -17,8 +17,8 @@ use tribunal_history::{Event, NodeId, Outcome, PropertyClass};
 use tribunal_world_process::disk::RecordingSettings;
 
 use super::client::{CrashClient, generator_count};
-use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
-use super::history::{ClientStep, history};
+use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
+use super::history::{ClientOperation, build_history};
 use super::nodes::ClusterFiles;
 use super::report::UNDECIDED_FILE;
 use super::symptom::{DIVERGES, Symptom};
@@ -66,28 +66,32 @@ impl RestartOrder {
 
 /// Everything that a recovery starts from.
 #[derive(Clone)]
-pub(super) struct Recovery {
+pub(super) struct RecoveryInput {
     pub files: ClusterFiles,
     pub order: RestartOrder,
     /// The operations before the crash, the keys that they used, and the number of runs that they span.
-    pub before: Vec<Arc<ClientStep>>,
+    pub before: Vec<Arc<ClientOperation>>,
     pub keys: BTreeSet<String>,
     pub depth: u32,
 }
 
 /// The result of checking one history.
-pub(super) enum Checked {
+pub(super) enum HistoryCheckResult {
     Held,
     Violated(Symptom),
     NoVerdict,
 }
 
-impl Executor<'_> {
+impl ClusterExecutor<'_> {
     /// Starts the nodes on a crash state, and checks what they do. Returns `None` if the test was stopped.
-    pub async fn recover(&self, recovery: &Recovery, patience: Duration) -> anyhow::Result<Option<Execution>> {
+    pub async fn recover(
+        &self,
+        recovery: &RecoveryInput,
+        patience: Duration,
+    ) -> anyhow::Result<Option<ExecutionRecord>> {
         let settings = RecordingSettings::default();
         let executed = self.execute(&recovery.files, settings, patience, async |session| {
-            run(session, recovery).await
+            run_recovery(session, recovery).await
         });
         let Some(mut execution) = executed.await? else {
             return Ok(None);
@@ -95,10 +99,12 @@ impl Executor<'_> {
 
         // Wrong data is closer to the cause than a node that fails to join afterward.
         if execution.symptom.is_none() || execution.quorum_served == Some(true) {
-            match self.check(&history(&recovery.before, &execution.steps))? {
-                Checked::Violated(symptom) => execution.symptom = Some(symptom),
-                Checked::Held => execution.is_witness = recovery.before.iter().any(|step| step.is_acknowledged_write()),
-                Checked::NoVerdict => {}
+            match self.check_history(&build_history(&recovery.before, &execution.steps))? {
+                HistoryCheckResult::Violated(symptom) => execution.symptom = Some(symptom),
+                HistoryCheckResult::Held => {
+                    execution.is_witness = recovery.before.iter().any(|step| step.is_acknowledged_write())
+                }
+                HistoryCheckResult::NoVerdict => {}
             }
         }
         if execution.symptom.is_none() && !self.spec.checks.allows_stale_reads() {
@@ -132,21 +138,21 @@ impl Executor<'_> {
     }
 
     /// Applies the checks of the test to a history.
-    pub fn check(&self, events: &[Event]) -> anyhow::Result<Checked> {
+    pub fn check_history(&self, events: &[Event]) -> anyhow::Result<HistoryCheckResult> {
         let checks = &self.spec.checks;
         let history = History::new(events, &checks.options);
         let mut findings = Vec::new();
         let mut properties = Vec::new();
         for each in &checks.history {
-            let result = check::run(&**each, &history);
+            let result = check::run_check(&**each, &history);
             properties.push(result.property);
             findings.extend(result.findings);
         }
         if let Some(specification) = checks.specification() {
-            exercised::add_durability(specification, events, &mut properties, &mut findings);
+            exercised::add_durability_check(specification, events, &mut properties, &mut findings);
         }
         if let Some(finding) = findings.into_iter().next() {
-            return Ok(Checked::Violated(Symptom::of_finding(finding)));
+            return Ok(HistoryCheckResult::Violated(Symptom::from_finding(finding)));
         }
 
         let with = |verdict| properties.iter().find(|property| property.verdict == verdict);
@@ -162,31 +168,31 @@ impl Executor<'_> {
         }
         let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
         Ok(match failed {
-            Some(property) => Checked::Violated(Symptom::with_message("a check fails", &property.detail)),
-            None if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) => Checked::Held,
-            None => Checked::NoVerdict,
+            Some(property) => HistoryCheckResult::Violated(Symptom::with_message("a check fails", &property.detail)),
+            None if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) => HistoryCheckResult::Held,
+            None => HistoryCheckResult::NoVerdict,
         })
     }
 }
 
 /// A revision can go back although every value is right, for example if the last write was a delete.
-fn revision_regression(before: &[Arc<ClientStep>], after: &[ClientStep]) -> Option<Symptom> {
+fn revision_regression(before: &[Arc<ClientOperation>], after: &[ClientOperation]) -> Option<Symptom> {
     let writes = before.iter().filter(|step| step.is_acknowledged_write());
     let acknowledged = writes.filter_map(|step| step.revision()).max()?;
     let reads = after.iter().filter(|step| step.is_read_back && step.function == "read");
-    let found = reads.filter_map(ClientStep::revision).min()?;
+    let found = reads.filter_map(ClientOperation::revision).min()?;
 
     let detail = format!("a read returned revision {found}, but {acknowledged} had been acknowledged");
     (found < acknowledged).then(|| Symptom::new("the revision goes back", &detail))
 }
 
-async fn run(session: &Session<'_>, recovery: &Recovery) -> Result<(), Abort> {
+async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) -> Result<(), AbortReason> {
     let nodes = &session.nodes;
     let order = &recovery.order;
     let all = order.all_at_once().first;
-    let serving = nodes.serving(&all).into_iter();
+    let serving = nodes.client_facing_nodes(&all).into_iter();
     let mut clients = serving
-        .map(|node| CrashClient::of_recovery(session, recovery.depth, node))
+        .map(|node| CrashClient::for_recovery(session, recovery.depth, node))
         .collect_vec();
 
     let mut keys = recovery.keys.clone();
@@ -234,7 +240,7 @@ async fn run(session: &Session<'_>, recovery: &Recovery) -> Result<(), Abort> {
 }
 
 async fn read_and_write(
-    session: &Session<'_>,
+    session: &ClusterSession<'_>,
     client: &mut CrashClient<'_>,
     started: &[NodeId],
     keys: &BTreeSet<String>,
@@ -263,7 +269,7 @@ async fn read_and_write(
 }
 
 /// Appends to a log that the client has read to its end, and reads on. The new message may take a while to show.
-async fn send_and_poll(session: &Session<'_>, client: &mut CrashClient<'_>, key: &str) -> Result<(), Symptom> {
+async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_>, key: &str) -> Result<(), Symptom> {
     client.write_as_other_process(key).await?;
 
     let began = Instant::now();
@@ -276,7 +282,11 @@ async fn send_and_poll(session: &Session<'_>, client: &mut CrashClient<'_>, key:
     }
 }
 
-async fn read_all(session: &Session<'_>, client: &mut CrashClient<'_>, keys: &BTreeSet<String>) -> Result<(), Symptom> {
+async fn read_all(
+    session: &ClusterSession<'_>,
+    client: &mut CrashClient<'_>,
+    keys: &BTreeSet<String>,
+) -> Result<(), Symptom> {
     for key in keys {
         let began = Instant::now();
         loop {
@@ -298,7 +308,7 @@ async fn read_all(session: &Session<'_>, client: &mut CrashClient<'_>, keys: &BT
 
 /// Waits until the replicas have caught up, and compares them. Returns false if the system offers no way to do that.
 /// No client may be writing.
-pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<bool, Symptom> {
+pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<bool, Symptom> {
     let executor = session.executor;
     let began = Instant::now();
     let property = if executor.spec.system.replica_comparison == ReplicaComparison::Never {
@@ -330,9 +340,9 @@ pub(super) async fn compare_replicas(session: &Session<'_>) -> Result<bool, Symp
 /// Reads from a store that may return stale data until it shows every write, or until it has had its time. Only reads
 /// that follow the last write can show a loss in an eventually consistent store.
 async fn await_convergence(
-    session: &Session<'_>,
+    session: &ClusterSession<'_>,
     clients: &mut [CrashClient<'_>],
-    recovery: &Recovery,
+    recovery: &RecoveryInput,
     keys: &BTreeSet<String>,
 ) -> Result<(), Symptom> {
     let checks = &session.executor.spec.checks;
@@ -341,7 +351,7 @@ async fn await_convergence(
     };
     let is_eventual = convergence::is_eventual(specification);
     let is_behind = || {
-        let events = history(&recovery.before, &lock(&session.steps.0));
+        let events = build_history(&recovery.before, &lock(&session.steps.0));
         match is_eventual {
             true => convergence::missing(specification, &events) > 0,
             false => durability::check(specification, &events).is_some_and(|result| !result.findings.is_empty()),

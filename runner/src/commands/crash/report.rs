@@ -12,9 +12,9 @@ use tribunal_reports::{FILE_OPERATIONS_FILE, grouped, plural};
 use tribunal_world_process::cluster::stack_trace;
 
 use super::finding::CrashFinding;
-use super::properties::{describe_limits, properties, total};
+use super::properties::{describe_limits, properties, sum_coverage};
 use super::saved::node_directory;
-use super::{FindingKind, SearchResults, SharedSearch};
+use super::{FindingKind, SearchResults, SharedSearchState};
 use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
@@ -28,7 +28,7 @@ pub(super) const UNDECIDED_FILE: &str = "undecided.jsonl";
 
 /// Writes the findings and the report.
 pub(super) fn write(
-    shared: &SharedSearch,
+    shared: &SharedSearchState,
     mut results: SearchResults,
     dir: &RunDir,
     policy: &ExitPolicy,
@@ -37,7 +37,7 @@ pub(super) fn write(
     let spec = &shared.test.spec;
     for (number, finding) in (1..).zip(&mut results.findings) {
         let directory = dir.path().join(format!("findings/{number}"));
-        save(finding, &directory).map_err(RunError::write(directory))?;
+        save_finding(finding, &directory).map_err(RunError::write(directory))?;
         if finding.saved.is_some() {
             finding.finding.context = format!(
                 "{} failed with this cause. findings/{number}{} has the files as the crash left them.",
@@ -115,7 +115,7 @@ pub(super) fn write(
             )
         }),
         None => draft.headline(|| {
-            let all = total(results.coverage.values());
+            let all = sum_coverage(results.coverage.values());
             format!(
                 "recovered from {} {crashes} · tried {} of {} crash points · {}{}",
                 plural(results.tried.values().sum::<u64>(), "crash state"),
@@ -131,7 +131,7 @@ pub(super) fn write(
     Ok(report)
 }
 
-fn save(finding: &CrashFinding, directory: &Path) -> io::Result<()> {
+fn save_finding(finding: &CrashFinding, directory: &Path) -> io::Result<()> {
     for (node, log) in &finding.logs {
         let directory = node_directory(directory, *node, finding.logs.len());
         std::fs::create_dir_all(&directory)?;

@@ -6,12 +6,12 @@ use std::time::Duration;
 use tribunal_history::{Event, NodeId};
 
 use super::finding::CrashFinding;
-use super::history::history;
+use super::history::build_history;
 use super::plan::CrashPlan;
-use super::queue::fair_positions;
+use super::queue::valid_crash_positions;
 use super::recording::{CrashKind, Recording};
-use super::tour::{StepCoverage, TourLog, Visit};
-use crate::execution::tour::Miss;
+use super::tour::{StepCoverage, StepRecord, TourLog};
+use crate::execution::tour::NoEffectReason;
 
 #[derive(Default)]
 pub(super) struct SearchResults {
@@ -38,13 +38,13 @@ pub(super) struct SearchResults {
     pub undecided_history: Vec<Event>,
     pub failed: u64,
     /// The coverage of the workload's recordings, by the kind of the operation before the crash.
-    pub coverage: BTreeMap<String, KindCoverage>,
+    pub coverage: BTreeMap<String, FileOperationCoverage>,
     /// The coverage of the tours, by the name of the step.
     pub tour: BTreeMap<String, StepCoverage>,
     /// Whether the store acknowledged writes while the tour kept nodes away.
-    pub writes_without_some: Attempts,
+    pub writes_without_some: AttemptCounts,
     /// Whether each bare quorum has served after a crash.
-    pub quorums: BTreeMap<BTreeSet<NodeId>, Attempts>,
+    pub quorums: BTreeMap<BTreeSet<NodeId>, AttemptCounts>,
     pub findings: Vec<CrashFinding>,
     /// The headlines of findings that have not been displayed yet.
     pub news: Vec<String>,
@@ -74,12 +74,12 @@ impl Occurrences {
 
 /// The results of waits for something that a correct store need not do.
 #[derive(Clone, Copy, Default)]
-pub(super) struct Attempts {
+pub(super) struct AttemptCounts {
     pub succeeded: u64,
     failed: u64,
 }
 
-impl Attempts {
+impl AttemptCounts {
     pub fn add(&mut self, has_succeeded: bool) {
         self.succeeded += u64::from(has_succeeded);
         self.failed += u64::from(!has_succeeded);
@@ -92,7 +92,7 @@ impl Attempts {
 }
 
 #[derive(Default)]
-pub(super) struct KindCoverage {
+pub(super) struct FileOperationCoverage {
     /// True if a worker's first recording has it. A pass must have tried all of those.
     pub is_required: bool,
     pub points: u64,
@@ -105,9 +105,12 @@ pub(super) struct KindCoverage {
 impl SearchResults {
     /// Counts the crash points of a recording of the workload.
     pub fn add_recording(&mut self, recording: &Recording, plan: &CrashPlan, is_required: bool) {
-        let fair = fair_positions(recording, plan);
+        let fair = valid_crash_positions(recording, plan);
         recording.for_each_position(|position, node, model| {
-            let coverage = self.coverage.entry(recording.kind_before(node, position)).or_default();
+            let coverage = self
+                .coverage
+                .entry(recording.operation_kind_before(node, position))
+                .or_default();
             let choices = if plan.fails_power {
                 model.unsynced().choices(plan.level)
             } else {
@@ -127,7 +130,7 @@ impl SearchResults {
             .operations_max
             .max(recording.steps.partition_point(|step| step.invoked_ns <= end_ns));
         if self.history.is_empty() {
-            self.history = history(&recording.steps, &[]);
+            self.history = build_history(&recording.steps, &[]);
         }
         self.add_tour(recording, end_ns);
     }
@@ -140,7 +143,7 @@ impl SearchResults {
             if effect.is_ok() && visit.step.is_long_lag() && !has_special_catch_up(recording, &recording.tour, visit) {
                 let remedy = "no file operation suggests a snapshot transfer; if the store has snapshots, list an option that \
                               makes them frequent in `search.vary`";
-                effect = Err(Miss(remedy.to_owned()));
+                effect = Err(NoEffectReason(remedy.to_owned()));
             }
 
             let coverage = self.tour.entry(visit.step.name()).or_default();
@@ -155,9 +158,9 @@ impl SearchResults {
 
 /// Returns true if the late node has created a kind of file that it did not need when it first started, and that was not just
 /// the next part of its log. The only sign of a snapshot that all stores share is such a file.
-fn has_special_catch_up(recording: &Recording, tour: &TourLog, visit: &Visit) -> bool {
+fn has_special_catch_up(recording: &Recording, tour: &TourLog, visit: &StepRecord) -> bool {
     let is_during = |time_ns| {
-        tour.visit_at(time_ns)
+        tour.step_at(time_ns)
             .is_some_and(|other| other.began_ns == visit.began_ns)
     };
     let Some((returned_ns, _)) = tour.actions.iter().rfind(|(time_ns, _)| is_during(*time_ns)) else {

@@ -15,14 +15,14 @@ use tribunal_workload::{Completion, Reply};
 use tribunal_world_process::NetworkMode;
 use tribunal_world_process::disk::model::FileTree;
 
-use super::execute::{DEPTH_MAX, Executor};
+use super::execute::{ClusterExecutor, DEPTH_MAX};
 use super::finding::CrashFinding;
-use super::history::{ClientStep, history};
+use super::history::{ClientOperation, build_history};
 use super::nodes::ClusterFiles;
 use super::recording::CrashKind;
-use super::recover::{Recovery, RestartOrder};
-use super::{SharedSearch, WORKERS_DIR, search};
-use crate::config::variation::Variation;
+use super::recover::{RecoveryInput, RestartOrder};
+use super::{SharedSearchState, WORKERS_DIR, search};
+use crate::config::variation::SettingsVariation;
 use crate::support::threads::lock;
 
 const STATE_FILE: &str = "crash-state.json";
@@ -36,7 +36,7 @@ struct StateRecord {
     order: RestartOrder,
     keys: BTreeSet<String>,
     depth: u32,
-    variation: Variation,
+    variation: SettingsVariation,
     cause: String,
     explanation: String,
 }
@@ -62,7 +62,7 @@ pub(super) fn node_directory(finding: &Path, node: NodeId, nodes: usize) -> Path
 }
 
 impl SavedState {
-    pub fn new(recovery: Recovery, executor: &Executor<'_>, cause: &str, explanation: &str) -> Self {
+    pub fn new(recovery: RecoveryInput, executor: &ClusterExecutor<'_>, cause: &str, explanation: &str) -> Self {
         let is_repeatable = recovery.files.len() == 1 || executor.spec.cluster.network == NetworkMode::Private;
         Self {
             files: recovery.files,
@@ -89,12 +89,12 @@ impl SavedState {
 }
 
 /// Recovers from the state in the directory of a finding.
-pub(super) async fn recover_saved_state(shared: &SharedSearch, directory: &Path) -> anyhow::Result<()> {
+pub(super) async fn recover_saved_state(shared: &SharedSearchState, directory: &Path) -> anyhow::Result<()> {
     let loaded = load(directory, shared.test.spec.cluster.nodes);
     let (record, mut recovery) =
         loaded.map_err(|error| anyhow::anyhow!("cannot start {}: {error:#}", directory.display()))?;
-    let executor = Executor::open(shared, record.variation, shared.dir.join(WORKERS_DIR).join("0"))?;
-    let Some(fresh) = search::prepare(&executor).await? else {
+    let executor = ClusterExecutor::open(shared, record.variation, shared.dir.join(WORKERS_DIR).join("0"))?;
+    let Some(fresh) = search::prepare_initial_files(&executor).await? else {
         return Ok(());
     };
 
@@ -113,7 +113,7 @@ pub(super) async fn recover_saved_state(shared: &SharedSearch, directory: &Path)
         let mut results = lock(&shared.results);
         *results.tried.entry(CrashKind::Workload).or_default() += 1;
         results.witnesses += 1;
-        results.history = history(&recovery.before, &execution.steps);
+        results.history = build_history(&recovery.before, &execution.steps);
 
         if let Some(symptom) = execution.symptom {
             let mut finding = CrashFinding::new(
@@ -124,7 +124,7 @@ pub(super) async fn recover_saved_state(shared: &SharedSearch, directory: &Path)
                 results.history.clone(),
             );
             finding.saved = Some(SavedState::new(recovery, &executor, &record.cause, &record.explanation));
-            finding.logs = executor.logs();
+            finding.logs = executor.log_tails();
             results.failed += 1;
             results.findings.push(finding);
             break;
@@ -133,7 +133,7 @@ pub(super) async fn recover_saved_state(shared: &SharedSearch, directory: &Path)
     Ok(())
 }
 
-fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, Recovery)> {
+fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, RecoveryInput)> {
     let record = StateRecord::load_within(directory, STATE_FILE)?;
     let all = (1..=nodes).map(NodeId);
     ensure!(
@@ -159,19 +159,23 @@ fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, Recovery)>
         .iter()
         .position(|event| matches!(event, Event::Phase(_)))
         .unwrap_or(events.len());
-    let recovery = Recovery {
+    let recovery = RecoveryInput {
         files,
         order: record.order.clone(),
-        before: pair(&events[..crash])?.into_iter().map(step_of).map(Arc::new).collect(),
+        before: pair(&events[..crash])?
+            .into_iter()
+            .map(to_client_operation)
+            .map(Arc::new)
+            .collect(),
         keys: record.keys.clone(),
         depth: record.depth,
     };
     Ok((record, recovery))
 }
 
-fn step_of(operation: Operation) -> ClientStep {
+fn to_client_operation(operation: Operation) -> ClientOperation {
     let completed_ns = operation.completed_ns.unwrap_or(0).max(operation.invoked_ns);
-    ClientStep {
+    ClientOperation {
         // The clients of the recovery have the low numbers.
         client: u32::MAX - operation.process.0,
         node: operation.node,

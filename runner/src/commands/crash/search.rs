@@ -18,16 +18,16 @@ use tribunal_world_process::disk::FileKinds;
 use tribunal_world_process::disk::model::{DiskModel, LossPattern};
 
 use super::client::generator_count;
-use super::execute::{DEPTH_MAX, Execution, Executor};
+use super::execute::{ClusterExecutor, DEPTH_MAX, ExecutionRecord};
 use super::nodes::ClusterFiles;
-use super::plan::Roles;
-use super::queue::{Candidate, StateQueue};
+use super::plan::NodeRoles;
+use super::queue::{CandidateState, StateQueue};
 use super::recording::{CrashKind, CrashState, Recording, RunStart};
-use super::recover::Recovery;
+use super::recover::RecoveryInput;
 use super::workload::{WorkloadScript, WorkloadShape};
-use super::{SharedSearch, WORKERS_DIR};
+use super::{SharedSearchState, WORKERS_DIR};
 use crate::backend::run::unless_stopped;
-use crate::config::variation::Variation;
+use crate::config::variation::SettingsVariation;
 use crate::support::threads::lock;
 
 /// The percentage of the time that each kind of crash gets on one node, and in a cluster.
@@ -51,7 +51,7 @@ const TOUR_TIME: Duration = Duration::from_secs(20);
 const TIME_PER_TOUR: u32 = 5;
 
 /// Runs the worker with this number until the test is over.
-pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result<()> {
+pub(super) async fn run_search_worker(shared: &SharedSearchState, number: usize) -> anyhow::Result<()> {
     let spec = &shared.test.spec;
     let mut rng = ChaCha8Rng::seed_from_u64(spec.seed);
     rng.set_stream(number as u64);
@@ -59,12 +59,14 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
     for round in (0..).take_while(|_| !shared.is_over()) {
         let (script, states_max) = plan_round(shared, round + number, rng.random());
         let variation = match script.shape {
-            WorkloadShape::Tour => Variation::draw(spec, &mut rng),
-            WorkloadShape::Sequence(_) => Variation::default(),
+            WorkloadShape::Tour => SettingsVariation::draw(spec, &mut rng),
+            WorkloadShape::Sequence(_) => SettingsVariation::default(),
         };
         let dir = shared.dir.join(WORKERS_DIR).join(format!("{number}-{round}"));
-        let executor = Executor::open(shared, variation, dir.clone())?;
-        let Some(files) = prepare(&executor).await? else { break };
+        let executor = ClusterExecutor::open(shared, variation, dir.clone())?;
+        let Some(files) = prepare_initial_files(&executor).await? else {
+            break;
+        };
 
         // A pass of a single node does not depend on its tours, which a short test may not reach.
         let is_required = round == 0 && (shared.plan.is_cluster || script.shape != WorkloadShape::Tour);
@@ -81,7 +83,7 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
         };
         worker.search(&script, states_max, is_required).await?;
 
-        shared.series.tries.prune();
+        shared.series.tries.remove_unused_counters();
         if !shared.is_stopped() {
             // The end of the test tries again, and reports an error.
             let _ = std::fs::remove_dir_all(dir);
@@ -92,7 +94,7 @@ pub(super) async fn work(shared: &SharedSearch, number: usize) -> anyhow::Result
 
 /// Returns the run to record, and the number of its states to try. A short sequence gives quick and small findings, and a
 /// long one reaches compactions and checkpoints.
-fn plan_round(shared: &SharedSearch, turn: usize, seed: u64) -> (WorkloadScript, u64) {
+fn plan_round(shared: &SharedSearchState, turn: usize, seed: u64) -> (WorkloadScript, u64) {
     let spec = &shared.test.spec;
     let (shape, states_max) = match turn % 3 {
         _ if shared.plan.is_cluster => (WorkloadShape::Tour, 2_000),
@@ -118,7 +120,7 @@ fn plan_round(shared: &SharedSearch, turn: usize, seed: u64) -> (WorkloadScript,
 
 /// Returns the files that each recording begins with, or `None` if the test was stopped. The first call also builds the
 /// system, and starts the clock.
-pub(super) async fn prepare(executor: &Executor<'_>) -> anyhow::Result<Option<ClusterFiles>> {
+pub(super) async fn prepare_initial_files(executor: &ClusterExecutor<'_>) -> anyhow::Result<Option<ClusterFiles>> {
     let shared = executor.shared;
     let spec = &executor.spec;
     let prepared = unless_stopped(&shared.stop, async {
@@ -140,9 +142,9 @@ pub(super) async fn prepare(executor: &Executor<'_>) -> anyhow::Result<Option<Cl
 
 /// A worker during one round.
 struct SearchWorker<'a> {
-    shared: &'a SharedSearch,
-    executor: Executor<'a>,
-    roles: Roles,
+    shared: &'a SharedSearchState,
+    executor: ClusterExecutor<'a>,
+    roles: NodeRoles,
     files: ClusterFiles,
     kinds: FileKinds,
     rng: &'a mut ChaCha8Rng,
@@ -156,7 +158,7 @@ struct SearchWorker<'a> {
 
 /// The work that follows from one recording of the workload.
 #[derive(Default)]
-struct Round {
+struct SearchRound {
     queues: BTreeMap<CrashKind, StateQueue>,
     spent: BTreeMap<CrashKind, Duration>,
     /// Runs in which a sync fails; the next one is last.
@@ -169,9 +171,9 @@ struct Round {
     seen: HashSet<u64>,
 }
 
-impl Round {
-    fn classes(&self, kind: CrashKind) -> usize {
-        self.queues.get(&kind).map_or(0, StateQueue::classes)
+impl SearchRound {
+    fn waiting_class_count(&self, kind: CrashKind) -> usize {
+        self.queues.get(&kind).map_or(0, StateQueue::waiting_class_count)
     }
 
     /// Returns the kind of crash that is furthest behind its share of the time. The simplest states of the workload get
@@ -181,7 +183,7 @@ impl Round {
         let spent = |kind| self.spent.get(&kind).copied().unwrap_or_default();
         let first = CrashKind::Workload;
         if self.queues.get(&first).is_some_and(|queue| {
-            spent(first) < head_start && queue.has_simple_untried()
+            spent(first) < head_start && queue.has_untried_simple_loss()
                 || spent(first) < 4 * head_start && queue.has_untried_kind()
         }) {
             return Some(first);
@@ -197,13 +199,13 @@ impl Round {
     }
 
     fn has_work(&self, kind: CrashKind) -> bool {
-        self.classes(kind) > 0 || kind == CrashKind::FailedSync && !self.failing_syncs.is_empty()
+        self.waiting_class_count(kind) > 0 || kind == CrashKind::FailedSync && !self.failing_syncs.is_empty()
     }
 
-    fn has_room(&mut self) -> bool {
+    fn has_memory_for_recording(&mut self) -> bool {
         self.recordings.retain(|recording| recording.strong_count() > 0);
         let alive = self.recordings.iter().filter_map(Weak::upgrade);
-        alive.map(|recording| recording.bytes()).sum::<u64>() < RECORDINGS_BYTES_MAX
+        alive.map(|recording| recording.estimated_memory_bytes()).sum::<u64>() < RECORDINGS_BYTES_MAX
     }
 }
 
@@ -212,7 +214,7 @@ impl SearchWorker<'_> {
     async fn search(mut self, script: &WorkloadScript, states_max: u64, is_required: bool) -> anyhow::Result<()> {
         let shared = self.shared;
         let began = Instant::now();
-        let Some(recording) = self.record(script).await? else {
+        let Some(recording) = self.record_workload(script).await? else {
             return Ok(());
         };
         let time_max = match script.shape {
@@ -225,9 +227,9 @@ impl SearchWorker<'_> {
             results.add_recording(&recording, &shared.plan, is_required);
             results.longest_recording = results.longest_recording.max(began.elapsed());
         }
-        let mut round = Round {
-            failing_syncs: self.failing_syncs(&recording, script),
-            ..Round::default()
+        let mut round = SearchRound {
+            failing_syncs: self.failing_sync_scripts(&recording, script),
+            ..SearchRound::default()
         };
         self.enqueue(&mut round, &recording, "");
 
@@ -239,22 +241,22 @@ impl SearchWorker<'_> {
                 || round.queues[&CrashKind::Workload].has_untried_kind())
         {
             let turn_began = Instant::now();
-            if let Some(candidate) = round.queues.entry(kind).or_default().take(self.rng) {
+            if let Some(candidate) = round.queues.entry(kind).or_default().pop_candidate(self.rng) {
                 tried += u64::from(self.try_candidate(&mut round, candidate).await?);
             } else if let Some(script) = round.failing_syncs.pop()
-                && let Some(recording) = self.record(&script).await?
+                && let Some(recording) = self.record_workload(&script).await?
             {
                 self.enqueue(&mut round, &recording, "");
             }
             *round.spent.entry(kind).or_default() += turn_began.elapsed();
-            self.note_waiting(&round, kind);
+            self.record_pending_crash_kinds(&round, kind);
         }
         shared.recovering_workers.fetch_sub(1, Ordering::SeqCst);
         Ok(())
     }
 
     /// Records which kinds of crash a pass still has to try, after a turn of the kind `last`.
-    fn note_waiting(&self, round: &Round, last: CrashKind) {
+    fn record_pending_crash_kinds(&self, round: &SearchRound, last: CrashKind) {
         let waiting = &mut lock(&self.shared.results).waiting;
 
         // All states of a kind may turn out to be ones that were already tried.
@@ -267,13 +269,13 @@ impl SearchWorker<'_> {
         );
     }
 
-    fn enqueue(&mut self, round: &mut Round, recording: &Arc<Recording>, context: &str) {
+    fn enqueue(&mut self, round: &mut SearchRound, recording: &Arc<Recording>, context: &str) {
         let queue = round.queues.entry(recording.kind).or_default();
-        queue.add(recording, context, self.shared, &self.roles, self.rng);
+        queue.add_recording(recording, context, self.shared, &self.roles, self.rng);
     }
 
     /// Returns the time for each stage of a recovery. That of a cluster has several stages.
-    fn patience(&self) -> Duration {
+    fn recovery_stage_timeout(&self) -> Duration {
         let margin = if self.shared.plan.is_cluster { 3 } else { 10 };
         (self.slowest * margin)
             .max(PATIENCE_MIN)
@@ -281,7 +283,7 @@ impl SearchWorker<'_> {
     }
 
     /// Returns disks on which these files are durable.
-    fn disks_with(&self, files: ClusterFiles) -> BTreeMap<NodeId, DiskModel> {
+    fn disks_with_durable_files(&self, files: ClusterFiles) -> BTreeMap<NodeId, DiskModel> {
         let tears_sectors = self.executor.spec.config.torn_sectors;
         files
             .into_iter()
@@ -289,9 +291,9 @@ impl SearchWorker<'_> {
             .collect()
     }
 
-    fn state_of(&self, candidate: &Candidate) -> CrashState {
+    fn build_crash_state(&self, candidate: &CandidateState) -> CrashState {
         let plan = &self.shared.plan;
-        let model = candidate.recording.model(candidate.node, candidate.position);
+        let model = candidate.recording.disk_model_at(candidate.node, candidate.position);
         let others = self
             .roles
             .killable
@@ -318,21 +320,21 @@ impl SearchWorker<'_> {
     }
 
     /// Builds a state and recovers from it. Returns false if it has been tried before.
-    async fn try_candidate(&mut self, round: &mut Round, candidate: Candidate) -> anyhow::Result<bool> {
+    async fn try_candidate(&mut self, round: &mut SearchRound, candidate: CandidateState) -> anyhow::Result<bool> {
         let plan = &self.shared.plan;
-        let state = self.state_of(&candidate);
-        let recovery = state.recovery(plan.level);
+        let state = self.build_crash_state(&candidate);
+        let recovery = state.to_recovery_input(plan.level);
         let kind = state.recording.kind;
-        let point = state.recording.kind_before(state.node, state.position);
+        let point = state.recording.operation_kind_before(state.node, state.position);
 
         // Recoveries after a failed sync are not crashed: hardly any program can tell what its cache then holds.
         let has_sequel = kind != CrashKind::FailedSync && recovery.depth + 1 < DEPTH_MAX;
         let is_kill = has_sequel
             && plan.fails_power
             && candidate.pattern == LossPattern::Nothing
-            && state.model().unsynced().choices(plan.level) > 0;
+            && state.target_disk_model().unsynced().choices(plan.level) > 0;
 
-        let is_new = round.seen.insert(digest(&recovery, is_kill));
+        let is_new = round.seen.insert(crash_state_digest(&recovery, is_kill));
         if let Some(coverage) = lock(&self.shared.results)
             .coverage
             .get_mut(&point)
@@ -349,30 +351,32 @@ impl SearchWorker<'_> {
             self.executor.kept_client.take();
         }
         let had_client = self.executor.kept_client.borrow().is_some();
-        let Some(execution) = self.recover(&recovery, self.patience()).await? else {
+        let Some(execution) = self.recover(&recovery, self.recovery_stage_timeout()).await? else {
             return Ok(false);
         };
         self.count_try(&state, &execution);
 
         if execution.symptom.is_some() {
-            if let Some(failed) = self.failure(state, execution)? {
-                self.investigate(failed, had_client).await?;
+            if let Some(failed) = self.collect_failed_state(state, execution)? {
+                self.confirm_and_reduce_failure(failed, had_client).await?;
             }
         } else if has_sequel {
             let (kind, context) = match is_kill {
                 true => (CrashKind::AfterKill, point),
                 false => (CrashKind::Recovery, candidate.name),
             };
-            if (round.contexts.insert(context.clone()) || round.classes(kind) < 20) && round.has_room() {
+            if (round.contexts.insert(context.clone()) || round.waiting_class_count(kind) < 20)
+                && round.has_memory_for_recording()
+            {
                 let disks = match is_kill {
                     true => state
                         .disks()
                         .into_iter()
                         .map(|(node, model, _)| (node, model))
                         .collect(),
-                    false => self.disks_with(recovery.files),
+                    false => self.disks_with_durable_files(recovery.files),
                 };
-                let recording = self.recording(
+                let recording = self.build_recording(
                     RunStart {
                         kind,
                         origin: Some(state),
@@ -387,7 +391,7 @@ impl SearchWorker<'_> {
         Ok(true)
     }
 
-    fn count_try(&self, state: &CrashState, execution: &Execution) {
+    fn count_try(&self, state: &CrashState, execution: &ExecutionRecord) {
         let mut results = lock(&self.shared.results);
         *results.tried.entry(state.recording.kind).or_default() += 1;
         results.witnesses += u64::from(execution.is_witness);
@@ -403,7 +407,11 @@ impl SearchWorker<'_> {
         }
     }
 
-    async fn recover(&mut self, recovery: &Recovery, patience: Duration) -> anyhow::Result<Option<Execution>> {
+    async fn recover(
+        &mut self,
+        recovery: &RecoveryInput,
+        patience: Duration,
+    ) -> anyhow::Result<Option<ExecutionRecord>> {
         let began = Instant::now();
         let execution = self.executor.recover(recovery, patience).await?;
         if execution
@@ -417,7 +425,7 @@ impl SearchWorker<'_> {
 }
 
 /// Returns a number that is the same for states with the same files, promises, quorum and sequel.
-fn digest(recovery: &Recovery, is_kill: bool) -> u64 {
+fn crash_state_digest(recovery: &RecoveryInput, is_kill: bool) -> u64 {
     let mut hasher = DefaultHasher::new();
     for files in recovery.files.values() {
         files.digest().hash(&mut hasher);

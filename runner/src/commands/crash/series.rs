@@ -32,14 +32,14 @@ pub(crate) enum FindingKind {
 #[cfg(feature = "bundled")]
 impl CrashSeries {
     /// Returns the number of tries of each class of states that has had one.
-    pub(crate) fn tried(&self) -> BTreeMap<String, u64> {
-        self.tries.nonzero()
+    pub(crate) fn try_counts(&self) -> BTreeMap<String, u64> {
+        self.tries.nonzero_counts()
     }
 
     /// Continues after the tries of an earlier series.
-    pub(crate) fn add_tried(&self, tried: &BTreeMap<String, u64>) {
+    pub(crate) fn add_try_counts(&self, tried: &BTreeMap<String, u64>) {
         for (class, count) in tried {
-            self.tries.raise(class, *count);
+            self.tries.raise_to_at_least(class, *count);
         }
     }
 }

@@ -65,8 +65,8 @@ impl Symptom {
         }
     }
 
-    pub fn of_finding(finding: Finding) -> Self {
-        let mut symptom = Self::new(finding.class.title(), &headline::of_finding(&finding));
+    pub fn from_finding(finding: Finding) -> Self {
+        let mut symptom = Self::new(finding.class.title(), &headline::describe_finding(&finding));
         symptom.finding = Some(Box::new(finding));
         symptom
     }
@@ -86,17 +86,17 @@ impl Symptom {
         }
     }
 
-    pub fn is_like(&self, other: &Self) -> bool {
+    pub fn is_same_symptom(&self, other: &Self) -> bool {
         self.kind == other.kind && self.signature == other.signature
     }
 
     /// Returns the reason why this symptom proves nothing, if the nodes could not run.
-    pub fn excuse(&self) -> Option<String> {
+    pub fn inconclusive_reason(&self) -> Option<String> {
         Some(format!("{}, but {}", self.kind, self.starvation.as_ref()?))
     }
 
     /// Returns a clause that starts in lower case.
-    pub fn clause(&self) -> String {
+    pub fn describe(&self) -> String {
         format!("{} ({})", self.kind, self.detail)
     }
 }
@@ -109,7 +109,7 @@ mod tests {
     fn symptom_comparison_ignores_numbers() {
         let exit = |message| Symptom::with_message(EXITS, message);
         let first = exit("n1: exit code 1: cannot open /runs/a/1.snap at index 17");
-        assert!(first.is_like(&exit("n3: exit code 1: cannot open /runs/b/f.snap at index 2a")));
-        assert!(!first.is_like(&exit("n1: exit code 1: bad checksum at index 17")));
+        assert!(first.is_same_symptom(&exit("n3: exit code 1: cannot open /runs/b/f.snap at index 2a")));
+        assert!(!first.is_same_symptom(&exit("n1: exit code 1: bad checksum at index 17")));
     }
 }

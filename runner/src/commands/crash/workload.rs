@@ -9,7 +9,7 @@ use tribunal_history::NodeId;
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 
 use super::client::CrashClient;
-use super::execute::{Abort, Execution, Executor, Session, WATCH_INTERVAL};
+use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
 use super::nodes::ClusterFiles;
 use super::tour;
 
@@ -32,13 +32,13 @@ pub(super) enum WorkloadShape {
     Tour,
 }
 
-impl Executor<'_> {
+impl ClusterExecutor<'_> {
     pub async fn run_workload(
         &self,
         files: &ClusterFiles,
         script: &WorkloadScript,
         patience: Duration,
-    ) -> anyhow::Result<Option<Execution>> {
+    ) -> anyhow::Result<Option<ExecutionRecord>> {
         // A client that has lost its connection would fail the first operation.
         self.kept_client.take();
 
@@ -46,12 +46,14 @@ impl Executor<'_> {
             is_paced: true,
             failing_sync: script.failing_sync.clone(),
         };
-        self.execute(files, settings, patience, async |session| run(session, script).await)
-            .await
+        self.execute(files, settings, patience, async |session| {
+            run_workload_script(session, script).await
+        })
+        .await
     }
 }
 
-async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort> {
+async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScript) -> Result<(), AbortReason> {
     let nodes = &session.nodes;
     let all = nodes.all();
     let limit = match script.failing_sync {
@@ -63,8 +65,8 @@ async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort
     nodes.wait_until_ready(&all, limit).await?;
     session.execution.borrow_mut().was_ready = true;
 
-    let node = nodes.serving(&all).first().copied().unwrap_or(NodeId(1));
-    let mut client = CrashClient::of_workload(session, 0, node);
+    let node = nodes.client_facing_nodes(&all).first().copied().unwrap_or(NodeId(1));
+    let mut client = CrashClient::for_workload(session, 0, node);
     for op in client.generator.setup() {
         client.retry("the workload's setup fails", |_| op.clone()).await?;
         session.execution.borrow_mut().setup_end_ns = monotonic_ns();
@@ -77,11 +79,11 @@ async fn run(session: &Session<'_>, script: &WorkloadScript) -> Result<(), Abort
 }
 
 async fn run_sequence(
-    session: &Session<'_>,
+    session: &ClusterSession<'_>,
     mut client: CrashClient<'_>,
     script: &WorkloadScript,
     operations: usize,
-) -> Result<(), Abort> {
+) -> Result<(), AbortReason> {
     let mut rng = ChaCha8Rng::seed_from_u64(script.seed);
     let ready = Instant::now();
     let mut began: Option<Instant> = None;

@@ -22,7 +22,7 @@ const TIME_LIMIT: Duration = Duration::from_secs(2);
 
 /// Runs every workload that the file defines or adds a check to. Returns the number of problems, or `None` if it was
 /// interrupted.
-pub(super) fn check(
+pub(super) fn check_custom_workloads(
     file: &SystemFile,
     op_timeout: Duration,
     runs_dir: &Path,

@@ -21,7 +21,7 @@ const SKIPPED: [&str; 4] = [".git", "__pycache__", "node_modules", "runs"];
 
 /// Describes the files that nodes have open elsewhere, and those in the system file's `directory` that have changed
 /// `since` the nodes were ready. `has_kept_data` says that a write has survived a restart of all nodes.
-pub(super) fn check(
+pub(super) fn check_files_outside_data_dir(
     cluster: &Cluster,
     directory: &Path,
     runs_dir: &Path,

@@ -84,11 +84,11 @@ pub fn check_host(runs_dir: &Path, runner: &mut dyn TestRunner) -> anyhow::Resul
         ..RunConfig::default()
     };
     let test = settings.test(&Registry::default())?;
-    let Some((faults, dir)) = try_each_fault(&test, |test| inject(test, runner))? else {
+    let Some((faults, dir)) = try_each_fault(&test, |test| run_fault_trial(test, runner))? else {
         return Ok(None);
     };
     let disk_error = try_own_disks(&binary).err();
-    let tried = best_of_each(&faults);
+    let tried = best_attempt_per_kind(&faults);
     let mut kinds = kinds_in("process");
     kinds.extend(PRIVATE_FAULTS);
     let faults = kinds.into_iter().map(|kind| match tried.get(&kind) {
@@ -119,21 +119,24 @@ type TrialResult = anyhow::Result<Option<(Vec<FaultSummary>, PathBuf)>>;
 /// Tries each kind of fault. A short fault can end before a busy node has noticed it, so kinds that should have taken
 /// effect and did not, or had no turn, are tried once more, for longer.
 fn try_each_fault(test: &Test, mut inject: impl FnMut(Test) -> TrialResult) -> TrialResult {
-    let Some((faults, dir)) = inject(one_of_each(test.clone(), 1))? else {
+    let Some((faults, dir)) = inject(with_one_fault_per_kind(test.clone(), 1))? else {
         return Ok(None);
     };
     let mut kinds = test.spec.nemesis.kinds.clone();
-    let best = best_of_each(&faults);
+    let best = best_attempt_per_kind(&faults);
     kinds.retain(|kind| best.get(kind).is_none_or(|fault| is_certain(*kind) && !fault.effective));
     if kinds.is_empty() {
         return Ok(Some((faults, dir)));
     }
-    let second = inject(one_of_each(test.variant(test.spec.with_kinds(kinds)), LONGER))?;
+    let second = inject(with_one_fault_per_kind(
+        test.with_spec(test.spec.with_fault_kinds(kinds)),
+        LONGER,
+    ))?;
     Ok(second.map(|(more, dir)| ([faults, more].concat(), dir)))
 }
 
 /// Runs a test on the bundled store.
-fn inject(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
+fn run_fault_trial(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
     let spec = &test.spec;
     let faults = match spec.nemesis.kinds.len() {
         1 => "One fault is".to_owned(),
@@ -157,7 +160,7 @@ fn inject(test: Test, runner: &mut dyn TestRunner) -> TrialResult {
 }
 
 /// Returns the same test with one fault of each kind, one after the other. All times are multiplied by `stretch`.
-fn one_of_each(test: Test, stretch: u64) -> Test {
+fn with_one_fault_per_kind(test: Test, stretch: u64) -> Test {
     let spec = &test.spec;
     let mut faults = Schedule {
         seed: spec.seed,
@@ -169,7 +172,7 @@ fn one_of_each(test: Test, stretch: u64) -> Test {
     let (changes, others): (Vec<&FaultKind>, Vec<&FaultKind>) = spec.nemesis.kinds.iter().partition(is_change);
     for kind in others.into_iter().chain(changes) {
         let drawn = tribunal_nemesis::Plan {
-            spares: spec.spares(),
+            spares: spec.spare_node_count(),
             aims_at_single_links: *kind == FaultKind::Bridge,
             ..tribunal_nemesis::Plan::new(spec.seed, spec.cluster.nodes, [*kind].into(), Duration::from_secs(20))
         };
@@ -187,7 +190,7 @@ fn one_of_each(test: Test, stretch: u64) -> Test {
         at_ms += step.duration_ms + stretch * PAUSE_MS;
         faults.steps.push(step);
     }
-    test.variant(spec.with_schedule(faults, Duration::from_millis(at_ms + 1_000)))
+    test.with_spec(spec.with_schedule(faults, Duration::from_millis(at_ms + 1_000)))
 }
 
 /// Raises the probability of faults that only strike now and then.
@@ -207,7 +210,7 @@ fn raise_fault_probability(fault: &mut Fault) {
 }
 
 /// Returns a fault of each kind that was tried: one that took effect, or else the last.
-fn best_of_each(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
+fn best_attempt_per_kind(faults: &[FaultSummary]) -> BTreeMap<FaultKind, &FaultSummary> {
     let mut tried = BTreeMap::new();
     for fault in faults {
         let best = tried.entry(fault.kind).or_insert(fault);
@@ -254,7 +257,7 @@ mod tests {
             Ok(Some((faults.collect(), PathBuf::new())))
         });
         let (faults, _) = tried.ok().flatten().expect("every run ends");
-        let works = best_of_each(&faults)[&FaultKind::Pause].effective;
+        let works = best_attempt_per_kind(&faults)[&FaultKind::Pause].effective;
         (runs, works)
     }
 

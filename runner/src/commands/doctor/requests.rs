@@ -8,20 +8,20 @@ use tribunal_world_process::{System, SystemFile};
 use super::Status;
 use crate::backend::{Backend, Test};
 use crate::checks::coverage;
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::{Registry, RunConfig};
 
 /// Reports each request for which a run with the default settings would exit 3, and returns their number.
-pub(super) fn check(file: &Arc<SystemFile>, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<u32> {
+pub(super) fn check_requested_coverage(file: &Arc<SystemFile>, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<u32> {
     // No other request is known to be unmet before a run, and resolving one inspects the hosts again.
     if !file.has_volatile_disk() {
         return Ok(0);
     }
     let backend = Backend::Process(System::File(Arc::clone(file)));
     let config = RunConfig::default();
-    let test = Test::on(backend, &config, 0, &Registry::default(), &Selection::default())?;
-    let mut properties = coverage::unavailable(&test.spec);
-    crate::verdict::untested::allow(&[], &mut properties);
+    let test = Test::resolve_on_backend(backend, &config, 0, &Registry::default(), &CallerOptions::default())?;
+    let mut properties = coverage::unavailable_feature_properties(&test.spec);
+    crate::verdict::untested::allow_coverage_gaps(&[], &mut properties);
     let mut count = 0;
     for property in properties.iter().filter(|property| property.verdict == Outcome::Fail) {
         on_step(Status::Unavailable, &property.detail);

@@ -9,7 +9,7 @@ use tribunal_world_process::{NetworkMode, System, helper};
 use super::Status;
 
 /// Connects to the system's SSH hosts, if it has any, and reports what they allow.
-pub(super) fn check(system: &System, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<()> {
+pub(super) fn check_ssh_hosts(system: &System, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<()> {
     let Some(survey) = Survey::of(system)? else {
         return Ok(());
     };

@@ -102,8 +102,8 @@ pub fn check_system(
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<Diagnosis>> {
     let file = Arc::new(file);
-    super::ssh::check(&System::File(file.clone()), on_step)?;
-    let unavailable = super::requests::check(&file, on_step)?;
+    super::ssh::check_ssh_hosts(&System::File(file.clone()), on_step)?;
+    let unavailable = super::requests::check_requested_coverage(&file, on_step)?;
     let dir = RunDir::create(
         runs_dir,
         "doctor",
@@ -146,7 +146,7 @@ pub fn check_system(
             has_kept_data: false,
         };
         let ready_at = SystemTime::now();
-        let is_one_cluster = check.leader().await;
+        let is_one_cluster = check.check_leader_agreement().await;
 
         // A built-in client is set up for one workload.
         let only = file.details()?.api.map(|api| api.options.workload);
@@ -155,19 +155,25 @@ pub fn check_system(
             .keys()
             .filter(|one| is_one_cluster && only.as_ref().is_none_or(|only| only == one.name()))
         {
-            check.workload(*workload).await;
+            check.check_workload(*workload).await;
         }
 
-        match super::files::check(&cluster, &file.folder, runs_dir, ready_at, check.has_kept_data) {
-            Some((Status::Wrong, text)) => check.problem(&text),
+        match super::files::check_files_outside_data_dir(
+            &cluster,
+            &file.folder,
+            runs_dir,
+            ready_at,
+            check.has_kept_data,
+        ) {
+            Some((Status::Wrong, text)) => check.report_problem(&text),
             Some((status, text)) => on_step(status, &text),
             None => {}
         }
         for (error, times) in cluster.troubles().all() {
-            check.problem(&format!("{error} ({times} times)"));
+            check.report_problem(&format!("{error} ({times} times)"));
         }
         for exit in cluster.unexpected_exits() {
-            check.problem(&exit.to_string());
+            check.report_problem(&exit.to_string());
         }
         let problems = check.problems;
         let dir = dir.path().to_owned();
@@ -186,7 +192,7 @@ pub fn check_system(
     let Some(diagnosis) = diagnosis.clone().filter(|diagnosis| diagnosis.problems == 0) else {
         return Ok(diagnosis);
     };
-    let problems = super::extensions::check(&file, op_timeout, runs_dir, interrupted, on_step)?;
+    let problems = super::extensions::check_custom_workloads(&file, op_timeout, runs_dir, interrupted, on_step)?;
     Ok(problems.map(|problems| Diagnosis { problems, ..diagnosis }))
 }
 
@@ -214,13 +220,13 @@ impl TestClient {
             // A client that only needs more time has not failed.
             failed += u32::from(!matches!(failure, Failure::NotSent(_)));
             if Instant::now() > deadline || failed >= TRIES {
-                return OpResult::Unknown(describe(&failure));
+                return OpResult::Unknown(describe_failure(&failure));
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         let response = match self.client.call(op.call.clone(), self.within).await {
             Ok(response) => response,
-            Err(failure) => return OpResult::Unknown(describe(&failure)),
+            Err(failure) => return OpResult::Unknown(describe_failure(&failure)),
         };
         match self.messages.proceed(op, &[response]) {
             Ok(Next::Done(output)) => OpResult::Done(output),
@@ -244,8 +250,8 @@ impl TestClient {
     }
 
     /// Repeats an operation until it succeeds, for as long as a store may need to recover.
-    async fn eventually(&mut self, op: &Op) -> anyhow::Result<Value> {
-        let deadline = Instant::now() + recovery_time(&self.timeouts);
+    async fn retry_until_ok(&mut self, op: &Op) -> anyhow::Result<Value> {
+        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
         loop {
             match self.perform(op).await {
                 OpResult::Done(output) => return Ok(output),
@@ -257,11 +263,11 @@ impl TestClient {
 }
 
 /// Returns the time limit for a store to serve again after a fault, as in a run.
-fn recovery_time(timeouts: &Timeouts) -> Duration {
+fn recovery_timeout(timeouts: &Timeouts) -> Duration {
     timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND)
 }
 
-fn describe(failure: &Failure) -> String {
+fn describe_failure(failure: &Failure) -> String {
     match failure {
         Failure::NotSent(why) | Failure::Broken(why) | Failure::Indefinite { text: why, .. } => why.clone(),
         Failure::Deadline => "the request timed out".to_owned(),
@@ -285,28 +291,28 @@ struct SystemCheck<'a> {
 
 impl SystemCheck<'_> {
     /// Reports a step, after the exchanges of a declared client that led to it.
-    fn show(&self, status: Status, text: &str) {
+    fn report_step(&self, status: Status, text: &str) {
         for exchange in self.cluster.take_transcript() {
             (self.on_step)(Status::Waiting, &exchange);
         }
         (self.on_step)(status, text);
     }
 
-    fn problem(&mut self, text: &str) {
+    fn report_problem(&mut self, text: &str) {
         self.problems += 1;
-        self.show(Status::Wrong, text);
+        self.report_step(Status::Wrong, text);
     }
 
     /// Reports the result of a step, and returns true if it succeeded.
-    fn report(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
+    fn report_result(&mut self, result: anyhow::Result<()>, step: &str) -> bool {
         match &result {
-            Ok(()) => self.show(Status::Ok, step),
-            Err(problem) => self.problem(&format!("{step}: {problem}")),
+            Ok(()) => self.report_step(Status::Ok, step),
+            Err(problem) => self.report_problem(&format!("{step}: {problem}")),
         }
         result.is_ok()
     }
 
-    fn probe(&mut self, workload: Workload, node: NodeId) -> TestClient {
+    fn new_test_client(&mut self, workload: Workload, node: NodeId) -> TestClient {
         let lane = Lane {
             index: self.clients,
             count: 1_000,
@@ -326,12 +332,12 @@ impl SystemCheck<'_> {
 
     /// Checks that the nodes agree on a leader, if the file has a `leader`. Returns false if they are not one cluster, so
     /// that further steps would only blame the wrong cause.
-    async fn leader(&mut self) -> bool {
+    async fn check_leader_agreement(&mut self) -> bool {
         if self.file.leader.is_none() {
             return true;
         }
 
-        let deadline = Instant::now() + recovery_time(&self.timeouts);
+        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
         let mut result = self.ask_for_leader().await;
         while result.is_err() && Instant::now() < deadline {
             tokio::time::sleep(Duration::from_millis(200)).await;
@@ -339,8 +345,8 @@ impl SystemCheck<'_> {
         }
 
         match &result {
-            Ok(node) => self.show(Status::Ok, &format!("`leader` names {node}")),
-            Err(problem) => self.problem(&problem.to_string()),
+            Ok(node) => self.report_step(Status::Ok, &format!("`leader` names {node}")),
+            Err(problem) => self.report_problem(&problem.to_string()),
         }
         matches!(result, Ok(_) | Err(LeaderProblem::NoLeader(_)))
     }
@@ -370,7 +376,7 @@ impl SystemCheck<'_> {
     }
 
     /// Checks that new nodes have no data of an earlier run.
-    async fn starts_empty(&self, probe: &mut TestClient, workload: Workload) -> anyhow::Result<()> {
+    async fn check_starts_empty(&self, probe: &mut TestClient, workload: Workload) -> anyhow::Result<()> {
         let keys: &[&str] = match (workload, &self.file.nodes) {
             (Workload::Register, Nodes::Started(_)) => &["k0", "restarted"],
             (Workload::Set | Workload::Counter, Nodes::Started(_)) => &["k0"],
@@ -393,21 +399,21 @@ impl SystemCheck<'_> {
         Ok(())
     }
 
-    async fn workload(&mut self, workload: Workload) {
+    async fn check_workload(&mut self, workload: Workload) {
         let nodes = self.serving_nodes();
         if let ClientKind::Etcd(_) = self.file.client {
-            self.report(
+            self.report_result(
                 Ok(()),
                 &format!("{workload}: etcd's API, which `tribunal run` tries itself"),
             );
             return;
         }
         for node in &nodes {
-            let mut probe = self.probe(workload, *node);
+            let mut probe = self.new_test_client(workload, *node);
             let steps = async {
-                self.await_service(&mut probe, *node).await?;
+                self.wait_until_serving(&mut probe, *node).await?;
                 if *node == nodes[0] {
-                    self.starts_empty(&mut probe, workload).await?;
+                    self.check_starts_empty(&mut probe, workload).await?;
                 }
                 check_functions(&mut probe, workload, self.file, *node).await
             };
@@ -419,7 +425,7 @@ impl SystemCheck<'_> {
                 }
                 _ => format!("{workload} through {node}"),
             };
-            if !self.report(result, &step) {
+            if !self.report_result(result, &step) {
                 // The next nodes would mostly show the same problem.
                 return;
             }
@@ -435,18 +441,19 @@ impl SystemCheck<'_> {
             return;
         };
         let result = self.check_rejected_writes(workload, &nodes).await;
-        if self.report(
+        if self.report_result(
             result,
             &format!("{workload} while a node is paused: rejected requests have no effect"),
         ) {
-            let result = self.restart(workload, &nodes).await;
-            self.has_kept_data |= self.report(result, &format!("{workload} after all nodes were killed and restarted"));
+            let result = self.check_restart(workload, &nodes).await;
+            self.has_kept_data |=
+                self.report_result(result, &format!("{workload} after all nodes were killed and restarted"));
         }
     }
 
     /// Waits until a node serves a read, since a node that is ready may still be electing a leader.
-    async fn await_service(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
-        let deadline = Instant::now() + recovery_time(&self.timeouts);
+    async fn wait_until_serving(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
+        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
         let read = probe.messages.read(&format!("doctor-{node}"));
         let mut is_first = true;
         while let OpResult::Refused(why) | OpResult::Unknown(why) = probe.perform(&read).await {
@@ -455,7 +462,7 @@ impl SystemCheck<'_> {
                 bail!("{} failed: {why}", read.function);
             }
             if std::mem::take(&mut is_first) {
-                self.show(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
+                self.report_step(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
@@ -473,7 +480,7 @@ impl SystemCheck<'_> {
             let started = target.start(&pause, &[*paused]).await;
             let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();
             for node in through {
-                let mut probe = self.probe(workload, node);
+                let mut probe = self.new_test_client(workload, node);
                 let key = format!("paused-{paused}-{node}");
                 let write = probe.messages.write(&key);
                 if let OpResult::Refused(why) = probe.perform(&write).await {
@@ -483,12 +490,13 @@ impl SystemCheck<'_> {
             let stopped = target.stop(&pause, &[*paused]).await;
             started.and(stopped)?;
         }
-        let mut probe = self.probe(workload, nodes[0]);
+        let mut probe = self.new_test_client(workload, nodes[0]);
         for (key, write, why) in refused {
             let read = probe.messages.read(&key);
-            let output = probe.eventually(&read).await?;
-            if read_contains(&output, value_of(&write)) {
-                let remedy = remedy(self.file, "respond with code 0", "let no rule match that response");
+            let output = probe.retry_until_ok(&read).await?;
+            if read_contains(&output, written_value(&write)) {
+                let remedy =
+                    advice_for_client_kind(self.file, "respond with code 0", "let no rule match that response");
                 bail!(
                     "{} returned {why:?}, a definite error, but took effect; {remedy} unless the request certainly has no effect",
                     write.function
@@ -498,10 +506,10 @@ impl SystemCheck<'_> {
         Ok(())
     }
 
-    async fn restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let mut probe = self.probe(workload, nodes[0]);
+    async fn check_restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let mut probe = self.new_test_client(workload, nodes[0]);
         let write = probe.messages.write("restarted");
-        probe.eventually(&write).await?;
+        probe.retry_until_ok(&write).await?;
         let kill = Fault::Kill {
             select: Select::Nodes { nodes: nodes.to_vec() },
         };
@@ -510,7 +518,7 @@ impl SystemCheck<'_> {
         let started = target.stop(&kill, nodes).await;
         killed.and(started)?;
         // A restart may take as long as the first start.
-        let timeout = self.timeouts.start.max(recovery_time(&self.timeouts));
+        let timeout = self.timeouts.start.max(recovery_timeout(&self.timeouts));
         let crashed = async {
             while self.cluster.unexpected_exits().is_empty() {
                 tokio::time::sleep(Duration::from_millis(100)).await;
@@ -522,14 +530,14 @@ impl SystemCheck<'_> {
         }
 
         for node in nodes {
-            let mut probe = self.probe(workload, *node);
+            let mut probe = self.new_test_client(workload, *node);
             let read = probe.messages.read("restarted");
             let output = probe
-                .eventually(&read)
+                .retry_until_ok(&read)
                 .await
                 .map_err(|why| anyhow!("{node} does not serve: {why}"))?;
-            let has_write = |output: &Value| read_contains(output, value_of(&write));
-            let later = probe.read_until(&read, staleness(self.file, workload), has_write);
+            let has_write = |output: &Value| read_contains(output, written_value(&write));
+            let later = probe.read_until(&read, allowed_staleness(self.file, workload), has_write);
             if !has_write(&output) && !matches!(later.await, OpResult::Done(output) if has_write(&output)) {
                 let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
                 if matches!(replayed, OpResult::Done(output) if has_write(&output)) {
@@ -547,7 +555,7 @@ impl SystemCheck<'_> {
 }
 
 /// Chooses the advice that fits the file's kind of client.
-fn remedy(file: &SystemFile, for_program: &'static str, for_declared: &'static str) -> &'static str {
+fn advice_for_client_kind(file: &SystemFile, for_program: &'static str, for_declared: &'static str) -> &'static str {
     match file.details().is_ok_and(|details| details.has_declared_client()) {
         true => for_declared,
         false => for_program,
@@ -555,7 +563,7 @@ fn remedy(file: &SystemFile, for_program: &'static str, for_declared: &'static s
 }
 
 /// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
-fn staleness(file: &SystemFile, workload: Workload) -> Duration {
+fn allowed_staleness(file: &SystemFile, workload: Workload) -> Duration {
     let is_weaker = file
         .guarantees
         .get(&workload)
@@ -564,7 +572,7 @@ fn staleness(file: &SystemFile, workload: Workload) -> Duration {
     recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
 }
 
-fn value_of(write: &Op) -> &Value {
+fn written_value(write: &Op) -> &Value {
     write.input.get("value").unwrap_or(&Value::Null)
 }
 
@@ -596,7 +604,7 @@ async fn check_functions(
     let read = probe.messages.read(&key);
     let before = done(&read, probe.perform(&read).await)?;
     if workload == Workload::Register && !before.is_null() {
-        let remedy = remedy(
+        let remedy = advice_for_client_kind(
             file,
             "respond with error 20 or the value null",
             "add an `absent` rule for that response",
@@ -605,7 +613,9 @@ async fn check_functions(
     }
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
-    let (value, number) = (value_of(&write), |value: &Value| value.as_int().unwrap_or_default());
+    let (value, number) = (written_value(&write), |value: &Value| {
+        value.as_int().unwrap_or_default()
+    });
     let is_right = |after: &Value| match workload {
         // A stale first read may lack the increments through other nodes.
         Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),
@@ -613,7 +623,9 @@ async fn check_functions(
         Workload::UniqueIds | Workload::Append | Workload::Bank => *after != before,
         _ => read_contains(after, value),
     };
-    let after = probe.read_until(&read, staleness(file, workload), is_right).await;
+    let after = probe
+        .read_until(&read, allowed_staleness(file, workload), is_right)
+        .await;
     let after = done(&read, after)?;
     if !is_right(&after) {
         let hint = match (&after, value) {
@@ -621,7 +633,7 @@ async fn check_functions(
                 ": that is a string, not the number"
             }
             (Value::Text(_) | Value::Map(_), _) => {
-                remedy(file, "", "; select the value in `ok`, with a pointer or a group")
+                advice_for_client_kind(file, "", "; select the value in `ok`, with a pointer or a group")
             }
             (Value::Null, _) if workload == Workload::Register => {
                 "; if reads may be stale, set guarantees.register = \"eventual\""
@@ -654,14 +666,16 @@ async fn check_functions(
     match probe.perform(&again).await {
         OpResult::Refused(_) => {}
         answer => {
-            let expected = remedy(file, "return error 22", "match the rule `mismatch`");
+            let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
             bail!("a cas whose `from` is not the value must {expected}, not {answer:?}");
         }
     }
-    let held = probe.read_until(&read, staleness(file, workload), |held| held == value_of(&swap));
+    let held = probe.read_until(&read, allowed_staleness(file, workload), |held| {
+        held == written_value(&swap)
+    });
     let held = done(&read, held.await)?;
-    match held == *value_of(&swap) {
+    match held == *written_value(&swap) {
         true => Ok(()),
-        false => Err(anyhow!("read returned {held} after a cas to {}", value_of(&swap))),
+        false => Err(anyhow!("read returned {held} after a cas to {}", written_value(&swap))),
     }
 }

@@ -8,11 +8,11 @@ use tribunal_history::{NodeId, Term};
 use tribunal_store::defect::Defects;
 use tribunal_world_simulation::scripted::{Scripted, Seen};
 
-use super::report::name;
+use super::report::node_id;
 
 /// The first difference between the store and the model.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Difference {
+pub(super) struct ModelMismatch {
     /// The steps up to the difference.
     pub trace: Vec<TraceStep>,
     /// The difference, for people.
@@ -20,7 +20,7 @@ pub(super) struct Difference {
 }
 
 /// Replays a trace on the store, up to the first difference.
-pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[TraceStep]) -> Option<Difference> {
+pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[TraceStep]) -> Option<ModelMismatch> {
     let mut steps = 0;
     let what = Scripted::found(u16::from(nodes), defects.clone()).and_then(|mut store| {
         let mut before = None;
@@ -28,12 +28,12 @@ pub(super) fn replay(nodes: u8, defects: &Defects, trace: &[TraceStep]) -> Optio
             steps += 1;
             apply_step(&mut store, nodes, taken.step, before.replace(&taken.state))?;
             for node in 0..nodes {
-                compare(&taken.state, node, &store.look(name(node))?).map_or(Ok(()), Err)?;
+                describe_node_mismatch(&taken.state, node, &store.look(node_id(node))?).map_or(Ok(()), Err)?;
             }
         }
         Ok(())
     });
-    Some(Difference {
+    Some(ModelMismatch {
         what: what.err()?,
         trace: trace[..steps].to_vec(),
     })
@@ -44,20 +44,20 @@ fn apply_step(store: &mut Scripted, nodes: u8, step: Step, before: Option<&State
         Step::Stand { node } => {
             let voters = (0..nodes).filter(|other| *other != node);
             let grants = |voter: &u8| before.is_none_or(|state| state.would_vote(*voter, node));
-            let granting: Vec<NodeId> = voters.filter(grants).map(name).collect();
-            store.stand(name(node), &granting)
+            let granting: Vec<NodeId> = voters.filter(grants).map(node_id).collect();
+            store.stand(node_id(node), &granting)
         }
-        Step::Learn { node, from } => store.stand(name(node), &[name(from)]),
-        Step::Vote { candidate, voter, .. } => store.vote(name(candidate), name(voter)),
-        Step::Append { leader, follower, .. } => store.append(name(leader), name(follower)),
-        Step::Crash { node, .. } => store.crash(name(node)),
+        Step::Learn { node, from } => store.stand(node_id(node), &[node_id(from)]),
+        Step::Vote { candidate, voter, .. } => store.vote(node_id(candidate), node_id(voter)),
+        Step::Append { leader, follower, .. } => store.append(node_id(leader), node_id(follower)),
+        Step::Crash { node, .. } => store.crash(node_id(node)),
         step => Err(format!("{step} is not supported on the store yet")),
     }
 }
 
 /// Describes how a node of the store differs from the model's. The store's cluster
 /// was founded with an election that no one won, so its terms are one ahead.
-fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
+fn describe_node_mismatch(state: &State, index: u8, seen: &Seen) -> Option<String> {
     let model = state.node(index);
     let name = format!("n{}", index + 1);
     let leads = |leads: bool| if leads { "leads" } else { "is not the leader" };
@@ -102,7 +102,7 @@ fn compare(state: &State, index: u8, seen: &Seen) -> Option<String> {
 }
 
 /// Leaves out every step without which there is still a difference.
-pub(super) fn shorten(settings: &Settings, defects: &Defects, found: Difference) -> Difference {
+pub(super) fn shrink_trace(settings: &Settings, defects: &Defects, found: ModelMismatch) -> ModelMismatch {
     let mut shortest = found;
     let mut index = shortest.trace.len();
     while index > 0 {

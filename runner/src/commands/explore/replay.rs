@@ -8,12 +8,12 @@ use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Property};
 use tribunal_store::defect::{Defect, Defects};
 
-use super::conform::{Difference, replay, shorten};
-use super::report::{in_one_line, sequence};
+use super::conform::{ModelMismatch, replay, shrink_trace};
+use super::report::{format_trace_on_one_line, trace_to_sequence_diagram};
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
 use crate::support::threads::{cores, find_first};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Traces that take every transition of the model, to be replayed on the bundled store.
 #[derive(Debug)]
@@ -74,12 +74,12 @@ impl Replay {
             replay(settings.nodes, &defects, trace)
         });
         let done = found.as_ref().map_or(replayed.into_inner(), |(index, _)| index + 1);
-        let difference = found.map(|(_, difference)| shorten(settings, &defects, difference));
+        let difference = found.map(|(_, difference)| shrink_trace(settings, &defects, difference));
         let is_interrupted = interrupted.load(Ordering::SeqCst);
         let steps: usize = traces.iter().take(done).map(|trace| trace.len()).sum();
 
         let is_covered = difference.is_none() && done == all;
-        let follows = follows_model(
+        let follows = conformance_property(
             difference.as_ref().map(|found| found.what.as_str()),
             is_interrupted,
             steps,
@@ -92,7 +92,11 @@ impl Replay {
         let title = "Every transition of the model was taken";
         let properties = vec![
             follows,
-            BuiltIn::ModelCoverage.named("transitions-taken", title, Assessment::counted(covered, detail)),
+            BuiltInProperty::ModelCoverage.property_with_name(
+                "transitions-taken",
+                title,
+                Assessment::from_observation_count(covered, detail),
+            ),
         ];
         let report = ReportWithoutHistory {
             name: "explore",
@@ -104,35 +108,39 @@ impl Replay {
             took: began.elapsed(),
             headline: properties[0].detail.clone(),
             properties,
-            findings: difference.iter().map(finding).collect(),
-            traces: Vec::from_iter(difference.as_ref().map(|found| Some(sequence(settings, &found.trace)))),
+            findings: difference.iter().map(mismatch_finding).collect(),
+            traces: Vec::from_iter(
+                difference
+                    .as_ref()
+                    .map(|found| Some(trace_to_sequence_diagram(settings, &found.trace))),
+            ),
             interrupted: is_interrupted && difference.is_none(),
         };
         (report, difference.map_or_else(Vec::new, |found| found.trace))
     }
 }
 
-fn follows_model(difference: Option<&str>, is_interrupted: bool, steps: usize, traces: usize) -> Property {
+fn conformance_property(difference: Option<&str>, is_interrupted: bool, steps: usize, traces: usize) -> Property {
     let same = format!(
         "the store matched the model in {} steps on {} traces",
         grouped(steps as u64),
         grouped(traces as u64)
     );
-    BuiltIn::StoreFollowsModel.property(match difference {
+    BuiltInProperty::StoreFollowsModel.property(match difference {
         Some(difference) => Assessment::violated(difference),
         None if is_interrupted => Assessment::undecided(same),
-        None => Assessment::counted(steps, same),
+        None => Assessment::from_observation_count(steps, same),
     })
 }
 
-fn finding(difference: &Difference) -> Finding {
+fn mismatch_finding(difference: &ModelMismatch) -> Finding {
     let sentence = format!(
         "The store differs from the model after {}: {}",
         plural(difference.trace.len(), "step"),
         difference.what
     );
     Finding {
-        context: format!("Trace: {}.", in_one_line(&difference.trace)),
+        context: format!("Trace: {}.", format_trace_on_one_line(&difference.trace)),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }
@@ -142,9 +150,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn replay_without_steps_shows_nothing() {
+    fn replay_without_steps_does_not_pass() {
         let cases = [(None, 4), (Some("n1 has another term"), 4), (None, 0)];
-        BuiltIn::StoreFollowsModel
-            .assert_both_sides(cases.map(|(difference, steps)| follows_model(difference, false, steps, 1)));
+        BuiltInProperty::StoreFollowsModel.assert_expected_outcomes(
+            cases.map(|(difference, steps)| conformance_property(difference, false, steps, 1)),
+        );
     }
 }

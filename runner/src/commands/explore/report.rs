@@ -16,7 +16,7 @@ use tribunal_history::{
 
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
-use crate::verdict::{Assessment, BuiltIn, measurement};
+use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
 
 /// Why the exploration of a layer ended early.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,7 +50,7 @@ struct LayerResult {
 
 impl LayerResult {
     /// Returns true if the exploration was completed without a violation.
-    fn is_done(&self) -> bool {
+    fn is_complete_without_violation(&self) -> bool {
         self.explored.violations.is_empty() && self.stopped.is_none()
     }
 }
@@ -170,14 +170,19 @@ impl Exploration {
                 plural(first.steps.len(), "step")
             ),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
-            None if parts.iter().all(LayerResult::is_done) => {
+            None if parts.iter().all(LayerResult::is_complete_without_violation) => {
                 format!("every invariant holds in all {states} states within the bounds")
             }
             None => format!("no violation in {states} states, but the search is incomplete"),
         };
         let (findings, traces) = violations
             .into_iter()
-            .map(|(settings, found)| (finding(settings, found), Some(sequence(settings, &found.steps))))
+            .map(|(settings, found)| {
+                (
+                    counterexample_finding(settings, found),
+                    Some(trace_to_sequence_diagram(settings, &found.steps)),
+                )
+            })
             .unzip();
         ReportWithoutHistory {
             name: "explore",
@@ -222,17 +227,17 @@ fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
         ))
     } else if about.is_empty() {
         Assessment::untested("not part of this search".to_owned())
-    } else if about.iter().all(|part| part.is_done()) {
+    } else if about.iter().all(|part| part.is_complete_without_violation()) {
         let what = if about.iter().any(|part| part.traces.is_some()) {
             format!("after each of {} random steps", grouped(states))
         } else {
             format!("in all {} states", grouped(states))
         };
-        Assessment::counted(states, what)
+        Assessment::from_observation_count(states, what)
     } else {
         Assessment::undecided(format!("no violation in the first {} states", grouped(states)))
     };
-    BuiltIn::ModelInvariant.named(invariant.id(), invariant.title(), assessment)
+    BuiltInProperty::ModelInvariant.property_with_name(invariant.id(), invariant.title(), assessment)
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
@@ -247,16 +252,16 @@ fn coverage_property(part: &LayerResult) -> Property {
     let states = grouped(explored.progress.distinct);
     if let Some(traces) = part.traces {
         let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.settings);
-        return measurement("walked", "Random traces were explored", detail);
+        return measurement_property("walked", "Random traces were explored", detail);
     }
     let assessment = if explored.is_complete && !never.is_empty() {
         Assessment::untested(format!(
             "the bounds are too small; these situations never occurred: {}",
             never.join("; ")
         ))
-        .required()
+        .fail_if_untested()
     } else if explored.is_complete {
-        Assessment::counted(
+        Assessment::from_observation_count(
             explored.progress.distinct,
             format!(
                 "all {states} states with {}, up to {} steps",
@@ -271,7 +276,7 @@ fn coverage_property(part: &LayerResult) -> Property {
         }
     };
     let title = format!("Exhaustive search ({})", part.name);
-    BuiltIn::ModelCoverage.named(&format!("explored-{}", part.name), &title, assessment)
+    BuiltInProperty::ModelCoverage.property_with_name(&format!("explored-{}", part.name), &title, assessment)
 }
 
 /// Describes a violation. If exactly one leader lacks an entry, it names that leader.
@@ -291,31 +296,34 @@ fn describe_violation(violation: &Counterexample) -> String {
     }
 }
 
-fn finding(settings: &Settings, violation: &Counterexample) -> Finding {
+fn counterexample_finding(settings: &Settings, violation: &Counterexample) -> Finding {
     let sentence = format!(
         "In the model, {}. Search limits: {settings}.",
         describe_violation(violation)
     );
     Finding {
-        context: format!("Shortest trace: {}.", in_one_line(&violation.steps)),
-        picture: violation.steps.last().map(|last| picture(&last.state, settings.nodes)),
+        context: format!("Shortest trace: {}.", format_trace_on_one_line(&violation.steps)),
+        picture: violation
+            .steps
+            .last()
+            .map(|last| to_cluster_state(&last.state, settings.nodes)),
         ..Finding::new(violation.invariant.id(), AnomalyClass::BrokenPromise, sentence)
     }
 }
 
 /// Formats the steps of a trace in one line.
-pub(super) fn in_one_line(trace: &[TraceStep]) -> String {
+pub(super) fn format_trace_on_one_line(trace: &[TraceStep]) -> String {
     let step = |(number, taken): (u32, &TraceStep)| format!("({number}) {}", taken.sentence);
     (1..).zip(trace).map(step).join("; ")
 }
 
 /// Returns the name of the node with this index in the model.
-pub(super) fn name(index: u8) -> NodeId {
+pub(super) fn node_id(index: u8) -> NodeId {
     NodeId(u16::from(index) + 1)
 }
 
 /// Returns a trace of the model as steps to draw.
-pub(super) fn sequence(settings: &Settings, trace: &[TraceStep]) -> Sequence {
+pub(super) fn trace_to_sequence_diagram(settings: &Settings, trace: &[TraceStep]) -> Sequence {
     let steps = trace.iter().map(|taken| {
         // The arrow of a vote or of a later term is the response, which is what the step describes.
         let (from, to) = match (taken.step, taken.step.between()) {
@@ -323,24 +331,24 @@ pub(super) fn sequence(settings: &Settings, trace: &[TraceStep]) -> Sequence {
             (_, request) => request,
         };
         SequenceStep {
-            from: name(from),
-            to: to.map(name),
+            from: node_id(from),
+            to: to.map(node_id),
             is_crash: matches!(taken.step, Step::Crash { .. }),
             leaders: (0..settings.nodes)
                 .filter(|node| taken.state.node(*node).leads())
-                .map(name)
+                .map(node_id)
                 .collect(),
             text: taken.sentence.clone(),
         }
     });
     Sequence {
-        nodes: (0..settings.nodes).map(name).collect(),
+        nodes: (0..settings.nodes).map(node_id).collect(),
         steps: steps.collect(),
     }
 }
 
 /// Returns the state of the cluster at the end of a trace, with regard to the last committed entry.
-fn picture(state: &State, nodes: u8) -> Picture {
+fn to_cluster_state(state: &State, nodes: u8) -> Picture {
     let committed = state.committed;
     let voters = (0..nodes)
         .find(|node| state.node(*node).leads())
@@ -356,7 +364,7 @@ fn picture(state: &State, nodes: u8) -> Picture {
             _ => Holding::No,
         };
         MemberPicture {
-            node: Some(name(index)),
+            node: Some(node_id(index)),
             member: MemberId(u64::from(index) + 1),
             standing: if voters.has(index) {
                 Standing::Voter
@@ -387,7 +395,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn invariant_needs_states_and_a_layer_needs_its_situations() {
+    fn invariants_and_model_coverage_pass_only_if_exercised() {
         let invariant = Invariant::AcknowledgedOnQuorum;
         let layer = |distinct, is_violated: bool| LayerResult {
             name: "members",
@@ -413,7 +421,9 @@ mod tests {
             traces: None,
         };
         let layers = [layer(9, false), layer(9, true), layer(0, false)];
-        BuiltIn::ModelInvariant.assert_both_sides(layers.map(|layer| invariant_property(invariant, &[layer])));
-        BuiltIn::ModelCoverage.assert_both_sides([9, 1].map(|states| coverage_property(&layer(states, false))));
+        BuiltInProperty::ModelInvariant
+            .assert_expected_outcomes(layers.map(|layer| invariant_property(invariant, &[layer])));
+        BuiltInProperty::ModelCoverage
+            .assert_expected_outcomes([9, 1].map(|states| coverage_property(&layer(states, false))));
     }
 }

@@ -21,7 +21,7 @@ use crate::output::report::ReportWithoutHistory;
 use crate::support::threads::{lock, on_threads};
 use crate::support::{grouped, nanos};
 use crate::verdict::outcome::outcome;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The result for a run: its explained events, or why they could not be checked.
 type RunResult = Result<ValidationResult, EvidenceError>;
@@ -78,11 +78,11 @@ impl<'a> Validation<'a> {
             }
             let result = if dir.join(record::PLAN_FILE).exists() {
                 let test = record::load_test(dir).with_context(|| format!("{name} cannot be repeated"))?;
-                simulate(&test, self.interrupted)
+                simulate_and_validate(&test, self.interrupted)
             } else {
                 validate_evidence_files(dir)
             };
-            self.add(name, result);
+            self.record_result(name, result);
         }
         Ok(())
     }
@@ -101,9 +101,9 @@ impl<'a> Validation<'a> {
         on_threads(threads, || {
             while let Some(seed) = next() {
                 let test = test(seed).map_err(|error| EvidenceError::Unavailable(error.to_string()));
-                self.add(
+                self.record_result(
                     format!("seed {seed}"),
-                    test.and_then(|test| simulate(&test, self.interrupted)),
+                    test.and_then(|test| simulate_and_validate(&test, self.interrupted)),
                 );
             }
         });
@@ -126,7 +126,7 @@ impl<'a> Validation<'a> {
         }
         let findings = results.iter().filter_map(|(name, result)| {
             let first = result.as_ref().ok()?.first.as_ref()?;
-            Some(finding(name, first))
+            Some(unexplained_event_finding(name, first))
         });
         let interrupted = self.is_interrupted() && all.unexplained == 0;
         ReportWithoutHistory {
@@ -153,7 +153,7 @@ impl<'a> Validation<'a> {
     }
 
     /// Records the result of a run, unless it was cut short.
-    fn add(&self, name: String, result: RunResult) {
+    fn record_result(&self, name: String, result: RunResult) {
         if !self.is_interrupted() {
             (self.on_run)(&name, &summary_line(&result));
             lock(&self.results).insert(name, result);
@@ -162,10 +162,10 @@ impl<'a> Validation<'a> {
 }
 
 /// Simulates a run, and explains its events as they occur.
-fn simulate(test: &Test, interrupted: &AtomicBool) -> RunResult {
+fn simulate_and_validate(test: &Test, interrupted: &AtomicBool) -> RunResult {
     let validator: Arc<Mutex<Validator>> = Arc::default();
     let heard = Arc::clone(&validator);
-    let ended = simulated::observe(
+    let ended = simulated::run_with_observer(
         test,
         interrupted,
         Box::new(move |recorded, is_trusted| {
@@ -252,10 +252,10 @@ fn run_property(name: &str, result: &RunResult) -> Property {
     let assessment = match result {
         Err(_) => Assessment::undecided(summary_line(result)),
         Ok(validated) if validated.unexplained > 0 => Assessment::violated(summary_line(result)),
-        Ok(validated) => Assessment::counted(validated.events, summary_line(result)),
+        Ok(validated) => Assessment::from_observation_count(validated.events, summary_line(result)),
     };
     let id = format!("explained-in-{name}").replace(['/', ' '], "-");
-    BuiltIn::EvidenceExplained.named(&id, &format!("Evidence of {name}"), assessment)
+    BuiltInProperty::EvidenceExplained.property_with_name(&id, &format!("Evidence of {name}"), assessment)
 }
 
 fn conformance_property(
@@ -288,13 +288,13 @@ fn conformance_property(
             } else {
                 format!("{} runs", grouped(runs as u64))
             };
-            Assessment::counted(
+            Assessment::from_observation_count(
                 all.events,
                 format!("the model explains all {events} events of {of}{lost}"),
             )
         }
     };
-    BuiltIn::EvidenceExplained.property(assessment)
+    BuiltInProperty::EvidenceExplained.property(assessment)
 }
 
 fn step_coverage_property(all: &ValidationResult) -> Property {
@@ -304,17 +304,17 @@ fn step_coverage_property(all: &ValidationResult) -> Property {
         .iter()
         .map(|(action, count)| format!("{action} {}", grouped(*count)))
         .collect();
-    BuiltIn::ModelCoverage.named(
+    BuiltInProperty::ModelCoverage.property_with_name(
         "actions-taken",
         "Every action of the model was taken",
-        Assessment::counted(
+        Assessment::from_observation_count(
             if is_all { all.events } else { 0 },
             format!("{}; {}", describe_coverage(all), counts.join(", ")),
         ),
     )
 }
 
-fn finding(name: &str, first: &Unexplained) -> Finding {
+fn unexplained_event_finding(name: &str, first: &Unexplained) -> Finding {
     let sentence = format!("{name}: {}", describe_unexplained(first));
     Finding {
         context: format!("The event was recorded at {:.3} s.", first.at_ns as f64 / 1e9),
@@ -425,16 +425,16 @@ mod tests {
             ("n1-0.bin", file(&events_of(1, 0))),
             ("n2-0.bin", file(&events_of(2, 0))),
         ]);
-        BuiltIn::EvidenceExplained.assert_both_sides([whole, validated, Ok(ValidationResult::default())].map(
-            |result| {
+        BuiltInProperty::EvidenceExplained.assert_expected_outcomes(
+            [whole, validated, Ok(ValidationResult::default())].map(|result| {
                 let all = result.as_ref().expect("readable").clone();
                 conformance_property(&[("run".to_owned(), result)].into(), &all, false)
-            },
-        ));
+            }),
+        );
     }
 
     #[test]
-    fn modified_evidence_proves_nothing() {
+    fn rejects_modified_or_missing_evidence() {
         let [one, two] = [1, 2].map(|node| file(&events_of(node, 0)));
         let why = |files: &[(&str, Vec<u8>)]| validate_files(files).expect_err("nothing is proved").to_string();
         assert_eq!(

@@ -31,7 +31,7 @@ use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
 use crate::verdict::outcome::outcome;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Time limit for a majority to elect a leader and acknowledge a write, on a busy machine too.
 const SERVES_WITHIN: Duration = Duration::from_secs(30);
@@ -128,7 +128,8 @@ async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) 
     };
     let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
     if quorum.recall {
-        let property = recall::recall(&cluster, dir.path(), quorum.system.writes_evidence()).await?;
+        let property =
+            recall::check_majorities_keep_writes(&cluster, dir.path(), quorum.system.writes_evidence()).await?;
         shut_down(cluster).await?;
         return Ok(property);
     }
@@ -139,7 +140,7 @@ async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) 
     while let Some(&first) = living.first() {
         let may_write = living.len() >= usize::from(majority);
         let within = if may_write { SERVES_WITHIN } else { quorum.silence };
-        if !is_acknowledged(&world, &living, within).await {
+        if !acknowledges_new_write(&world, &living, within).await {
             break;
         }
         // The leader first, so that the remaining nodes have to elect another one.
@@ -160,19 +161,21 @@ async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) 
     }
     target.heal().await?;
     shut_down(cluster).await?;
-    Ok(quorum_size(nodes.into(), living.len(), quorum.silence))
+    Ok(quorum_size_property(nodes.into(), living.len(), quorum.silence))
 }
 
 /// Returns the property for a cluster that stopped acknowledging writes once only `too_few` nodes were running.
-fn quorum_size(nodes: usize, too_few: usize, silence: Duration) -> Property {
+fn quorum_size_property(nodes: usize, too_few: usize, silence: Duration) -> Property {
     let majority = nodes / 2 + 1;
     let needed = counted(too_few + 1, "node");
     let acknowledged = nodes - too_few;
     let silent = |time| format!("within {} with {too_few} running", humantime::format_duration(time));
 
     let assessment = match (too_few + 1).cmp(&majority) {
-        Ordering::Equal if nodes == 1 => Assessment::counted(acknowledged, "acknowledged by the only node".to_owned()),
-        Ordering::Equal => Assessment::counted(
+        Ordering::Equal if nodes == 1 => {
+            Assessment::from_observation_count(acknowledged, "acknowledged by the only node".to_owned())
+        }
+        Ordering::Equal => Assessment::from_observation_count(
             acknowledged,
             format!("acknowledged with {needed} running, but not {}", silent(silence)),
         ),
@@ -180,7 +183,7 @@ fn quorum_size(nodes: usize, too_few: usize, silence: Duration) -> Property {
         Ordering::Greater => Assessment::violated(format!("not acknowledged {}", silent(SERVES_WITHIN))),
     };
     let title = format!("With {}, a write needs {majority}", counted(nodes, "node"));
-    BuiltIn::QuorumSize.named(&format!("quorum-of-{nodes}"), &title, assessment)
+    BuiltInProperty::QuorumSize.property_with_name(&format!("quorum-of-{nodes}"), &title, assessment)
 }
 
 /// Stops a cluster. A failure of Tribunal's own parts is an error, because it would explain a missing quorum.
@@ -191,7 +194,7 @@ async fn shut_down(cluster: Cluster) -> anyhow::Result<()> {
 }
 
 /// Returns true if any of these nodes acknowledges a new write.
-async fn is_acknowledged(world: &ProcessWorld<'_>, living: &[NodeId], within: Duration) -> bool {
+async fn acknowledges_new_write(world: &ProcessWorld<'_>, living: &[NodeId], within: Duration) -> bool {
     let begun = Instant::now();
     while begun.elapsed() < within {
         for node in living {
@@ -218,8 +221,9 @@ mod tests {
     fn quorum_must_be_exactly_a_majority() {
         for wrong in [0, 2, 3] {
             let cases = [(3, 1), (3, wrong), (0, 0)];
-            BuiltIn::QuorumSize
-                .assert_both_sides(cases.map(|(nodes, too_few)| quorum_size(nodes, too_few, SERVES_WITHIN)));
+            BuiltInProperty::QuorumSize.assert_expected_outcomes(
+                cases.map(|(nodes, too_few)| quorum_size_property(nodes, too_few, SERVES_WITHIN)),
+            );
         }
     }
 }

@@ -27,7 +27,7 @@ use tribunal_world::World as _;
 use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
 use crate::support::grouped;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Number of concurrent clients.
 const WRITERS: u32 = 4;
@@ -52,12 +52,16 @@ type AcknowledgedWrites = BTreeMap<String, u64>;
 
 /// Checks that each majority alone has every acknowledged write.
 /// `dir` is the cluster's directory; its nodes are down afterwards.
-pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) -> anyhow::Result<Property> {
+pub(super) async fn check_majorities_keep_writes(
+    cluster: &Cluster,
+    dir: &Path,
+    loses_unsynced: bool,
+) -> anyhow::Result<Property> {
     let world = ProcessWorld::new(ToolEnv::new(0), cluster);
     let mut target = world.target();
     let nodes = cluster.nodes();
     let is_over = AtomicBool::new(false);
-    let writers = join_all((0..WRITERS).map(|writer| write(&world, &nodes, writer, &is_over)));
+    let writers = join_all((0..WRITERS).map(|writer| write_until_stopped(&world, &nodes, writer, &is_over)));
     let faults = async {
         let result = inject_faults(&mut target, &nodes).await;
         is_over.store(true, Ordering::SeqCst);
@@ -69,7 +73,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
 
     let image = dir.join("image");
     for node in &nodes {
-        copy(&data_dir(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
+        copy_dir(&data_dir(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
     }
     let size = nodes.len() / 2 + 1;
     let mut majorities = 0_u64;
@@ -78,11 +82,11 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
         for node in &majority {
             let data = data_dir(dir, *node);
             fs::remove_dir_all(&data)
-                .and_then(|()| copy(&image.join(node.to_string()), &data))
+                .and_then(|()| copy_dir(&image.join(node.to_string()), &data))
                 .context("cannot restore the nodes' data")?;
         }
-        target.stop(&all_of(&nodes), &majority).await?;
-        failure = verify(&world, &majority, &written).await.err();
+        target.stop(&kill_fault(&nodes), &majority).await?;
+        failure = verify_majority_has_writes(&world, &majority, &written).await.err();
         kill(&mut target, &majority).await?;
         if failure.is_some() {
             break;
@@ -95,7 +99,7 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
     } else {
         "kept by the operating system"
     };
-    Ok(recall_property(
+    Ok(majority_durability_property(
         nodes.len(),
         failure.map_or(Ok(majorities), Err),
         written.len(),
@@ -104,10 +108,15 @@ pub(super) async fn recall(cluster: &Cluster, dir: &Path, loses_unsynced: bool) 
 }
 
 /// Returns the property, given the number of majorities that have all `writes`, or the problem with one of them.
-fn recall_property(nodes: usize, majorities: Result<u64, Assessment>, writes: usize, unsynced: &str) -> Property {
+fn majority_durability_property(
+    nodes: usize,
+    majorities: Result<u64, Assessment>,
+    writes: usize,
+    unsynced: &str,
+) -> Property {
     let assessment = match majorities {
         Err(problem) => problem,
-        Ok(count) => Assessment::unrefuted(
+        Ok(count) => Assessment::pass_if_observed(
             writes,
             |writes| {
                 format!(
@@ -121,11 +130,16 @@ fn recall_property(nodes: usize, majorities: Result<u64, Assessment>, writes: us
         "With {nodes} nodes, any {} of them have all acknowledged writes",
         nodes / 2 + 1
     );
-    BuiltIn::MajorityRecall.named(&format!("majority-recall-of-{nodes}"), &title, assessment)
+    BuiltInProperty::MajorityRecall.property_with_name(&format!("majority-recall-of-{nodes}"), &title, assessment)
 }
 
 /// Writes one key after the other until `is_over` is set, and returns the acknowledged writes.
-async fn write(world: &ProcessWorld<'_>, nodes: &[NodeId], writer: u32, is_over: &AtomicBool) -> Vec<(String, u64)> {
+async fn write_until_stopped(
+    world: &ProcessWorld<'_>,
+    nodes: &[NodeId],
+    writer: u32,
+    is_over: &AtomicBool,
+) -> Vec<(String, u64)> {
     let mut acknowledged = Vec::new();
     let mut number = 0;
     for node in nodes.iter().cycle().skip(writer as usize) {
@@ -184,7 +198,7 @@ async fn inject_faults(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::
     kill(target, nodes).await
 }
 
-fn all_of(nodes: &[NodeId]) -> Fault {
+fn kill_fault(nodes: &[NodeId]) -> Fault {
     Fault::Kill {
         select: Select::Nodes { nodes: nodes.to_vec() },
     }
@@ -192,17 +206,21 @@ fn all_of(nodes: &[NodeId]) -> Fault {
 
 /// Kills nodes at once, and waits until they are gone.
 async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
-    target.start(&all_of(nodes), nodes).await?;
+    target.start(&kill_fault(nodes), nodes).await?;
     Ok(())
 }
 
 /// Reads every key through each of these nodes, and returns why the majority fails the test, if it does.
-async fn verify(world: &ProcessWorld<'_>, majority: &[NodeId], written: &AcknowledgedWrites) -> Result<(), Assessment> {
+async fn verify_majority_has_writes(
+    world: &ProcessWorld<'_>,
+    majority: &[NodeId],
+    written: &AcknowledgedWrites,
+) -> Result<(), Assessment> {
     let names = majority.iter().join(", ");
     let begun = Instant::now();
     for node in majority {
         let known = loop {
-            if let Some(known) = read(world, *node).await {
+            if let Some(known) = read_all_keys(world, *node).await {
                 break known;
             }
             if begun.elapsed() > SERVES_WITHIN {
@@ -235,7 +253,7 @@ async fn verify(world: &ProcessWorld<'_>, majority: &[NodeId], written: &Acknowl
 }
 
 /// Returns all keys, by a linearizable read through a node.
-async fn read(world: &ProcessWorld<'_>, node: NodeId) -> Option<AcknowledgedWrites> {
+async fn read_all_keys(world: &ProcessWorld<'_>, node: NodeId) -> Option<AcknowledgedWrites> {
     let mut client = world.pinned(node);
     client.connect(WITHIN).await.ok()?;
     let range = RangeRequest {
@@ -261,14 +279,14 @@ fn data_dir(dir: &Path, node: NodeId) -> std::path::PathBuf {
 }
 
 /// Copies a directory with its contents and permissions.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
     fs::create_dir_all(to)?;
     fs::set_permissions(to, fs::metadata(from)?.permissions())?;
     for entry in fs::read_dir(from)? {
         let entry = entry?;
         let target = to.join(entry.file_name());
         if entry.file_type()?.is_dir() {
-            copy(&entry.path(), &target)?;
+            copy_dir(&entry.path(), &target)?;
         } else {
             fs::copy(entry.path(), &target)?;
         }
@@ -296,13 +314,14 @@ mod tests {
     }
 
     #[test]
-    fn recall_needs_acknowledged_writes() {
+    fn majority_recall_passes_only_with_acknowledged_writes() {
         let cases = [
             (Ok(3), 9),
             (Err(Assessment::violated("n1 and n2 lack a write")), 9),
             (Ok(3), 0),
         ];
-        BuiltIn::MajorityRecall
-            .assert_both_sides(cases.map(|(majorities, writes)| recall_property(3, majorities, writes, "lost")));
+        BuiltInProperty::MajorityRecall.assert_expected_outcomes(
+            cases.map(|(majorities, writes)| majority_durability_property(3, majorities, writes, "lost")),
+        );
     }
 }

@@ -108,7 +108,7 @@ impl Search {
 }
 
 #[test]
-fn the_file_has_every_bug_of_the_table() {
+fn built_in_cases_include_every_legacy_bug() {
     let all = Case::built_in();
     for bug in BUGS {
         let case = all.iter().find(|case| case.name == format!("etcd-{}", bug.issue));

@@ -41,12 +41,12 @@ pub(crate) struct BugTable {
 }
 
 #[derive(Deserialize)]
-struct Document {
-    runs: Vec<Runs>,
+struct BugFileToml {
+    runs: Vec<RunsTable>,
 }
 
 #[derive(Deserialize)]
-struct Runs {
+struct RunsTable {
     bug: Option<BugTable>,
 }
 
@@ -81,7 +81,7 @@ impl Case {
     /// Returns the bugs that Tribunal includes.
     pub fn built_in() -> Vec<Self> {
         let file = CampaignFile::parse(Path::new("rediscover.toml"), BUILT_IN.to_owned());
-        file.and_then(Self::of).expect("a test reads this file")
+        file.and_then(Self::from_campaign_file).expect("a test reads this file")
     }
 
     /// Reads the bugs in a campaign file.
@@ -89,12 +89,12 @@ impl Case {
     /// # Errors
     /// Returns an error if the file cannot be read, has a mistake, or has no bug.
     pub fn load(path: &Path) -> Result<Vec<Self>, FileError> {
-        Self::of(CampaignFile::load(path)?)
+        Self::from_campaign_file(CampaignFile::load(path)?)
     }
 
-    fn of(file: CampaignFile) -> Result<Vec<Self>, FileError> {
+    fn from_campaign_file(file: CampaignFile) -> Result<Vec<Self>, FileError> {
         let source = &file.source;
-        let document = toml::from_str::<Document>(source.text());
+        let document = toml::from_str::<BugFileToml>(source.text());
         let document = document.map_err(|error| source.error(&error.span().unwrap_or_default(), error.message()))?;
         let tables = file.blocks.into_iter().zip(document.runs);
         let cases = tables.filter_map(|(block, runs)| Some(Self::new(source, block, runs.bug?)));
@@ -152,7 +152,7 @@ impl Case {
     /// Replaces the versions of the affected and the fixed release, and keeps the store and its options.
     pub fn set_releases(&mut self, affected: Option<&str>, fixed: Option<&str>) {
         let Some(system) = self.affected.clone() else { return };
-        let (store, _, options) = parts(&system);
+        let (store, _, options) = split_store_version_options(&system);
         let release = |version| format!("{store}:{version}{options}");
         self.affected = affected.map(release).or(self.affected.take());
         self.fixed = fixed.map(release).or(self.fixed.take());
@@ -184,19 +184,19 @@ impl Case {
         self.settings.iter().map(flag).chain(limit).join(" ")
     }
 
-    pub(super) fn words(&self) -> impl Iterator<Item = String> {
+    pub(super) fn flag_arguments(&self) -> impl Iterator<Item = String> {
         self.settings.iter().map(|setting| setting.word(&setting.values[0].0))
     }
 
     /// Returns the store and the version numbers of the fixed release, if it has a version.
     pub(super) fn fixed_release(&self) -> Option<(&str, Vec<u32>)> {
-        let (store, version, _) = parts(self.fixed.as_ref()?);
+        let (store, version, _) = split_store_version_options(self.fixed.as_ref()?);
         Some((store, version.split('.').map(str::parse).try_collect().ok()?))
     }
 }
 
 /// Splits `STORE:VERSION,OPTIONS`; the options keep their comma.
-fn parts(system: &str) -> (&str, &str, &str) {
+fn split_store_version_options(system: &str) -> (&str, &str, &str) {
     let (store, rest) = system.split_once(':').unwrap_or((system, ""));
     let (version, options) = rest.split_at(rest.find(',').unwrap_or(rest.len()));
     (store, version, options)
@@ -215,11 +215,12 @@ bug = { issue = 1, url = "u", effect = "e" }
 
     fn parse(text: String) -> Result<Vec<Case>, String> {
         let file = CampaignFile::parse(Path::new("f.toml"), text);
-        file.and_then(Case::of).map_err(|error| error.to_string())
+        file.and_then(Case::from_campaign_file)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
-    fn other_releases_keep_the_options() {
+    fn overriding_release_keeps_system_options() {
         let mut case = parse(FILE.to_owned()).expect("a bug").remove(0);
         assert!(["nats", "1", "nats-1"].iter().all(|word| case.is_called(word)) && !case.is_called("etcd"));
         case.set_releases(None, Some("2.2.0"));
@@ -228,7 +229,7 @@ bug = { issue = 1, url = "u", effect = "e" }
     }
 
     #[test]
-    fn random_kills_replace_triggers_that_were_the_only_faults() {
+    fn removing_triggers_falls_back_to_kills_if_no_fault_remains() {
         for (faults, expected) in [
             ("'none'\ntrigger = 'crash-points'", "--nemesis kill"),
             ("'pause'\ntrigger = 'crash-points'", "--nemesis pause"),

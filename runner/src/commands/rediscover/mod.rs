@@ -21,7 +21,7 @@ pub use self::file::Case;
 use crate::backend::Test;
 use crate::batch::{StopRule, in_turn};
 use crate::commands::TestRunner;
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::settings::CoverageFlags;
 use crate::config::{Registry, RunConfig};
 use crate::support::program::program;
@@ -84,25 +84,30 @@ impl Search {
         let mut found_after = None;
         let mut later = Ok(BTreeSet::new());
         if let Some(system) = &case.affected {
-            let is_complete = self.repeat(case, system, self.budget, true, runner, |report, before| {
-                found_after = time_to_bug(case, report).map(|time| before + time);
-                found_after.is_some()
-            })?;
+            let is_complete =
+                self.test_release_until_decided(case, system, self.budget, true, runner, |report, before| {
+                    found_after = time_to_bug(case, report).map(|time| before + time);
+                    found_after.is_some()
+                })?;
             if !is_complete {
                 return Ok(None);
             }
         }
         if let Some(system) = &case.fixed {
             // Without --fail-fast: a later bug must not end the run before this one could show.
-            let is_complete = self.repeat(case, system, self.silence, false, runner, |report, _| {
-                let anomalies = report.findings.iter().filter(|finding| !is_outage(finding));
-                let classes: Vec<AnomalyClass> = anomalies.map(|finding| finding.class).collect();
-                match (later_bugs(case, all, report.verdict.outcome, &classes), &mut later) {
-                    (Some(more), Ok(later)) => later.extend(more),
-                    _ => later = Err(report.verdict.headline.clone()),
-                }
-                later.is_err()
-            })?;
+            let is_complete =
+                self.test_release_until_decided(case, system, self.silence, false, runner, |report, _| {
+                    let anomalies = report.findings.iter().filter(|finding| !is_outage(finding));
+                    let classes: Vec<AnomalyClass> = anomalies.map(|finding| finding.class).collect();
+                    match (
+                        bugs_fixed_later(case, all, report.verdict.outcome, &classes),
+                        &mut later,
+                    ) {
+                        (Some(more), Ok(later)) => later.extend(more),
+                        _ => later = Err(report.verdict.headline.clone()),
+                    }
+                    later.is_err()
+                })?;
             if !is_complete {
                 return Ok(None);
             }
@@ -115,7 +120,7 @@ impl Search {
 
     /// Tests a release until `budget` is used up or `is_decided` returns true for a report and the time before it: in
     /// one run, or in several if the case limits their length. Returns false if it was interrupted.
-    fn repeat(
+    fn test_release_until_decided(
         &self,
         case: &Case,
         system: &str,
@@ -132,14 +137,14 @@ impl Search {
             runs_dir: self.runs_dir.clone(),
             no_sensitivity: true,
             fail_fast,
-            ..RunConfig::parse_overriding(case.words().map(Into::into))?
+            ..RunConfig::parse_overriding(case.flag_arguments().map(Into::into))?
         };
         config.allow_untested.extend(&self.coverage.allow_untested);
 
         // A crash may be another bug than the one that is looked for.
-        let selection = Selection {
+        let selection = CallerOptions {
             outlasts_crashes: true,
-            ..Selection::default()
+            ..CallerOptions::default()
         };
         let mut used = Duration::ZERO;
         let is_over = Cell::new(false);
@@ -186,7 +191,7 @@ fn time_to_bug(case: &Case, report: &Report) -> Option<Duration> {
 
 /// Returns the issues of the bugs that a run showed on the release that fixed `case`, and that were fixed after it.
 /// Returns `None` if the run showed anything else, or proves nothing.
-fn later_bugs(case: &Case, all: &[Case], outcome: RunOutcome, classes: &[AnomalyClass]) -> Option<BTreeSet<u32>> {
+fn bugs_fixed_later(case: &Case, all: &[Case], outcome: RunOutcome, classes: &[AnomalyClass]) -> Option<BTreeSet<u32>> {
     match outcome {
         RunOutcome::Pass => return Some(BTreeSet::new()),
         RunOutcome::Violation if !classes.is_empty() => {}
@@ -195,7 +200,9 @@ fn later_bugs(case: &Case, all: &[Case], outcome: RunOutcome, classes: &[Anomaly
     let (store, release) = case.fixed_release()?;
     let is_later = |other: &&Case| {
         let fix = other.fixed_release().filter(|(other, _)| *other == store);
-        other.name != case.name && other.words().eq(case.words()) && fix.is_some_and(|(_, fix)| release < fix)
+        other.name != case.name
+            && other.flag_arguments().eq(case.flag_arguments())
+            && fix.is_some_and(|(_, fix)| release < fix)
     };
     let cause = |class| all.iter().filter(is_later).find(|other| other.shows.contains(class));
     let unexplained = classes.iter().filter(|class| !case.unfixed.contains(class));
@@ -209,12 +216,12 @@ mod tests {
     #[test]
     fn each_bug_has_valid_run_flags() {
         for case in Case::built_in() {
-            RunConfig::parse_words(case.words()).unwrap_or_else(|error| panic!("{}: {error}", case.name));
+            RunConfig::parse_words(case.flag_arguments()).unwrap_or_else(|error| panic!("{}: {error}", case.name));
         }
     }
 
     #[test]
-    fn a_fixed_release_may_show_only_bugs_that_were_fixed_after_it() {
+    fn fixed_release_may_fail_only_on_bugs_fixed_later() {
         use AnomalyClass::{StaleRead, WatchBeforeStart, WatchNotResumed, WatchProgressAhead};
         use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
 
@@ -222,7 +229,7 @@ mod tests {
         let later = |release, outcome, classes: &[AnomalyClass]| {
             let mut case = all.iter().find(|case| case.issue == 15220).expect("a case").clone();
             case.set_releases(None, Some(release));
-            later_bugs(&case, &all, outcome, classes).map(Vec::from_iter)
+            bugs_fixed_later(&case, &all, outcome, classes).map(Vec::from_iter)
         };
         assert_eq!(later("3.5.8", Pass, &[]), Some(vec![]));
         let both = [WatchBeforeStart, WatchNotResumed];

@@ -7,8 +7,8 @@ use rand::seq::IndexedRandom as _;
 use rand::{Rng, RngExt as _};
 
 /// The moments that successive tests aim at.
-const MOMENTS: [Moment; 8] = {
-    use Moment::{CatchUp, Election, Replacement, Write};
+const MOMENTS: [TriggerMoment; 8] = {
+    use TriggerMoment::{CatchUp, Election, Replacement, Write};
     [
         Election,
         Write,
@@ -22,7 +22,7 @@ const MOMENTS: [Moment; 8] = {
 };
 
 #[derive(Clone, Copy)]
-enum Moment {
+enum TriggerMoment {
     /// A write has reached some replicas and not others.
     Write,
     /// A file is replaced, as happens in maintenance and when a node restarts.
@@ -32,13 +32,18 @@ enum Moment {
 }
 
 /// A trigger, and the random fault that has to run beside it so that its event occurs.
-pub(super) struct AimedFault {
+pub(super) struct TriggerWithBackgroundFault {
     pub trigger: String,
     pub provoked_by: Option<String>,
 }
 
 /// Draws a trigger from the `faults` that the system supports, which include `kill`. Its event follows from `round`.
-pub(super) fn draw(faults: &[String], knows_leader: bool, round: u64, rng: &mut impl Rng) -> AimedFault {
+pub(super) fn draw(
+    faults: &[String],
+    knows_leader: bool,
+    round: u64,
+    rng: &mut impl Rng,
+) -> TriggerWithBackgroundFault {
     let usable = |names: &[&'static str]| -> Vec<&'static str> {
         let names = names.iter().copied();
         names.filter(|name| faults.iter().any(|fault| fault == name)).collect()
@@ -51,22 +56,22 @@ pub(super) fn draw(faults: &[String], knows_leader: bool, round: u64, rng: &mut 
     let fault = pick(rng, &usable(&["kill", "kill", "kill", "pause", "isolate", "restart"]));
     let outage = pick(rng, &usable(&["kill", "kill", "pause", "isolate"]));
     let (trigger, provoked_by) = match MOMENTS[(round % MOMENTS.len() as u64) as usize] {
-        Moment::Write => {
+        TriggerMoment::Write => {
             let event = pick(rng, &["after sync", "after sync", "before sync"]);
             (format!("{crash} {event}"), None)
         }
-        Moment::Replacement => {
+        TriggerMoment::Replacement => {
             let event = pick(rng, &["after rename", "after delete", "before rename", "after create"]);
             (format!("{crash} {event}"), Some("kill"))
         }
-        Moment::Election if knows_leader => (format!("{fault} on leader-change"), Some(outage)),
-        Moment::CatchUp | Moment::Election => {
+        TriggerMoment::Election if knows_leader => (format!("{fault} on leader-change"), Some(outage)),
+        TriggerMoment::CatchUp | TriggerMoment::Election => {
             let target = pick(rng, &["node", "node", leader]);
             let delay = rng.random_range(1..=8) * 25;
             (format!("{fault} {target} delay {delay}ms on catch-up"), Some(outage))
         }
     };
-    AimedFault {
+    TriggerWithBackgroundFault {
         trigger,
         provoked_by: provoked_by.map(str::to_owned),
     }
@@ -85,7 +90,7 @@ mod tests {
     use crate::config::nemesis::trigger::Trigger;
 
     #[test]
-    fn triggers_are_valid_and_use_only_what_the_system_has() {
+    fn generated_triggers_are_valid_and_use_only_supported_features() {
         let faults = ["kill", "pause"].map(str::to_owned);
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         for round in 0..500 {

@@ -45,7 +45,7 @@ pub(super) fn occurrence_id(symptom: &str, faults: impl Iterator<Item = FaultKin
 
 /// The parts of an ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Occurrence<'a> {
+pub(super) struct FailureOccurrence<'a> {
     pub id: &'a str,
     pub symptom: &'a str,
     faults: BTreeSet<&'a str>,
@@ -53,8 +53,8 @@ pub(super) struct Occurrence<'a> {
     workload: Option<&'a str>,
 }
 
-impl<'a> Occurrence<'a> {
-    pub fn of(id: &'a str) -> Self {
+impl<'a> FailureOccurrence<'a> {
+    pub fn from_id(id: &'a str) -> Self {
         let (symptom, last) = id.rsplit_once('/').unwrap_or((id, ""));
         let (faults, workload) = last.split_once('.').unzip();
         let faults = faults.into_iter().flat_map(|list| list.split('-'));
@@ -75,7 +75,7 @@ impl<'a> Occurrence<'a> {
     }
 
     /// Each promise of a watch has code of its own, while one lost write shows as several anomalies.
-    fn is_of_watch(&self) -> bool {
+    fn is_watch_anomaly(&self) -> bool {
         self.anomaly().starts_with("watch-")
     }
 
@@ -85,15 +85,15 @@ impl<'a> Occurrence<'a> {
 
     /// Returns true if `other` had everything that this one had. Without faults, the requests are the cause, unless
     /// the anomaly names it.
-    fn explains(&self, other: &Occurrence<'_>) -> bool {
+    fn explains(&self, other: &FailureOccurrence<'_>) -> bool {
         self.symptom == other.symptom
             && self.faults.is_subset(&other.faults)
-            && (!self.needs_no_fault() || self.workload == other.workload || self.is_of_watch())
+            && (!self.needs_no_fault() || self.workload == other.workload || self.is_watch_anomaly())
     }
 
     /// Returns true if both could come from one bug.
-    fn may_share_a_bug(&self, other: &Occurrence<'_>) -> bool {
-        let are_watches = self.is_of_watch() && other.is_of_watch();
+    fn may_share_a_bug(&self, other: &FailureOccurrence<'_>) -> bool {
+        let are_watches = self.is_watch_anomaly() && other.is_watch_anomaly();
         let has_faults_in_common = self.faults == other.faults || !self.faults.is_disjoint(&other.faults);
         self.workload.and(other.workload).is_none()
             || has_faults_in_common && (!are_watches || self.anomaly() == other.anomaly())
@@ -102,7 +102,7 @@ impl<'a> Occurrence<'a> {
 
 /// The distinct occurrences so far.
 #[derive(Debug, Default)]
-pub(super) struct Causes {
+pub(super) struct FailureCauses {
     seen: Vec<String>,
     /// Those that no simpler cause explains, the simplest first.
     causes: Vec<String>,
@@ -110,17 +110,17 @@ pub(super) struct Causes {
     independent: BTreeSet<String>,
 }
 
-impl Causes {
+impl FailureCauses {
     /// Returns true if an occurrence would say nothing new.
     pub fn explains(&self, id: &str) -> bool {
-        self.iter().any(|known| known.explains(&Occurrence::of(id)))
+        self.iter().any(|known| known.explains(&FailureOccurrence::from_id(id)))
     }
 
     /// Adds the failures of a test. The first is the clearest.
     pub fn add_test<'a>(&mut self, ids: impl Iterator<Item = &'a String>) {
         for (index, id) in ids.enumerate() {
             self.add(id);
-            let occurrence = Occurrence::of(id);
+            let occurrence = FailureOccurrence::from_id(id);
             if index == 0 && (occurrence.symptom == DIVERGENCE || occurrence.workload.is_none()) {
                 self.independent.insert(id.clone());
             }
@@ -132,7 +132,7 @@ impl Causes {
             return;
         }
         self.seen.push(id.to_owned());
-        self.seen.sort_by_key(|id| Occurrence::of(id).faults.len());
+        self.seen.sort_by_key(|id| FailureOccurrence::from_id(id).faults.len());
 
         // A new cause can explain an old one without explaining all that the old one did, so this starts over.
         self.causes.clear();
@@ -143,18 +143,18 @@ impl Causes {
         }
     }
 
-    fn iter(&self) -> impl Iterator<Item = Occurrence<'_>> {
-        self.causes.iter().map(|id| Occurrence::of(id))
+    fn iter(&self) -> impl Iterator<Item = FailureOccurrence<'_>> {
+        self.causes.iter().map(|id| FailureOccurrence::from_id(id))
     }
 
-    pub fn cause_of<'a>(&'a self, id: &'a str) -> Occurrence<'a> {
-        let occurrence = Occurrence::of(id);
+    pub fn cause_of<'a>(&'a self, id: &'a str) -> FailureOccurrence<'a> {
+        let occurrence = FailureOccurrence::from_id(id);
         self.iter()
             .find(|known| known.explains(&occurrence))
             .unwrap_or(occurrence)
     }
 
-    pub fn is_same(&self, one: &str, other: &str) -> bool {
+    pub fn have_same_cause(&self, one: &str, other: &str) -> bool {
         self.cause_of(one) == self.cause_of(other)
     }
 
@@ -189,14 +189,14 @@ impl Causes {
     }
 
     /// A run takes all its findings for symptoms of the first. This corrects that with what the other tests have shown.
-    pub fn separate(&self, failures: &mut [Failure]) {
+    pub fn separate_unrelated_failures(&self, failures: &mut [Failure]) {
         // Replicas that differ without any fault give wrong responses of every kind.
         let mut causes = failures.iter().map(|failure| (&failure.id, self.cause_of(&failure.id)));
         let root = causes.find(|(_, cause)| cause.symptom == DIVERGENCE && cause.needs_no_fault());
         if let Some(root) = root.map(|(id, _)| id.clone()) {
             for failure in failures
                 .iter_mut()
-                .filter(|one| Occurrence::of(&one.id).workload.is_some())
+                .filter(|one| FailureOccurrence::from_id(&one.id).workload.is_some())
             {
                 failure.after = Some(root.clone()).filter(|root| *root != failure.id);
             }
@@ -206,7 +206,7 @@ impl Causes {
         let mut separated: Vec<String> = Vec::new();
         for failure in failures {
             let Some(first) = failure.after.take() else { continue };
-            if self.independent.iter().any(|id| self.is_same(id, &failure.id)) {
+            if self.independent.iter().any(|id| self.have_same_cause(id, &failure.id)) {
                 continue;
             }
             let mut clearer = std::iter::once(&first).chain(&separated);
@@ -224,14 +224,14 @@ mod tests {
 
     use super::*;
 
-    fn causes(ids: &[&str]) -> Causes {
-        let mut causes = Causes::default();
+    fn causes(ids: &[&str]) -> FailureCauses {
+        let mut causes = FailureCauses::default();
         ids.iter().for_each(|id| causes.add(id));
         causes
     }
 
     #[test]
-    fn symptom_has_a_cause_for_each_set_of_faults_that_it_needs() {
+    fn failures_are_grouped_by_required_fault_set() {
         for (seen, expected) in [
             (["a/delay-kill.set", "a/kill.list", "a/kill.set"], "a/all"),
             (["a/delay.set", "a/kill.set", "a/none.set"], "a/all"),
@@ -256,14 +256,14 @@ mod tests {
             sentence: String::new(),
             after: (id != ids[0]).then(|| ids[0].to_owned()),
         });
-        let mut causes = Causes::default();
+        let mut causes = FailureCauses::default();
         causes.add_test([earlier.to_owned()].iter());
-        causes.separate(&mut failures);
+        causes.separate_unrelated_failures(&mut failures);
         failures.map(|failure| ids.iter().position(|id| Some(*id) == failure.after.as_deref()))
     }
 
     #[test]
-    fn anomaly_that_needs_no_fault_does_not_absorb_others() {
+    fn fault_free_anomaly_is_not_treated_as_cause_of_others() {
         let ids = [
             "x/stale-read/kill.set",
             "x/lost-write/kill.set",

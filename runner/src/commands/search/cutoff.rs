@@ -47,7 +47,7 @@ impl TimeLimits {
 }
 
 /// Watches one test.
-pub(super) struct Cutoff {
+pub(super) struct TestWatchdog {
     limits: Arc<TimeLimits>,
     abort: Arc<AtomicBool>,
     /// The first test always runs to its end, so that even a tiny budget gives a result.
@@ -58,7 +58,7 @@ pub(super) struct Cutoff {
     reason: OnceLock<&'static str>,
 }
 
-impl Cutoff {
+impl TestWatchdog {
     pub fn new(limits: &Arc<TimeLimits>, abort: &Arc<AtomicBool>) -> Arc<Self> {
         Arc::new(Self {
             limits: Arc::clone(limits),
@@ -75,7 +75,7 @@ impl Cutoff {
         let cutoff = Arc::clone(self);
         Box::pin(async move {
             while !cutoff.abort.load(Ordering::SeqCst) {
-                if let Some(reason) = cutoff.reason_at(Instant::now()) {
+                if let Some(reason) = cutoff.interruption_reason_at(Instant::now()) {
                     cutoff.reason.get_or_init(|| reason);
                     break;
                 }
@@ -85,11 +85,11 @@ impl Cutoff {
     }
 
     /// Returns the reason if it has interrupted the test. That excludes the end of the whole search.
-    pub fn reason(&self) -> Option<&'static str> {
+    pub fn interruption_reason(&self) -> Option<&'static str> {
         self.reason.get().copied()
     }
 
-    fn reason_at(&self, now: Instant) -> Option<&'static str> {
+    fn interruption_reason_at(&self, now: Instant) -> Option<&'static str> {
         let slowest = lock(&self.limits.slowest_start).filter(|_| self.limits.limits_starts);
         let is_stuck = slowest.is_some_and(|slowest| now > self.began + slowest * START_FACTOR + START_MARGIN);
         let is_late = !self.is_first && self.limits.deadline.is_some_and(|deadline| now > deadline);
@@ -105,7 +105,7 @@ impl Cutoff {
     }
 }
 
-impl Progress for Cutoff {
+impl Progress for TestWatchdog {
     fn stage(&self, stage: Stage) {
         *lock(&self.stage) = Some(stage);
         if stage == Stage::Safety {
@@ -123,10 +123,10 @@ mod tests {
     fn interrupts_stuck_starts_and_tests_past_the_budget() {
         const HOUR: Duration = Duration::from_secs(3600);
         let limits = Arc::new(TimeLimits::new(2 * HOUR, true));
-        let [first, second] = [(); 2].map(|()| Cutoff::new(&limits, &Arc::default()));
-        let is_cut = |test: &Cutoff, stage, hours: u32| {
+        let [first, second] = [(); 2].map(|()| TestWatchdog::new(&limits, &Arc::default()));
+        let is_cut = |test: &TestWatchdog, stage, hours: u32| {
             test.stage(stage);
-            test.reason_at(test.began + hours * HOUR).is_some()
+            test.interruption_reason_at(test.began + hours * HOUR).is_some()
         };
 
         assert!(!is_cut(&second, Stage::Start, 1), "no start is known yet");

@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 use tribunal_world_process::DiskMode;
 
 use super::aimed_trigger;
-use super::requirements::Exercised;
+use super::requirements::ExercisedFeatureCounts;
 use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
 use crate::backend::Test;
 use crate::config::capabilities::Defaults;
-use crate::config::resolve::Selection;
-use crate::config::search_table::Assumption;
+use crate::config::resolve::CallerOptions;
+use crate::config::search_table::ToleranceAssumption;
 use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
 use crate::config::variation::with_options;
 use crate::config::{Registry, RunConfig};
@@ -44,7 +44,7 @@ pub(crate) enum TestFeature {
     Trigger(String),
     /// A setting of the system, as `NAME=VALUE`.
     Setting(String),
-    Assumes(Assumption),
+    Assumes(ToleranceAssumption),
 }
 
 /// The settings of a test, with the options of its system apart, so that each can be removed.
@@ -119,7 +119,7 @@ impl SearchSpace {
     fn draw_crash_test(&self, mut config: RunConfig, round: u64) -> TestSettings {
         // Replicas hide what one node loses, and one node recovers many times faster.
         let may_be_alone = self.base.nodes.is_none() && (self.takes_etcd_flags || self.table.nodes.contains(&1));
-        if may_be_alone && round % 4 == 2 && !self.forbidden.contains(&Assumption::PowerFailures) {
+        if may_be_alone && round % 4 == 2 && !self.forbidden.contains(&ToleranceAssumption::PowerFailures) {
             config.nodes = Some(1);
         }
         if config.nodes == Some(1) {
@@ -148,7 +148,7 @@ impl SearchSpace {
     }
 
     /// Returns a test with the faults and the workload that a pass still needs. The first one is like a default run.
-    pub fn broad(&self, case: usize, seed: u64, exercised: &Exercised) -> TestSettings {
+    pub fn coverage_test_settings(&self, case: usize, seed: u64, exercised: &ExercisedFeatureCounts) -> TestSettings {
         let mut faults = BTreeSet::from_iter(self.usual_faults.iter().filter(|_| exercised.is_empty()));
         for names in self.required.missing_faults(exercised).into_values() {
             let mut possible = names.iter().filter(|name| self.faults.contains(name));
@@ -165,7 +165,7 @@ impl SearchSpace {
         config.workload = missing.first().copied().or(self.workloads.first()).cloned();
         config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
         if self.varies_disk {
-            let may_lose_power = !self.forbidden.contains(&Assumption::PowerFailures);
+            let may_lose_power = !self.forbidden.contains(&ToleranceAssumption::PowerFailures);
             let needs_disk = faults.iter().any(|name| *name == "kill" || needs_volatile_disk(name));
             let disk = if may_lose_power && needs_disk {
                 DiskMode::Volatile
@@ -248,7 +248,8 @@ impl SearchSpace {
         config.final_restart |= self.survives_restart && rng.random_bool(0.85);
         let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
         if self.varies_disk {
-            let is_volatile = !self.forbidden.contains(&Assumption::PowerFailures) && may_kill && rng.random_bool(0.85);
+            let is_volatile =
+                !self.forbidden.contains(&ToleranceAssumption::PowerFailures) && may_kill && rng.random_bool(0.85);
             let needs_volatile = faults.iter().any(|name| needs_volatile_disk(name));
             let disk = if is_volatile || needs_volatile {
                 DiskMode::Volatile
@@ -295,7 +296,7 @@ impl SearchSpace {
     /// Draws the size and the settings of the cluster, and returns the options of its system file.
     fn draw_cluster(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) -> Vec<String> {
         if let FaultChoice::Tour { .. } = choice {
-            return self.draw_toured_cluster(config, rng);
+            return self.draw_cluster_for_tour(config, rng);
         }
         config.nodes = config.nodes.or(self.table.nodes.choose(rng).copied());
         if self.takes_etcd_flags {
@@ -320,7 +321,7 @@ impl SearchSpace {
     }
 
     /// A tour needs peers, and gets the most out of frequent snapshots.
-    fn draw_toured_cluster(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) -> Vec<String> {
+    fn draw_cluster_for_tour(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) -> Vec<String> {
         if self.takes_etcd_flags {
             config.snapshot_count.get_or_insert(pick(rng, &[20, 50]));
         }
@@ -349,9 +350,9 @@ impl SearchSpace {
         if !settings.options.is_empty() {
             config.system = Some(with_options(config.system(), &settings.options));
         }
-        let test = Test::new(&config, &Registry::default(), &Selection::generated())?;
+        let test = Test::new(&config, &Registry::default(), &CallerOptions::for_generated_test())?;
         let spec = &test.spec;
-        let applicable = crate::config::nemesis::schedule::plan(spec).applicable();
+        let applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
         if let Some(kind) = spec.nemesis.kinds.difference(&applicable).next() {
             anyhow::bail!("a cluster of {} is too small for {kind}", spec.cluster.nodes);
         }
@@ -389,21 +390,28 @@ impl SearchSpace {
         if Some(spec.cluster.nodes) != self.crash_test.nodes {
             features.insert(TestFeature::Setting(format!("nodes={}", spec.cluster.nodes)));
         }
-        let mut assumptions: BTreeSet<_> = kinds.iter().filter_map(|kind| Assumption::of(*kind)).collect();
+        let mut assumptions: BTreeSet<_> = kinds
+            .iter()
+            .filter_map(|kind| ToleranceAssumption::from_fault_kind(*kind))
+            .collect();
 
         // After a restart of all nodes, a damaged one may be part of the first quorum.
-        let damages_data = !assumptions.is_disjoint(&[Assumption::Corruption, Assumption::DataLoss].into());
+        let damages_data =
+            !assumptions.is_disjoint(&[ToleranceAssumption::Corruption, ToleranceAssumption::DataLoss].into());
         if damages_data && config.final_restart && !self.base.final_restart {
             settings.config.final_restart = false;
             return self.resolve(case, settings);
         }
 
         let may_kill = config.final_restart || kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group()));
-        if spec.disk().loses_unsynced_writes() && may_kill {
-            assumptions.insert(Assumption::PowerFailures);
+        if spec.disk_model().loses_unsynced_writes() && may_kill {
+            assumptions.insert(ToleranceAssumption::PowerFailures);
         }
         if let Some(assumption) = assumptions.intersection(&self.forbidden).next() {
-            anyhow::bail!("the system does not claim to tolerate {}", assumption.words().1);
+            anyhow::bail!(
+                "the system does not claim to tolerate {}",
+                assumption.key_and_description().1
+            );
         }
         features.extend(assumptions.into_iter().map(TestFeature::Assumes));
         Ok(DrawnTest {
@@ -415,7 +423,7 @@ impl SearchSpace {
     }
 
     /// Returns the features that a long search tries.
-    pub fn features(&self) -> BTreeSet<TestFeature> {
+    pub fn possible_features(&self) -> BTreeSet<TestFeature> {
         let mut features: BTreeSet<_> = self.workloads.iter().cloned().map(TestFeature::Workload).collect();
         features.extend(self.faults.iter().cloned().map(TestFeature::Fault));
         for choice in self.strategies.iter().map(|strategy| &strategy.faults) {
@@ -435,8 +443,10 @@ impl SearchSpace {
                     .map(|value| TestFeature::Setting(format!("{name}={value}"))),
             );
         }
-        if !self.forbidden.contains(&Assumption::PowerFailures) && self.faults.iter().any(|name| name == "kill") {
-            features.insert(TestFeature::Assumes(Assumption::PowerFailures));
+        if !self.forbidden.contains(&ToleranceAssumption::PowerFailures)
+            && self.faults.iter().any(|name| name == "kill")
+        {
+            features.insert(TestFeature::Assumes(ToleranceAssumption::PowerFailures));
         }
         features
     }

@@ -12,24 +12,24 @@ use tribunal_history::PropertyClass;
 use tribunal_history::campaign::{CampaignRun, FailingRun, Failure};
 use tribunal_history::report::RunOutcome;
 
-use super::causes::{Causes, Occurrence};
-use super::cutoff::{Cutoff, TimeLimits};
+use super::causes::{FailureCauses, FailureOccurrence};
+use super::cutoff::{TestWatchdog, TimeLimits};
 use super::draw::{DrawnTest, TestSettings, workload_of};
-use super::feedback::TestOrder;
-use super::journal::{Entry, Journal, SmallestTest, TestEntry};
+use super::feedback::TestScheduler;
+use super::journal::{Journal, JournalEntry, SmallestTest, TestEntry};
 use super::observations::TestObservations;
 use super::perform::{self, TestOutput};
-use super::reduce::{self, Reduction};
+use super::reduce::{self, FailureReduction};
 use super::space::CRASH_TEST_TIME_MIN;
 use super::{Search, journal};
 use crate::batch::folder::RUNS_DIR;
-use crate::batch::record::{harness_error, remove_empty_case_dirs};
+use crate::batch::record::{harness_error_record, remove_empty_case_dirs};
 use crate::batch::results::Results;
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::commands::crash::CrashSeries;
-use crate::execution::triggers::PointHistory;
+use crate::execution::triggers::CrashPointHistory;
 use crate::support::job_limit::JobLimit;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// Time that a test is assumed to take besides its time limit, until one was measured.
 const OVERHEAD: Duration = Duration::from_secs(3);
@@ -87,15 +87,15 @@ struct SearchSource<'a> {
     results: &'a mut Results,
     journal: Journal,
     on_event: &'a dyn Fn(SearchEvent<'_>),
-    order: TestOrder,
+    order: TestScheduler,
     /// The crash points that this process has written to the journal.
     journaled_points: BTreeMap<String, bool>,
-    reductions: Vec<Reduction>,
+    reductions: Vec<FailureReduction>,
     series: Arc<CrashSeries>,
     journaled_states: BTreeMap<String, u64>,
     /// The number of crash tests in a row that could not try any state.
     obstacles: u32,
-    causes: Causes,
+    causes: FailureCauses,
     /// The number of tests with each occurrence, apart from those in which it was a symptom of another.
     seen: BTreeMap<String, u32>,
     current_test: String,
@@ -129,13 +129,13 @@ impl Search {
         let dir = results.path().to_owned();
         let entries = journal::read(&dir)?.unwrap_or_default();
         let earlier = entries.iter().filter_map(|entry| match entry {
-            Entry::Test(test) => Some(test.clone()),
+            JournalEntry::Test(test) => Some(test.clone()),
             _ => None,
         });
         let earlier = earlier.collect_vec();
         let mut journal = Journal::open(&dir)?;
-        journal.append(Entry::Space(self.space.features()))?;
-        journal.append(Entry::Required(self.space.required.clone()))?;
+        journal.append(JournalEntry::Space(self.space.possible_features()))?;
+        journal.append(JournalEntry::Required(self.space.required.clone()))?;
 
         let used_before = Duration::from_millis(earlier.iter().map(|test| test.elapsed_ms).max().unwrap_or(0));
         let time_left = self.budget.saturating_sub(used_before);
@@ -146,13 +146,13 @@ impl Search {
             results,
             journal,
             on_event,
-            order: TestOrder::new(self, &earlier),
+            order: TestScheduler::new(self, &earlier),
             journaled_points: BTreeMap::new(),
             reductions: Vec::new(),
             series: Arc::clone(&series),
             journaled_states: BTreeMap::new(),
             obstacles: 0,
-            causes: Causes::default(),
+            causes: FailureCauses::default(),
             seen: BTreeMap::new(),
             current_test: String::new(),
             overheads: Vec::new(),
@@ -168,7 +168,7 @@ impl Search {
             time_limits: Arc::clone(&limits),
         };
         source.resume(entries);
-        series.add_tried(&self.tried_before);
+        series.add_try_counts(&self.tried_before);
         source.journal_crash_states()?;
 
         let batch = Batch {
@@ -181,14 +181,14 @@ impl Search {
             broken_starts_max: Some(BROKEN_STARTS_MAX),
             interrupted,
         };
-        let points = PointHistory::default();
+        let points = CrashPointHistory::default();
         let ended = batch.run(&mut source, |(drawn, reduction), abort| {
-            let cutoff = Cutoff::new(&limits, abort);
+            let cutoff = TestWatchdog::new(&limits, abort);
             if drawn.settings.config.crash_test {
-                return perform::crash_test(drawn, &series, &cutoff);
+                return perform::run_crash_test(drawn, &series, &cutoff);
             }
             // A follow-up measures what its command does alone.
-            perform::live_test(drawn, reduction.is_none().then_some(&points), &cutoff)
+            perform::run_live_test(drawn, reduction.is_none().then_some(&points), &cutoff)
         });
         remove_empty_case_dirs(&dir.join(RUNS_DIR), &self.plan);
         ended.map(drop)
@@ -202,7 +202,7 @@ impl TestSource for SearchSource<'_> {
 
     fn next(&mut self, time_left: Duration) -> anyhow::Result<Option<SearchTest>> {
         let space = &self.search.space;
-        let overhead = self.overhead();
+        let overhead = self.median_test_overhead();
         let room = time_left.saturating_sub(overhead);
         let is_first = self.tests == 0 && self.drawn == 0;
         let time_limit_min = space.time_limit_min().max(TIME_LIMIT_MIN);
@@ -216,7 +216,7 @@ impl TestSource for SearchSource<'_> {
             by_need.retain(|index| self.reductions[*index].time_limit() <= room);
             by_need.sort_by_key(|index| self.reductions[*index].tests);
             for index in by_need {
-                if let Some(test) = self.reductions[index].next(space, hurry) {
+                if let Some(test) = self.reductions[index].next_test(space, hurry) {
                     self.follow_ups += 1;
                     self.current_test = "simplifying a failure".to_owned();
                     return Ok(Some((test, Some(index))));
@@ -233,10 +233,10 @@ impl TestSource for SearchSource<'_> {
             };
             let drawn = settings.config.time_limit.map(|time| time.max(shortest).min(longest));
             settings.config.time_limit = space.base.time_limit.or(drawn);
-            self.results.prepare(&mut settings.config);
+            self.results.configure_run(&mut settings.config);
             settings
         };
-        match self.order.next(self.search, room, &fit) {
+        match self.order.next_test(self.search, room, &fit) {
             Ok(drawn) => {
                 self.drawn += 1;
                 self.current_test = format!(
@@ -264,7 +264,7 @@ impl TestSource for SearchSource<'_> {
             dir,
             cut_off,
         } = output.unwrap_or_else(|error| TestOutput {
-            run: harness_error(&format!("{error:#}")),
+            run: harness_error_record(&format!("{error:#}")),
             observed: TestObservations::default(),
             dir: None,
             cut_off: None,
@@ -280,7 +280,7 @@ impl TestSource for SearchSource<'_> {
         let is_cut_off = run.outcome == RunOutcome::Interrupted;
         if is_cut_off {
             let Some(reason) = cut_off else {
-                discard(dir, &mut run);
+                remove_run_dir(dir, &mut run);
                 return Ok(Some(run.outcome));
             };
             // The store may be the reason why it did not end, so it must not just disappear.
@@ -290,28 +290,29 @@ impl TestSource for SearchSource<'_> {
 
         // A drawn trigger need not fire, and must not stand in for the user's own.
         if drawn.settings.config.trigger != self.search.space.base.trigger {
-            run.properties.retain(|property| !BuiltIn::Triggers.is(property));
+            run.properties
+                .retain(|property| !BuiltInProperty::Triggers.matches(property));
         }
         if drawn.settings.config.crash_test {
             self.finish_crash_test(drawn.case, &observed)?;
         } else {
-            self.measure(&run, took.saturating_sub(drawn.test.time_limit()));
+            self.record_overhead(&run, took.saturating_sub(drawn.test.time_limit()));
         }
 
         let mut is_kept = is_cut_off || observed.obstacle.is_some();
         if let Some(index) = reduction.filter(|_| is_cut_off) {
-            self.reductions[index].cancel();
+            self.reductions[index].cancel_current_test();
             is_kept = false;
         } else if let Some(index) = reduction {
-            let symptom = Occurrence::of(&self.reductions[index].smallest.failure).symptom;
+            let symptom = FailureOccurrence::from_id(&self.reductions[index].smallest.failure).symptom;
             let shown = run
                 .failures
                 .iter()
-                .find(|failure| Occurrence::of(&failure.id).symptom == symptom);
-            let shown = shown.map(|failure| self.example(&drawn, &run, failure, &observed));
-            is_kept = self.reductions[index].finish(drawn.clone(), shown, observed.scenario.clone());
+                .find(|failure| FailureOccurrence::from_id(&failure.id).symptom == symptom);
+            let shown = shown.map(|failure| self.build_failure_example(&drawn, &run, failure, &observed));
+            is_kept = self.reductions[index].record_result(drawn.clone(), shown, observed.scenario.clone());
             self.journal
-                .append(Entry::Smallest(self.reductions[index].smallest.clone()))?;
+                .append(JournalEntry::Smallest(self.reductions[index].smallest.clone()))?;
         }
 
         // A follow-up was chosen to fail, so it would distort the rates. It counts only if it shows something new.
@@ -324,10 +325,10 @@ impl TestSource for SearchSource<'_> {
             }
         }
         if !is_kept {
-            discard(dir, &mut run);
+            remove_run_dir(dir, &mut run);
         }
         if counts {
-            self.record(&drawn, &run, &distinct, observed)?;
+            self.record_test_result(&drawn, &run, &distinct, observed)?;
         }
 
         (self.on_event)(SearchEvent::Counts {
@@ -360,32 +361,32 @@ impl TestSource for SearchSource<'_> {
 
 impl SearchSource<'_> {
     /// Takes over the failures and the crash states of an interrupted search.
-    fn resume(&mut self, entries: Vec<Entry>) {
+    fn resume(&mut self, entries: Vec<JournalEntry>) {
         let mut examples = Vec::new();
         for entry in entries {
             match entry {
-                Entry::Test(test) => {
-                    self.causes.add_test(test.occurrences());
+                JournalEntry::Test(test) => {
+                    self.causes.add_test(test.occurrence_ids());
                     for id in test.failures {
                         *self.seen.entry(id).or_default() += 1;
                     }
                 }
-                Entry::Smallest(test) => examples.push(test),
-                Entry::CrashStates(tried) => self.series.add_tried(&tried),
-                Entry::Space(_) | Entry::Required(_) => {}
+                JournalEntry::Smallest(test) => examples.push(test),
+                JournalEntry::CrashStates(tried) => self.series.add_try_counts(&tried),
+                JournalEntry::Space(_) | JournalEntry::Required(_) => {}
             }
         }
-        self.journaled_states = self.series.tried();
+        self.journaled_states = self.series.try_counts();
 
         // A test that cannot be restored stays in the result as it is.
         let space = &self.search.space;
         for smallest in self.causes.smallest_tests(examples).into_values() {
-            let Some((case, mut settings)) = reduce::restored(&smallest, space) else {
+            let Some((case, mut settings)) = reduce::restore_settings(&smallest, space) else {
                 continue;
             };
-            self.results.prepare(&mut settings.config);
+            self.results.configure_run(&mut settings.config);
             if let Ok(test) = space.resolve(case, settings) {
-                self.reductions.push(Reduction::new(smallest, test, Vec::new()));
+                self.reductions.push(FailureReduction::new(smallest, test, Vec::new()));
             }
         }
     }
@@ -397,13 +398,13 @@ impl SearchSource<'_> {
             0
         };
         if self.obstacles >= OBSTACLES_MAX {
-            self.order.retire(case);
+            self.order.disable_strategy(case);
         }
         self.journal_crash_states()
     }
 
     fn journal_crash_states(&mut self) -> anyhow::Result<()> {
-        let tried = self.series.tried();
+        let tried = self.series.try_counts();
         let changed = tried
             .iter()
             .filter(|(class, count)| self.journaled_states.get(*class) != Some(count));
@@ -411,7 +412,7 @@ impl SearchSource<'_> {
             .map(|(class, count)| (class.clone(), *count))
             .chunks(CLASSES_PER_LINE)
         {
-            self.journal.append(Entry::CrashStates(line.collect()))?;
+            self.journal.append(JournalEntry::CrashStates(line.collect()))?;
         }
         self.journaled_states = tried;
         Ok(())
@@ -422,14 +423,14 @@ impl SearchSource<'_> {
     }
 
     /// Returns the median of the time that tests take besides their time limit.
-    fn overhead(&self) -> Duration {
+    fn median_test_overhead(&self) -> Duration {
         self.overheads
             .get(self.overheads.len() / 2)
             .copied()
             .unwrap_or(OVERHEAD)
     }
 
-    fn measure(&mut self, run: &CampaignRun, overhead: Duration) {
+    fn record_overhead(&mut self, run: &CampaignRun, overhead: Duration) {
         match run.outcome {
             RunOutcome::HarnessError => {}
             // A test that failed has ended early or waited for a timeout, so its time says little.
@@ -450,7 +451,7 @@ impl SearchSource<'_> {
     fn distinct_failures(&mut self, run: &CampaignRun) -> Vec<Failure> {
         self.causes.add_test(run.failures.iter().map(|failure| &failure.id));
         let mut run = run.clone();
-        self.causes.separate(&mut run.failures);
+        self.causes.separate_unrelated_failures(&mut run.failures);
         let unexpected = self.results.unexpected_failures(&run);
         run.failures
             .retain(|failure| failure.after.is_none() || unexpected.contains(&failure.id));
@@ -465,7 +466,7 @@ impl SearchSource<'_> {
         failure: &Failure,
         observed: &TestObservations,
     ) -> anyhow::Result<bool> {
-        let is_same = |id: &str| self.causes.is_same(id, &failure.id);
+        let is_same = |id: &str| self.causes.have_same_cause(id, &failure.id);
         let earlier: u32 = self
             .seen
             .iter()
@@ -477,14 +478,14 @@ impl SearchSource<'_> {
             (self.on_event)(SearchEvent::NewFailure(failure));
         }
 
-        let example = self.example(drawn, run, failure, observed);
+        let example = self.build_failure_example(drawn, run, failure, observed);
         let smallest = match self.reductions.iter_mut().find(|one| is_same(&one.smallest.failure)) {
             _ if failure.class == PropertyClass::Harness => None,
             Some(reduction) => reduction
-                .offer(example, drawn, &observed.scenario)
+                .adopt_if_smaller(example, drawn, &observed.scenario)
                 .then(|| reduction.smallest.clone()),
             None => {
-                self.reductions.push(Reduction::new(
+                self.reductions.push(FailureReduction::new(
                     example.clone(),
                     drawn.clone(),
                     observed.scenario.clone(),
@@ -495,11 +496,11 @@ impl SearchSource<'_> {
         let Some(smallest) = smallest else {
             return Ok(earlier < DIRS_PER_FAILURE);
         };
-        self.journal.append(Entry::Smallest(smallest))?;
+        self.journal.append(JournalEntry::Smallest(smallest))?;
         Ok(true)
     }
 
-    fn record(
+    fn record_test_result(
         &mut self,
         drawn: &DrawnTest,
         run: &CampaignRun,
@@ -525,12 +526,12 @@ impl SearchSource<'_> {
             obstacle: observed.obstacle,
             elapsed_ms: self.elapsed().as_millis() as u64,
         };
-        self.order.learn(&entry);
-        self.journal.append(Entry::Test(entry))?;
+        self.order.record_result(&entry);
+        self.journal.append(JournalEntry::Test(entry))?;
         Ok(())
     }
 
-    fn example(
+    fn build_failure_example(
         &self,
         drawn: &DrawnTest,
         run: &CampaignRun,
@@ -558,7 +559,7 @@ impl SearchSource<'_> {
 }
 
 /// Removes the directory of a run.
-fn discard(dir: Option<PathBuf>, run: &mut CampaignRun) {
+fn remove_run_dir(dir: Option<PathBuf>, run: &mut CampaignRun) {
     // A directory that cannot be removed only takes space, and stays linked from the results.
     if dir.is_none_or(|dir| std::fs::remove_dir_all(dir).is_ok()) {
         run.dir = None;

@@ -9,11 +9,11 @@ use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::Search;
-use super::causes::{DIVERGENCE, Occurrence};
+use super::causes::{DIVERGENCE, FailureOccurrence};
 use super::draw::{DrawnTest, TestFeature, TestSettings};
 use super::journal::TestEntry;
 use super::known_failures::KnownFailures;
-use super::requirements::Exercised;
+use super::requirements::ExercisedFeatureCounts;
 use super::space::{FaultChoice, SearchSpace};
 use crate::batch::plan::runs;
 
@@ -34,12 +34,12 @@ const SHORT_TESTS_FIRST: u32 = 4;
 const BROAD_TESTS_MAX: u32 = 4;
 
 /// Chooses the next test.
-pub(super) struct TestOrder {
+pub(super) struct TestScheduler {
     /// For each strategy, the seeds that are left, the next one last.
     seeds: Vec<Vec<u64>>,
     /// For each strategy, the number of its turns so far.
     turns: Vec<u32>,
-    exercised: Exercised,
+    exercised: ExercisedFeatureCounts,
     broad_tests: u32,
     /// The strategy and the seed of the broad test in progress.
     running_broad: Option<(usize, u64)>,
@@ -48,14 +48,14 @@ pub(super) struct TestOrder {
     rng: ChaCha8Rng,
 }
 
-impl TestOrder {
+impl TestScheduler {
     /// Creates the order for a search that continues after the `earlier` tests.
     pub fn new(search: &Search, earlier: &[TestEntry]) -> Self {
         let cases = search.plan.cases.len();
         let mut order = Self {
             seeds: vec![Vec::new(); cases],
             turns: vec![0; cases],
-            exercised: Exercised::new(),
+            exercised: ExercisedFeatureCounts::new(),
             broad_tests: 0,
             running_broad: None,
             risks: FailureRisks::default(),
@@ -66,7 +66,7 @@ impl TestOrder {
         for test in earlier.iter().filter(|test| test.case < cases) {
             last[test.case] = last[test.case].max(test.seed);
             order.turns[test.case] += 1;
-            order.learn(test);
+            order.record_result(test);
         }
         for (case, seed) in runs(&search.plan).filter(|(case, seed)| *seed > last[*case]) {
             order.seeds[case].push(seed);
@@ -75,14 +75,14 @@ impl TestOrder {
         order
     }
 
-    pub fn learn(&mut self, test: &TestEntry) {
+    pub fn record_result(&mut self, test: &TestEntry) {
         self.known.add(test);
 
         // A failure that needs no fault occurs with all of them, which says nothing against any.
         let ids = test.failures.iter();
         self.risks.faultless.extend(
-            ids.map(|id| Occurrence::of(id))
-                .filter(Occurrence::needs_no_fault)
+            ids.map(|id| FailureOccurrence::from_id(id))
+                .filter(FailureOccurrence::needs_no_fault)
                 .map(|one| one.symptom.to_owned()),
         );
         self.risks.add(&test.features, &test.failures);
@@ -93,7 +93,7 @@ impl TestOrder {
     }
 
     /// Draws no more tests of a strategy.
-    pub fn retire(&mut self, case: usize) {
+    pub fn disable_strategy(&mut self, case: usize) {
         self.seeds[case].clear();
     }
 
@@ -115,7 +115,7 @@ impl TestOrder {
     }
 
     /// Returns the next test that fits into `room`, with the changes that `adjust` makes to its settings.
-    pub fn next(
+    pub fn next_test(
         &mut self,
         search: &Search,
         room: Duration,
@@ -126,7 +126,11 @@ impl TestOrder {
         if let Some((case, seed)) = self.next_coverage_test(space, room < search.budget / 2)
             && let Ok(test) = space.resolve(
                 case,
-                adjust(self.known.continuing(space.broad(case, seed, &self.exercised))),
+                adjust(self.known.continue_past_known_anomalies(space.coverage_test_settings(
+                    case,
+                    seed,
+                    &self.exercised,
+                ))),
             )
         {
             self.running_broad = Some((case, seed));
@@ -139,8 +143,9 @@ impl TestOrder {
             // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.
             let due = |case: &usize| {
                 let strategy = &space.strategies[*case];
-                let is_early = strategy.faults.length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
-                let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.length());
+                let is_early =
+                    strategy.faults.relative_test_length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
+                let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.relative_test_length());
                 (
                     strategy.time_limit_min > room,
                     is_early,
@@ -150,10 +155,16 @@ impl TestOrder {
             let open = (0..self.seeds.len()).filter(|case| !self.seeds[*case].is_empty());
             let Some(case) = open.min_by_key(due) else { break };
             let Some(seed) = self.seeds[case].pop() else { break };
-            let mut settings = self.known.continuing(space.draw(case, seed));
-            self.known.weaken(&mut settings, space, &mut self.rng);
+            let mut settings = self.known.continue_past_known_anomalies(space.draw(case, seed));
+            self.known.maybe_weaken_consistency(&mut settings, space, &mut self.rng);
             match space.resolve(case, adjust(settings)) {
-                Ok(drawn) if self.rng.random_bool(self.risks.of(&drawn.features) * SKIP_MAX) => last = Ok(drawn),
+                Ok(drawn)
+                    if self
+                        .rng
+                        .random_bool(self.risks.known_failure_probability(&drawn.features) * SKIP_MAX) =>
+                {
+                    last = Ok(drawn)
+                }
                 Ok(drawn) => {
                     self.turns[case] += 1;
                     return Ok(drawn);
@@ -188,7 +199,10 @@ impl FailureRisks {
         let features = &(features - &[TestFeature::FinalRestart].into());
 
         self.tests.push(features.clone());
-        let symptoms = failures.iter().map(|id| Occurrence::of(id).symptom.to_owned()).unique();
+        let symptoms = failures
+            .iter()
+            .map(|id| FailureOccurrence::from_id(id).symptom.to_owned())
+            .unique();
         for key in symptoms.cartesian_product(features.iter().cloned()) {
             let (count, common) = self.failures.entry(key).or_insert_with(|| (0, features.clone()));
             *count += 1;
@@ -197,7 +211,7 @@ impl FailureRisks {
     }
 
     /// Estimates the chance that a test with these features shows a failure that has already repeated.
-    fn of(&self, features: &BTreeSet<TestFeature>) -> f64 {
+    fn known_failure_probability(&self, features: &BTreeSet<TestFeature>) -> f64 {
         let repeated = self
             .failures
             .iter()
@@ -233,17 +247,20 @@ mod tests {
         let crash = ["no-crash".to_owned()];
         risks.add(&faults("kill pause"), &crash);
         risks.add(&faults("pause"), &[]);
-        assert!(risks.of(&faults("kill pause")) < 0.01, "it has not repeated");
+        assert!(
+            risks.known_failure_probability(&faults("kill pause")) < 0.01,
+            "it has not repeated"
+        );
         risks.add(&faults("kill isolate"), &crash);
-        assert!(risks.of(&faults("kill")) > 0.99);
-        assert!(risks.of(&faults("pause isolate")) < 0.01);
+        assert!(risks.known_failure_probability(&faults("kill")) > 0.99);
+        assert!(risks.known_failure_probability(&faults("pause isolate")) < 0.01);
         risks.add(&faults("kill"), &[]);
         risks.add(&faults("kill"), &[]);
-        assert!((risks.of(&faults("kill split")) - 0.5).abs() < 0.01);
+        assert!((risks.known_failure_probability(&faults("kill split")) - 0.5).abs() < 0.01);
     }
 
     #[test]
-    fn each_cause_of_a_failure_is_a_risk_of_its_own() {
+    fn failure_risk_is_tracked_per_cause() {
         let mut risks = FailureRisks::default();
         let stale = ["stale-read".to_owned()];
         for _ in 0..2 {
@@ -251,7 +268,10 @@ mod tests {
             risks.add(&faults("split"), &stale);
             risks.add(&faults("pause"), &[]);
         }
-        assert!(risks.of(&faults("kill")) > 0.99 && risks.of(&faults("split")) > 0.99);
-        assert!(risks.of(&faults("pause")) < 0.01);
+        assert!(
+            risks.known_failure_probability(&faults("kill")) > 0.99
+                && risks.known_failure_probability(&faults("split")) > 0.99
+        );
+        assert!(risks.known_failure_probability(&faults("pause")) < 0.01);
     }
 }

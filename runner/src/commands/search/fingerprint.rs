@@ -6,32 +6,35 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
 use tribunal_history::{FaultKind, PropertyClass, Report, log};
 
-use super::causes::{ANY_FAULTS, DIVERGENCE, Occurrence, occurrence_id};
+use super::causes::{ANY_FAULTS, DIVERGENCE, FailureOccurrence, occurrence_id};
 use crate::batch::failure;
 use crate::batch::matching::is_lost_write;
 use crate::commands::crash::FindingKind;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 use crate::verdict::headline::EXIT_SEPARATOR;
 
 /// Number of words of a crash message that its ID keeps.
 const WORDS_MAX: usize = 8;
 
 /// Returns the failures of a live test.
-pub(super) fn failures(report: &Report) -> Vec<Failure> {
+pub(super) fn live_test_failures(report: &Report) -> Vec<Failure> {
     let mut failures = failure::failures(report, ANY_FAULTS);
 
     // The final reads only confirm a loss that another check has described.
     if failures.iter().any(|failure| is_lost_write(&failure.id)) {
-        failures.retain(|failure| failure.property != BuiltIn::Durability.id() || is_lost_write(&failure.id));
+        failures.retain(|failure| failure.property != BuiltInProperty::Durability.id() || is_lost_write(&failure.id));
     }
 
-    let exits = report.properties.iter().find(|property| BuiltIn::NoCrash.is(property));
+    let exits = report
+        .properties
+        .iter()
+        .find(|property| BuiltInProperty::NoCrash.matches(property));
     let index = failures
         .iter()
-        .position(|failure| failure.property == BuiltIn::NoCrash.id());
+        .position(|failure| failure.property == BuiltInProperty::NoCrash.id());
     if let Some((exits, index)) = exits.zip(index) {
         let crash = failures[index].clone();
-        let names = exits.detail.split(EXIT_SEPARATOR).map(crash_name).unique();
+        let names = exits.detail.split(EXIT_SEPARATOR).map(crash_signature).unique();
         let ids = names.map(|name| format!("no-crash/{name}/{ANY_FAULTS}")).collect_vec();
         failures.splice(
             index..=index,
@@ -46,7 +49,7 @@ pub(super) fn failures(report: &Report) -> Vec<Failure> {
         failures.retain(|failure| failure.class != PropertyClass::Liveness);
     }
 
-    let renamed = |failure: &Failure| (failure.id.clone(), with_faults(failure, report));
+    let renamed = |failure: &Failure| (failure.id.clone(), failure_id_with_faults(failure, report));
     let ids: BTreeMap<String, String> = failures.iter().map(renamed).collect();
     for failure in &mut failures {
         failure.id = ids[&failure.id].clone();
@@ -56,16 +59,16 @@ pub(super) fn failures(report: &Report) -> Vec<Failure> {
 }
 
 /// Returns the ID of a failure with the faults that had begun when it showed.
-fn with_faults(failure: &Failure, report: &Report) -> String {
-    if failure.class == PropertyClass::Harness || failure.property == BuiltIn::NoCrash.id() {
+fn failure_id_with_faults(failure: &Failure, report: &Report) -> String {
+    if failure.class == PropertyClass::Harness || failure.property == BuiltInProperty::NoCrash.id() {
         return failure.id.clone();
     }
 
-    let symptom = Occurrence::of(&failure.id).symptom;
+    let symptom = FailureOccurrence::from_id(&failure.id).symptom;
     let findings = report
         .findings
         .iter()
-        .filter(|one| failure::symptom(&one.property, one) == symptom);
+        .filter(|one| failure::symptom_id(&one.property, one) == symptom);
     let found_ns = findings.map(|finding| finding.time_ns).min().unwrap_or(u64::MAX);
     let before = report.faults.iter().filter(|fault| fault.start_ns <= found_ns);
 
@@ -83,10 +86,10 @@ pub(super) fn crash_test_failures(report: &Report, kinds: &[FindingKind]) -> Vec
     let after_kill = |symptom: &str| occurrence_id(symptom, [FaultKind::Kill].into_iter(), &report.run.workload);
     let failures = report.findings.iter().zip(kinds).map(|(finding, kind)| Failure {
         id: match kind {
-            FindingKind::History(property) => after_kill(&failure::symptom(property, finding)),
-            FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_name(message)),
+            FindingKind::History(property) => after_kill(&failure::symptom_id(property, finding)),
+            FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_signature(message)),
             FindingKind::Divergence => after_kill(DIVERGENCE),
-            FindingKind::Other(words) => format!("{}/{}/{ANY_FAULTS}", finding.property, crash_name(words)),
+            FindingKind::Other(words) => format!("{}/{}/{ANY_FAULTS}", finding.property, crash_signature(words)),
         },
         property: finding.property.clone(),
         class: PropertyClass::Safety,
@@ -97,7 +100,7 @@ pub(super) fn crash_test_failures(report: &Report, kinds: &[FindingKind]) -> Vec
 }
 
 /// Returns the words of the first node's error that stay the same from run to run.
-fn crash_name(detail: &str) -> String {
+fn crash_signature(detail: &str) -> String {
     let first = detail.split(EXIT_SEPARATOR).next().unwrap_or(detail);
     let message = first.split_once(": ").map_or(first, |(_, message)| message);
     let kind = log::kind(message);
@@ -115,13 +118,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_crash_is_named_by_its_message_without_nodes_numbers_and_paths() {
+    fn crash_name_omits_nodes_numbers_and_paths() {
         let exit = |node: u8, error: &str| format!("n{node} exited unexpectedly (exit code 1): {error}");
         let one = exit(1, "ValueError: bad record at 4096 in /runs/a/n1/log");
         let same = exit(3, "ValueError: bad record at 77 in /runs/b/n3/log");
         let other = exit(2, "KeyError: 'term'");
-        assert_eq!(crash_name(&one), "valueerror-bad-record-at-in");
-        assert_eq!(crash_name(&format!("{same}{EXIT_SEPARATOR}{other}")), crash_name(&one));
-        assert_eq!(crash_name(&other), "keyerror-term");
+        assert_eq!(crash_signature(&one), "valueerror-bad-record-at-in");
+        assert_eq!(
+            crash_signature(&format!("{same}{EXIT_SEPARATOR}{other}")),
+            crash_signature(&one)
+        );
+        assert_eq!(crash_signature(&other), "keyerror-term");
     }
 }

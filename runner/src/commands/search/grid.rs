@@ -9,10 +9,10 @@ use super::draw::{TestFeature, workload_of};
 use super::journal::TestEntry;
 
 /// Adds an empty cell for everything that the search can draw.
-pub(super) fn add_gaps(notes: &mut Notes, possible: &BTreeSet<TestFeature>) {
+pub(super) fn add_empty_cells(notes: &mut Notes, possible: &BTreeSet<TestFeature>) {
     for feature in possible {
         if let TestFeature::Workload(workload) = feature {
-            rows(possible)
+            row_names(possible)
                 .into_iter()
                 .for_each(|row| notes.add_coverage(row, workload, 0, 0));
         }
@@ -24,12 +24,12 @@ pub(super) fn add_test(notes: &mut Notes, test: &TestEntry) {
     if workload.is_empty() {
         return;
     }
-    for row in rows(&test.exercised) {
+    for row in row_names(&test.exercised) {
         notes.add_coverage(row, workload, 1, (!test.failures.is_empty()).into());
     }
 }
 
-fn rows(features: &BTreeSet<TestFeature>) -> BTreeSet<&str> {
+fn row_names(features: &BTreeSet<TestFeature>) -> BTreeSet<&str> {
     let rows = features.iter().filter_map(|feature| match feature {
         TestFeature::Fault(name) => Some(name.parse::<FaultKind>().map_or(name.as_str(), |kind| kind.group())),
         TestFeature::Trigger(text) if text.contains(' ') => Some("single triggers"),

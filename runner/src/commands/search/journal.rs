@@ -12,17 +12,19 @@ use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
 
 use super::draw::TestFeature;
-use super::requirements::Requirements;
-use crate::batch::folder::{FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside, truncate_torn_line};
+use super::requirements::CoverageRequirements;
+use crate::batch::folder::{
+    FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside_directory, truncate_torn_line,
+};
 use crate::batch::resume::JOURNAL_FILE as FILE;
 
 /// A line of the journal.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum Entry {
+pub(crate) enum JournalEntry {
     /// The features that the search can draw.
     Space(BTreeSet<TestFeature>),
-    Required(Requirements),
+    Required(CoverageRequirements),
     Test(TestEntry),
     Smallest(SmallestTest),
     /// The total number of tries of some classes of crash states, including those of the baseline.
@@ -52,7 +54,7 @@ pub(crate) struct TestEntry {
 }
 
 impl TestEntry {
-    pub fn occurrences(&self) -> impl Iterator<Item = &String> {
+    pub fn occurrence_ids(&self) -> impl Iterator<Item = &String> {
         self.failures.iter().chain(&self.symptoms)
     }
 }
@@ -103,11 +105,11 @@ impl SmallestTest {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Line {
-    entry: Entry,
+struct JournalLine {
+    entry: JournalEntry,
 }
 
-impl Record for Line {
+impl Record for JournalLine {
     const FORMAT: &'static str = "tribunal-search-entry";
     const VERSION: u32 = 3;
     const VERSION_MIN: u32 = 1;
@@ -127,14 +129,14 @@ impl Journal {
         Ok(Self { file, path })
     }
 
-    pub fn append(&mut self, entry: Entry) -> Result<(), FolderError> {
-        let line = format!("{}\n", Line { entry }.to_json_line());
+    pub fn append(&mut self, entry: JournalEntry) -> Result<(), FolderError> {
+        let line = format!("{}\n", JournalLine { entry }.to_json_line());
         self.file.write_all(line.as_bytes()).map_err(io_error(&self.path))
     }
 }
 
 /// Reads the journal in `dir`. Returns `None` if the campaign there is not a search.
-pub(crate) fn read(dir: &Path) -> Result<Option<Vec<Entry>>, FolderError> {
+pub(crate) fn read(dir: &Path) -> Result<Option<Vec<JournalEntry>>, FolderError> {
     let path = dir.join(FILE);
     let mut reader = match file::within(dir, FILE).and_then(|_| File::open(&path)) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -152,14 +154,14 @@ pub(crate) fn read(dir: &Path) -> Result<Option<Vec<Entry>>, FolderError> {
         if !line.ends_with('\n') && (line.len() as u64) < LINE_BYTES_MAX {
             return Ok(Some(entries));
         }
-        let parsed = Line::from_json(&line).map_err(|error| FolderError::Damaged {
+        let parsed = JournalLine::from_json(&line).map_err(|error| FolderError::Damaged {
             path: path.clone(),
             what: format!("line {}: {error}; remove that line", entries.len() + 1),
         });
         let mut entry = parsed?.entry;
-        if let Entry::Smallest(test) = &mut entry {
+        if let JournalEntry::Smallest(test) = &mut entry {
             // The file may come from another machine, and must not lead a copy or a link out of the directory.
-            test.run.dir = test.run.dir.take().filter(|dir| stays_inside(dir));
+            test.run.dir = test.run.dir.take().filter(|dir| stays_inside_directory(dir));
         }
         entries.push(entry);
     }
@@ -168,13 +170,13 @@ pub(crate) fn read(dir: &Path) -> Result<Option<Vec<Entry>>, FolderError> {
 /// Adds the journal of the shard in `from`, if it has one, to that in `to`.
 pub(crate) fn merge(from: &Path, to: &Path) -> Result<(), FolderError> {
     let Some(entries) = read(from)? else { return Ok(()) };
-    let text = |entry: &Entry| Line { entry: entry.clone() }.to_json_line();
+    let text = |entry: &JournalEntry| JournalLine { entry: entry.clone() }.to_json_line();
     let known: BTreeSet<String> = read(to)?.iter().flatten().map(text).collect();
     let mut journal = Journal::open(to)?;
     let mut new = entries.into_iter().filter(|entry| !known.contains(&text(entry)));
     new.try_for_each(|entry| {
         // The run of a smallest test is not among the campaign's runs, unless it was the first to fail.
-        if let Entry::Smallest(SmallestTest { run, .. }) = &entry
+        if let JournalEntry::Smallest(SmallestTest { run, .. }) = &entry
             && let Some(dir) = run.dir.as_ref().filter(|dir| !to.join(dir).exists())
         {
             copy_run(from, to, dir)?;

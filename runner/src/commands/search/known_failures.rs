@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use rand::{Rng, RngExt as _};
 use tribunal_checker::convergence::EVENTUAL;
 
-use super::causes::{DIVERGENCE, Occurrence};
+use super::causes::{DIVERGENCE, FailureOccurrence};
 use super::draw::{TestSettings, workload_of};
 use super::journal::TestEntry;
 use super::space::SearchSpace;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// Number of tests with stale reads from which on the weaker model is checked too.
 const STALE_TESTS_MIN: u32 = 2;
@@ -31,11 +31,11 @@ pub(super) struct KnownFailures {
 impl KnownFailures {
     pub fn add(&mut self, test: &TestEntry) {
         let workload = || workload_of(&test.features).to_owned();
-        let occurrences = || test.occurrences().map(|id| Occurrence::of(id));
+        let occurrences = || test.occurrence_ids().map(|id| FailureOccurrence::from_id(id));
         for occurrence in occurrences() {
             if occurrence.symptom == DIVERGENCE {
                 self.diverging.insert(workload());
-            } else if !occurrence.symptom.starts_with(BuiltIn::NoCrash.id()) {
+            } else if !occurrence.symptom.starts_with(BuiltInProperty::NoCrash.id()) {
                 self.anomalous.insert(workload());
             }
             if occurrence.is_stale_read() && occurrence.needs_no_fault() {
@@ -48,7 +48,7 @@ impl KnownFailures {
     }
 
     /// Lets a test go on past a known anomaly, without analyzing it again.
-    pub fn continuing(&self, mut settings: TestSettings) -> TestSettings {
+    pub fn continue_past_known_anomalies(&self, mut settings: TestSettings) -> TestSettings {
         let config = &mut settings.config;
         let workload = config.workload.as_deref().unwrap_or_default();
         config.skips_narrowing = self.diverging.contains(workload);
@@ -63,7 +63,7 @@ impl KnownFailures {
     }
 
     /// Checks some tests only for eventual consistency, once stale reads recur.
-    pub fn weaken(&self, settings: &mut TestSettings, space: &SearchSpace, rng: &mut impl Rng) {
+    pub fn maybe_weaken_consistency(&self, settings: &mut TestSettings, space: &SearchSpace, rng: &mut impl Rng) {
         let config = &mut settings.config;
         let Some(workload) = config.workload.as_ref().filter(|name| space.weakenable.contains(name)) else {
             return;

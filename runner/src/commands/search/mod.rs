@@ -93,7 +93,7 @@ impl Search {
 
         // An unfinished search goes on with its own strategies, even if a later release has added others.
         if let Some(plan) = resumed.filter(|_| out.is_some_and(|out| has_finished(out).is_ok_and(|has| !has))) {
-            space.keep_strategies(&plan);
+            space.adopt_plan_strategies(&plan);
         }
 
         let mut fixed = config.flags();
@@ -134,7 +134,7 @@ impl Search {
     /// Returns an error if the journal of that search cannot be read.
     pub fn continue_from(&mut self, baseline: &Path) -> anyhow::Result<()> {
         for entry in journal::read(baseline)?.unwrap_or_default() {
-            let journal::Entry::CrashStates(tried) = entry else {
+            let journal::JournalEntry::CrashStates(tried) = entry else {
                 continue;
             };
             for (class, count) in tried {
@@ -177,12 +177,12 @@ impl Search {
             };
 
             // Each test probes the hosts, so stop as soon as every setting is known to apply.
-            usage.merge(&SettingUsage::of(&given, &test.spec));
-            if usage.ignored().is_empty() {
+            usage.merge(&SettingUsage::from_run(&given, &test.spec));
+            if usage.ignored_settings().is_empty() {
                 break;
             }
         }
-        usage.ignored()
+        usage.ignored_settings()
     }
 
     /// Returns the directory that holds the runs.
@@ -195,8 +195,8 @@ impl Search {
     /// # Errors
     /// Returns an error if the settings allow no test.
     pub fn first_tests(&self, count: usize) -> anyhow::Result<Vec<(String, String)>> {
-        let mut order = feedback::TestOrder::new(self, &[]);
-        let tests = (0..count).map(|_| order.next(self, self.budget, &|settings| settings));
+        let mut order = feedback::TestScheduler::new(self, &[]);
+        let tests = (0..count).map(|_| order.next_test(self, self.budget, &|settings| settings));
         let named = |drawn: draw::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
         tests.map(|drawn| drawn.map(named)).collect()
     }

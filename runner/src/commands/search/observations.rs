@@ -9,10 +9,10 @@ use tribunal_nemesis::fault_name;
 
 use super::draw::{DrawnTest, TestFeature};
 use crate::config::nemesis::trigger::Trigger;
-use crate::config::search_table::Assumption;
+use crate::config::search_table::ToleranceAssumption;
 use crate::execution::phases::FINAL_RESTART;
 use crate::execution::triggers::record::{FILE, TriggerRecord};
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 
 /// What a test has done.
 #[derive(Default)]
@@ -34,13 +34,20 @@ impl TestObservations {
     pub fn read(drawn: &DrawnTest, report: &Report, dir: &Path) -> Self {
         // A run has no such file if it had no triggers, or if it ended before its faults began.
         let record = TriggerRecord::load_within(dir, FILE).unwrap_or_default();
-        let is_generated = drawn.test.spec.nemesis.triggers.triggers.iter().any(Trigger::is_search);
-        let [mut scenario, _] = record.repeating(report);
+        let is_generated = drawn
+            .test
+            .spec
+            .nemesis
+            .triggers
+            .triggers
+            .iter()
+            .any(Trigger::is_crash_point_search);
+        let [mut scenario, _] = record.reproducing_triggers(report);
         if !is_generated || report.verdict.outcome != RunOutcome::Violation {
             scenario.clear();
         }
         Self {
-            exercised: exercised(drawn, report),
+            exercised: exercised_features(drawn, report),
             scenario: scenario.into_iter().map(str::to_owned).collect(),
             crash_points: record
                 .file_points()
@@ -52,18 +59,18 @@ impl TestObservations {
 }
 
 /// Returns the features of a test that took effect.
-fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
+fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
     let has_verdict = match report.verdict.outcome {
         RunOutcome::Pass | RunOutcome::Violation => true,
         // One fault without an effect does not undo what the others did.
         RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
         _ => false,
     };
-    let holds = |wanted: BuiltIn| {
+    let holds = |wanted: BuiltInProperty| {
         report
             .properties
             .iter()
-            .any(|one| wanted.is(one) && one.verdict == Outcome::Pass)
+            .any(|one| wanted.matches(one) && one.verdict == Outcome::Pass)
     };
     let effective = || report.faults.iter().filter(|fault| fault.effective);
     let took_effect = |feature: &&TestFeature| match feature {
@@ -71,10 +78,12 @@ fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
         TestFeature::Setting(_) => true,
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
         TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
-        TestFeature::CrashTest => holds(BuiltIn::CrashRecovery) || !report.findings.is_empty(),
-        TestFeature::Trigger(_) => holds(BuiltIn::Triggers),
-        TestFeature::Assumes(Assumption::PowerFailures) => holds(BuiltIn::PowerFailure),
-        TestFeature::Assumes(assumption) => effective().any(|fault| Assumption::of(fault.kind) == Some(*assumption)),
+        TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
+        TestFeature::Trigger(_) => holds(BuiltInProperty::Triggers),
+        TestFeature::Assumes(ToleranceAssumption::PowerFailures) => holds(BuiltInProperty::PowerFailure),
+        TestFeature::Assumes(assumption) => {
+            effective().any(|fault| ToleranceAssumption::from_fault_kind(fault.kind) == Some(*assumption))
+        }
     };
     drawn
         .features
@@ -87,5 +96,6 @@ fn exercised(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
 
 /// Returns true if a property shows that a test has said nothing about the promise of its workload.
 pub(super) fn leaves_workload_untested(property: &Property) -> bool {
-    property.verdict == Outcome::Fail && (BuiltIn::Exercised.is(property) || BuiltIn::Concurrency.is(property))
+    property.verdict == Outcome::Fail
+        && (BuiltInProperty::Exercised.matches(property) || BuiltInProperty::Concurrency.matches(property))
 }

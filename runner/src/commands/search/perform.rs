@@ -8,7 +8,7 @@ use tribunal_history::campaign::CampaignRun;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
-use super::cutoff::Cutoff;
+use super::cutoff::TestWatchdog;
 use super::draw::DrawnTest;
 use super::fingerprint;
 use super::observations::TestObservations;
@@ -16,9 +16,9 @@ use crate::backend::Test;
 use crate::batch::record::run_record;
 use crate::commands::crash::{self, CrashSeries};
 use crate::execution::Quiet;
-use crate::execution::triggers::PointHistory;
+use crate::execution::triggers::CrashPointHistory;
 use crate::support::threads::block_on;
-use crate::verdict::BuiltIn;
+use crate::verdict::BuiltInProperty;
 use crate::verdict::outcome::ExitPolicy;
 
 /// A test that has ended.
@@ -31,10 +31,10 @@ pub(super) struct TestOutput {
 }
 
 /// Runs a live test, which continues with the crash points that `points` has not tried.
-pub(super) fn live_test(
+pub(super) fn run_live_test(
     drawn: &DrawnTest,
-    points: Option<&PointHistory>,
-    cutoff: &Arc<Cutoff>,
+    points: Option<&CrashPointHistory>,
+    cutoff: &Arc<TestWatchdog>,
 ) -> anyhow::Result<TestOutput> {
     let test = Test {
         crash_points: points.cloned(),
@@ -44,18 +44,18 @@ pub(super) fn live_test(
     Ok(TestOutput {
         observed: TestObservations::read(drawn, &report, &dir),
         run: CampaignRun {
-            failures: fingerprint::failures(&report),
+            failures: fingerprint::live_test_failures(&report),
             ..run_record(&test, report, None)
         },
         dir: Some(dir),
-        cut_off: cutoff.reason(),
+        cut_off: cutoff.interruption_reason(),
     })
 }
 
-pub(super) fn crash_test(
+pub(super) fn run_crash_test(
     drawn: &DrawnTest,
     series: &Arc<CrashSeries>,
-    cutoff: &Arc<Cutoff>,
+    cutoff: &Arc<TestWatchdog>,
 ) -> anyhow::Result<TestOutput> {
     let policy = ExitPolicy::default();
     let (report, dir, kinds) = block_on(crash::run(
@@ -77,7 +77,7 @@ pub(super) fn crash_test(
 
     let mut run = run_record(&drawn.test, report, None);
     run.failures
-        .retain(|failure| failure.property != BuiltIn::CrashRecovery.id());
+        .retain(|failure| failure.property != BuiltInProperty::CrashRecovery.id());
     run.failures
         .extend(failures.into_iter().unique_by(|failure| failure.id.clone()));
 
@@ -85,7 +85,7 @@ pub(super) fn crash_test(
     let is_unsuited = run
         .properties
         .iter()
-        .any(|one| BuiltIn::PowerFailure.is(one) && one.verdict == Outcome::Fail);
+        .any(|one| BuiltInProperty::PowerFailure.matches(one) && one.verdict == Outcome::Fail);
     let has_not_started = run.outcome == RunOutcome::HarnessError && run.ok == 0;
     if is_unsuited && run.failures.is_empty() || has_not_started {
         run.failures.clear();
@@ -100,7 +100,7 @@ pub(super) fn crash_test(
         run,
         observed,
         dir: Some(dir),
-        cut_off: cutoff.reason(),
+        cut_off: cutoff.interruption_reason(),
     })
 }
 

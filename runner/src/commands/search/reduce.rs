@@ -20,27 +20,27 @@ const REPEATS: u32 = 4;
 const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
 
 /// The work on one failure.
-pub(super) struct Reduction {
+pub(super) struct FailureReduction {
     pub smallest: SmallestTest,
     best: DrawnTest,
     /// The triggers that repeat the scenario in which `best` failed; empty if it had no generated scenarios.
     scenario: Vec<String>,
     /// The names of the simplifications that lost the failure.
     failed: BTreeSet<String>,
-    running: Option<FollowUp>,
+    running: Option<FollowUpKind>,
     /// Number of tests so far.
     pub tests: u32,
 }
 
 /// The purpose of a test.
-enum FollowUp {
+enum FollowUpKind {
     Simplification(String),
     Repetition,
     /// It belongs to a test that is not the smallest anymore.
     Outdated,
 }
 
-impl Reduction {
+impl FailureReduction {
     pub fn new(smallest: SmallestTest, test: DrawnTest, scenario: Vec<String>) -> Self {
         Self {
             smallest,
@@ -57,7 +57,7 @@ impl Reduction {
     }
 
     /// Returns the next test, or `None` if one is in progress or nothing is left to do. In a `hurry`, it only repeats.
-    pub fn next(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
+    pub fn next_test(&mut self, space: &SearchSpace, hurry: bool) -> Option<DrawnTest> {
         // A crash test confirms and reduces its own findings.
         if self.running.is_some() || self.best.settings.config.crash_test {
             return None;
@@ -74,14 +74,14 @@ impl Reduction {
             }
             match space.resolve(self.best.case, settings) {
                 Ok(test) => {
-                    self.running = Some(FollowUp::Simplification(name));
+                    self.running = Some(FollowUpKind::Simplification(name));
                     return Some(test);
                 }
                 // The other settings need this one.
                 Err(_) => self.failed.insert(name),
             };
         }
-        self.running = (self.smallest.tries < REPEATS).then_some(FollowUp::Repetition);
+        self.running = (self.smallest.tries < REPEATS).then_some(FollowUpKind::Repetition);
         self.running.as_ref()?;
 
         let mut settings = self.best.settings.clone();
@@ -95,19 +95,19 @@ impl Reduction {
 
     /// Takes the result of the test in progress: its description if it showed the failure, and its last scenario. Returns true
     /// if that run is now the smallest.
-    pub fn finish(&mut self, test: DrawnTest, shown: Option<SmallestTest>, scenario: Vec<String>) -> bool {
+    pub fn record_result(&mut self, test: DrawnTest, shown: Option<SmallestTest>, scenario: Vec<String>) -> bool {
         self.tests += 1;
         match (self.running.take(), shown) {
-            (None | Some(FollowUp::Outdated), shown) => {
-                return shown.is_some_and(|shown| self.offer(shown, &test, &scenario));
+            (None | Some(FollowUpKind::Outdated), shown) => {
+                return shown.is_some_and(|shown| self.adopt_if_smaller(shown, &test, &scenario));
             }
-            (Some(FollowUp::Repetition), shown) => {
+            (Some(FollowUpKind::Repetition), shown) => {
                 self.smallest.tries += 1;
                 self.smallest.repeats += u32::from(shown.is_some());
             }
-            (Some(FollowUp::Simplification(name)), None) => _ = self.failed.insert(name),
-            (Some(FollowUp::Simplification(_)), Some(smaller)) => {
-                self.replace(smaller, test, scenario);
+            (Some(FollowUpKind::Simplification(name)), None) => _ = self.failed.insert(name),
+            (Some(FollowUpKind::Simplification(_)), Some(smaller)) => {
+                self.replace_smallest(smaller, test, scenario);
                 return true;
             }
         }
@@ -115,22 +115,22 @@ impl Reduction {
     }
 
     /// Forgets the test in progress, which has ended without a verdict.
-    pub fn cancel(&mut self) {
+    pub fn cancel_current_test(&mut self) {
         self.tests += 1;
         self.running = None;
     }
 
     /// Takes another test in which the failure has occurred. Returns true if it is now the smallest.
-    pub fn offer(&mut self, shown: SmallestTest, test: &DrawnTest, scenario: &[String]) -> bool {
+    pub fn adopt_if_smaller(&mut self, shown: SmallestTest, test: &DrawnTest, scenario: &[String]) -> bool {
         let is_smaller = shown.size() < self.smallest.size();
         if is_smaller {
-            self.replace(shown, test.clone(), scenario.to_vec());
-            self.running = self.running.take().map(|_| FollowUp::Outdated);
+            self.replace_smallest(shown, test.clone(), scenario.to_vec());
+            self.running = self.running.take().map(|_| FollowUpKind::Outdated);
         }
         is_smaller
     }
 
-    fn replace(&mut self, smaller: SmallestTest, test: DrawnTest, scenario: Vec<String>) {
+    fn replace_smallest(&mut self, smaller: SmallestTest, test: DrawnTest, scenario: Vec<String>) {
         self.smallest = SmallestTest {
             simplifications: self.smallest.simplifications + 1,
             ..smaller
@@ -143,7 +143,7 @@ impl Reduction {
 /// The flags that name a program or a server. A journal neither stores nor chooses them: it may come from another machine.
 const USERS_FLAGS: [&str; 3] = ["system", "url", "upgrade-to"];
 
-/// Returns the flags from which [`restored`] makes the same settings again.
+/// Returns the flags from which [`restore_settings`] makes the same settings again.
 pub(super) fn stored_flags(settings: &TestSettings) -> BTreeMap<String, String> {
     let mut flags = settings.config.flags();
     flags.retain(|flag, _| !USERS_FLAGS.contains(&flag.as_str()));
@@ -151,7 +151,7 @@ pub(super) fn stored_flags(settings: &TestSettings) -> BTreeMap<String, String> 
 }
 
 /// Returns the strategy and the settings of a test in the journal, or `None` if an earlier release has written it.
-pub(super) fn restored(smallest: &SmallestTest, space: &SearchSpace) -> Option<(usize, TestSettings)> {
+pub(super) fn restore_settings(smallest: &SmallestTest, space: &SearchSpace) -> Option<(usize, TestSettings)> {
     let case = space
         .strategies
         .iter()
@@ -161,7 +161,7 @@ pub(super) fn restored(smallest: &SmallestTest, space: &SearchSpace) -> Option<(
         .filter(|config| config.seed.is_some())?;
     let plain = space.plain_config(case, smallest.run.seed);
 
-    let possible = space.features();
+    let possible = space.possible_features();
     let is_drawn = |setting: &String| possible.contains(&TestFeature::Setting(setting.clone()));
     stored.etcd_flag.retain(is_drawn);
     let config = RunConfig {

@@ -10,31 +10,31 @@ use super::draw::TestFeature;
 use crate::config::RunConfig;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
-use crate::verdict::untested::Gap;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::untested::CoverageGap;
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The groups of faults that every search must inject, if the system and the flags allow them.
 const MAIN_GROUPS: [&str; 3] = ["kill", "partition", "pause"];
 
 /// The number of tests in which each feature took effect.
-pub(super) type Exercised = BTreeMap<TestFeature, usize>;
+pub(super) type ExercisedFeatureCounts = BTreeMap<TestFeature, usize>;
 
 /// The requirements of a search. They are stored with its results, so that a merge can apply them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-pub(crate) struct Requirements {
+pub(crate) struct CoverageRequirements {
     /// The main groups and the user's requests, each with the faults of which one must take effect.
     faults: BTreeMap<String, BTreeSet<String>>,
     workloads: Vec<String>,
     /// The options that the search is asked to vary, but that reach no command.
     unused_options: Vec<String>,
     /// The gaps that the user accepts, or that only a drawn setting can cause.
-    pub allowed: Vec<Gap>,
+    pub allowed: Vec<CoverageGap>,
     /// True if the user has chosen the states of the crash tests.
     #[serde(default)]
     needs_crash_test: bool,
 }
 
-impl Requirements {
+impl CoverageRequirements {
     /// `usual` is the run that the user's settings describe, and `kinds` are those that the search can draw.
     pub(super) fn new(base: &RunConfig, usual: &RunSpec, kinds: &BTreeSet<FaultKind>) -> Self {
         let mut faults: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
@@ -51,7 +51,7 @@ impl Requirements {
 
         let workloads = base.workload.as_deref().unwrap_or(usual.clients.workload.name());
         let mut allowed = base.allow_untested.clone();
-        allowed.extend((!usual.requested.has_volatile_disk).then_some(Gap::PowerFailure));
+        allowed.extend((!usual.requested.has_volatile_disk).then_some(CoverageGap::PowerFailure));
         let file = &usual.checks.extensions;
         let unused_options = file.search.options.keys().filter(|name| !file.keys.uses_option(name));
         Self {
@@ -64,7 +64,7 @@ impl Requirements {
     }
 
     /// Returns the groups and the requests that no test has met, with their faults.
-    pub(super) fn missing_faults(&self, exercised: &Exercised) -> BTreeMap<&String, &BTreeSet<String>> {
+    pub(super) fn missing_faults(&self, exercised: &ExercisedFeatureCounts) -> BTreeMap<&String, &BTreeSet<String>> {
         let took_effect = |name: &String| exercised.contains_key(&TestFeature::Fault(name.clone()));
         self.faults
             .iter()
@@ -72,48 +72,65 @@ impl Requirements {
             .collect()
     }
 
-    pub(super) fn missing_workloads(&self, exercised: &Exercised) -> Vec<&String> {
+    pub(super) fn missing_workloads(&self, exercised: &ExercisedFeatureCounts) -> Vec<&String> {
         let is_missing = |name: &&String| !exercised.contains_key(&TestFeature::Workload((*name).clone()));
         self.workloads.iter().filter(is_missing).collect()
     }
 
     /// Returns the property for the faults. `unreached` are all that could have been drawn, and never took effect.
-    pub(super) fn of_faults(&self, exercised: &Exercised, unreached: &[String]) -> Option<Property> {
+    pub(super) fn fault_coverage_property(
+        &self,
+        exercised: &ExercisedFeatureCounts,
+        unreached: &[String],
+    ) -> Option<Property> {
         let missing = Vec::from_iter(self.missing_faults(exercised).into_keys());
         let count = exercised
             .keys()
             .filter(|feature| matches!(feature, TestFeature::Fault(_)))
             .count();
         let has_faults = count + missing.len() + unreached.len() > 0;
-        has_faults.then(|| BuiltIn::Faults.property(assess(count, "fault", &missing, unreached)))
+        has_faults.then(|| BuiltInProperty::Faults.property(assess_coverage(count, "fault", &missing, unreached)))
     }
 
-    pub(super) fn of_options(&self) -> Option<Property> {
+    pub(super) fn unused_option_property(&self) -> Option<Property> {
         let name = self.unused_options.first()?;
         let reason = format!("search.vary names {name}, which has no effect; add {{option.{name}}} to a command");
-        Some(BuiltIn::Exercised.property(Assessment::untested(reason).required()))
+        Some(BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested()))
     }
 
-    pub(super) fn of_crash_tests(&self, exercised: &Exercised, obstacle: Option<&str>) -> Option<Property> {
+    pub(super) fn crash_test_coverage_property(
+        &self,
+        exercised: &ExercisedFeatureCounts,
+        obstacle: Option<&str>,
+    ) -> Option<Property> {
         let reason = format!("no crash state was tried: {}", obstacle.unwrap_or("raise --budget"));
         (self.needs_crash_test && !exercised.contains_key(&TestFeature::CrashTest))
-            .then(|| BuiltIn::CrashPoints.property(Assessment::untested(reason).required()))
+            .then(|| BuiltInProperty::CrashPoints.property(Assessment::untested(reason).fail_if_untested()))
     }
 
-    pub(super) fn of_workloads(&self, exercised: &Exercised, unreached: &[String]) -> Property {
+    pub(super) fn workload_coverage_property(
+        &self,
+        exercised: &ExercisedFeatureCounts,
+        unreached: &[String],
+    ) -> Property {
         let count = exercised
             .keys()
             .filter(|feature| matches!(feature, TestFeature::Workload(_)))
             .count();
-        BuiltIn::Workloads.property(assess(count, "workload", &self.missing_workloads(exercised), unreached))
+        BuiltInProperty::Workloads.property(assess_coverage(
+            count,
+            "workload",
+            &self.missing_workloads(exercised),
+            unreached,
+        ))
     }
 }
 
-fn assess(count: usize, noun: &str, missing: &[&String], unreached: &[String]) -> Assessment {
+fn assess_coverage(count: usize, noun: &str, missing: &[&String], unreached: &[String]) -> Assessment {
     let untested = |names| Assessment::untested(format!("no test exercised {names}; raise --budget"));
     match (missing, unreached) {
-        ([], []) => Assessment::counted(count, counted(count, noun)),
+        ([], []) => Assessment::from_observation_count(count, counted(count, noun)),
         ([], unreached) => untested(listed(unreached)),
-        (missing, _) => untested(listed(missing)).required(),
+        (missing, _) => untested(listed(missing)).fail_if_untested(),
     }
 }

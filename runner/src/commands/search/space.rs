@@ -12,14 +12,14 @@ use tribunal_nemesis::Script;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
-use super::requirements::Requirements;
+use super::requirements::CoverageRequirements;
 use crate::backend::{Backend, Test};
 use crate::batch::plan::sanitize_name;
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{STALL, TOUR};
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
-use crate::config::search_table::{Assumption, SearchTable};
-use crate::config::variation::{etcd_flags, varied_options};
+use crate::config::search_table::{SearchTable, ToleranceAssumption};
+use crate::config::variation::{etcd_flag_choices, varied_options};
 use crate::config::{Registry, RunConfig};
 
 /// Largest number of strategies, which keeps a search within the limits of a campaign.
@@ -84,7 +84,7 @@ impl FaultChoice {
     }
 
     /// Returns the typical length of its tests, relative to the shortest ones.
-    pub fn length(&self) -> u32 {
+    pub fn relative_test_length(&self) -> u32 {
         match self {
             Self::CrashTest => 5,
             Self::CrashPoints | Self::Tour { .. } | Self::SlowLinks => 2,
@@ -100,7 +100,7 @@ pub(super) struct SearchSpace {
     /// The settings of a crash test. Only they have the user's `--filesystem` and `--torn-sectors`.
     pub crash_test: RunConfig,
     pub backend: Backend,
-    pub required: Requirements,
+    pub required: CoverageRequirements,
     pub table: SearchTable,
     pub workloads: Vec<String>,
     /// The names of all faults, including maintenance.
@@ -110,7 +110,7 @@ pub(super) struct SearchSpace {
     pub maintenance: Vec<String>,
     pub strategies: Vec<Strategy>,
     /// The assumptions that no test may make.
-    pub forbidden: BTreeSet<Assumption>,
+    pub forbidden: BTreeSet<ToleranceAssumption>,
     /// True if tests may choose between the real and the volatile disk.
     pub varies_disk: bool,
     /// True if the system takes etcd's flags, so that its size and its snapshots can be set without a file.
@@ -148,7 +148,7 @@ impl SearchSpace {
         };
         let registry = Registry::default();
         let resolve = |change: &dyn Fn(&mut RunConfig)| {
-            let mut config = sample_config(base);
+            let mut config = single_run_config(base);
             change(&mut config);
             let mut test = config.test(&registry);
 
@@ -199,21 +199,29 @@ impl SearchSpace {
         };
         let mut forbidden = extensions.search.not_tolerated.clone();
         if is_narrowed {
-            let requested = widest.nemesis.kinds.iter().filter_map(|kind| Assumption::of(*kind));
+            let requested = widest
+                .nemesis
+                .kinds
+                .iter()
+                .filter_map(|kind| ToleranceAssumption::from_fault_kind(*kind));
             requested.for_each(|assumption| _ = forbidden.remove(&assumption));
         }
         match base.disk.as_deref() {
-            Some(disk) if disk == DiskMode::Volatile.name() => _ = forbidden.remove(&Assumption::PowerFailures),
+            Some(disk) if disk == DiskMode::Volatile.name() => {
+                _ = forbidden.remove(&ToleranceAssumption::PowerFailures)
+            }
             // Some faults need the volatile disk, and would bring it back.
-            Some(_) => _ = forbidden.insert(Assumption::PowerFailures),
+            Some(_) => _ = forbidden.insert(ToleranceAssumption::PowerFailures),
             None if is_narrowed && widest.nemesis.kinds.iter().any(needs_volatile_disk) => {
-                forbidden.remove(&Assumption::PowerFailures);
+                forbidden.remove(&ToleranceAssumption::PowerFailures);
             }
             None => {}
         }
-        let mut kinds = crate::config::nemesis::schedule::plan(&widest).applicable();
-        kinds.retain(|kind| Assumption::of(*kind).is_none_or(|assumption| !forbidden.contains(&assumption)));
-        if forbidden.contains(&Assumption::PowerFailures) {
+        let mut kinds = crate::config::nemesis::schedule::nemesis_plan(&widest).applicable();
+        kinds.retain(|kind| {
+            ToleranceAssumption::from_fault_kind(*kind).is_none_or(|assumption| !forbidden.contains(&assumption))
+        });
+        if forbidden.contains(&ToleranceAssumption::PowerFailures) {
             kinds.retain(|kind| !needs_volatile_disk(kind));
         }
 
@@ -257,7 +265,7 @@ impl SearchSpace {
                 false => usual.padded_value_bytes(),
             },
             backend,
-            required: Requirements::new(given, &usual, &kinds),
+            required: CoverageRequirements::new(given, &usual, &kinds),
             workloads,
             faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
             maintenance: Vec::new(),
@@ -265,7 +273,7 @@ impl SearchSpace {
             varies_disk: base.disk.is_none() && volatile.is_ok(),
             takes_etcd_flags: usual.system.takes_etcd_flags(),
             takes_catchup_entries,
-            etcd_flags: etcd_flags(base, takes_catchup_entries),
+            etcd_flags: etcd_flag_choices(base, takes_catchup_entries),
             has_build: usual.system.has_build,
             shards,
             uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
@@ -276,7 +284,7 @@ impl SearchSpace {
         };
         space.faults.extend(widest.nemesis.custom.iter().cloned());
         if let Some(sequence) = named.filter(|_| widest.nemesis.fixed_schedule.is_some()) {
-            space.add(sequence, 1, FaultChoice::Fixed(sequence.clone()));
+            space.add_strategy(sequence, 1, FaultChoice::Fixed(sequence.clone()));
             return Ok(space);
         }
         let works = |trigger: &str| resolve(&|config| config.trigger = vec![trigger.to_owned()]).is_ok();
@@ -289,40 +297,40 @@ impl SearchSpace {
             && space.survives_restart
             && (!is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate));
         if may_tour && is_cluster {
-            space.add("scenarios", 12, FaultChoice::Tour { has_stalls: false });
+            space.add_strategy("scenarios", 12, FaultChoice::Tour { has_stalls: false });
             if !is_narrowed && works(STALL) {
-                space.add("stalls", 10, FaultChoice::Tour { has_stalls: true });
+                space.add_strategy("stalls", 10, FaultChoice::Tour { has_stalls: true });
             }
         }
         if may_tour && space.allows_crash_tests(is_cluster) {
-            space.add("crash-test", 30, FaultChoice::CrashTest);
+            space.add_strategy("crash-test", 30, FaultChoice::CrashTest);
         }
 
         let has_slow_links = usual.system.promises_progress_on_slow_links || space.table.tolerates_slow_links;
         if has_slow_links && kinds.contains(&FaultKind::LinkSlow) && base.trigger.is_empty() {
-            space.add("slow-links", 6, FaultChoice::SlowLinks);
+            space.add_strategy("slow-links", 6, FaultChoice::SlowLinks);
         }
         if !is_narrowed {
             let sequences = extensions.nemesis.sequences.keys().map(String::as_str);
             for name in sequences.chain(Script::ALL.map(Script::name)) {
                 if resolve(&|config| config.nemesis = Some(name.to_owned())).is_ok() {
-                    space.add(name, 2, FaultChoice::Fixed(name.to_owned()));
+                    space.add_strategy(name, 2, FaultChoice::Fixed(name.to_owned()));
                 }
             }
         }
         if !is_narrowed || space.strategies.is_empty() {
-            space.add("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
+            space.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
         }
         Ok(space)
     }
 
     fn allows_crash_tests(&self, is_cluster: bool) -> bool {
         // Only the system file can limit a crash test to plain kills, and only that of a cluster.
-        let has_fair_crashes = !self.forbidden.contains(&Assumption::PowerFailures)
+        let has_fair_crashes = !self.forbidden.contains(&ToleranceAssumption::PowerFailures)
             || self.crash_test.filesystem.is_some()
-            || is_cluster && self.table.not_tolerated.contains(&Assumption::PowerFailures);
+            || is_cluster && self.table.not_tolerated.contains(&ToleranceAssumption::PowerFailures);
         let has_time = self.base.time_limit.is_none_or(|limit| limit >= CRASH_TEST_TIME_MIN);
-        has_fair_crashes && has_time && sample_config(&self.crash_test).test(&Registry::default()).is_ok()
+        has_fair_crashes && has_time && single_run_config(&self.crash_test).test(&Registry::default()).is_ok()
     }
 
     /// Adds the strategies for these faults. Those that find the most come first, for short budgets.
@@ -337,35 +345,35 @@ impl SearchSpace {
         self.maintenance.extend(maintenance.into_iter().cloned());
         for (group, weight) in [("kill", 4), ("partition", 4), ("pause", 2)] {
             if let Some(faults) = groups.remove(group) {
-                self.add(group, weight, FaultChoice::Subset(faults));
+                self.add_strategy(group, weight, FaultChoice::Subset(faults));
             }
         }
         if has_triggers {
-            self.add("one-trigger", 5, FaultChoice::OneTrigger);
-            self.add("crash-points", 6, FaultChoice::CrashPoints);
+            self.add_strategy("one-trigger", 5, FaultChoice::OneTrigger);
+            self.add_strategy("crash-points", 6, FaultChoice::CrashPoints);
         }
         if self.faults.len() > 1 {
-            self.add("mixed", 4, FaultChoice::Mixed);
+            self.add_strategy("mixed", 4, FaultChoice::Mixed);
         }
         for name in custom {
-            self.add(name, 2, FaultChoice::Subset(vec![name.clone()]));
+            self.add_strategy(name, 2, FaultChoice::Subset(vec![name.clone()]));
         }
         if !self.maintenance.is_empty() {
             groups.insert("maintenance", self.maintenance.clone());
         }
         for (group, faults) in groups {
-            self.add(group, 1, FaultChoice::Subset(faults));
+            self.add_strategy(group, 1, FaultChoice::Subset(faults));
         }
     }
 
-    fn add(&mut self, name: &str, weight: u32, faults: FaultChoice) {
+    fn add_strategy(&mut self, name: &str, weight: u32, faults: FaultChoice) {
         let mut name = sanitize_name(name);
         while self.strategies.iter().any(|other| other.name == name) {
             name.push('_');
         }
         let time_limit_min = match &faults {
             FaultChoice::Fixed(list) => {
-                let mut too_short = sample_config(&self.base);
+                let mut too_short = single_run_config(&self.base);
                 too_short.nemesis = Some(list.clone());
                 too_short.time_limit = Some(Duration::from_millis(1));
                 time_needed(&too_short.test(&Registry::default())).unwrap_or_default()
@@ -385,7 +393,7 @@ impl SearchSpace {
     }
 
     /// Switches to the strategies of an earlier plan, if it has all of them.
-    pub fn keep_strategies(&mut self, plan: &CampaignPlan) {
+    pub fn adopt_plan_strategies(&mut self, plan: &CampaignPlan) {
         // Earlier releases had scenarios where no tour is possible.
         let find = |name: &str| self.strategies.iter().find(|strategy| strategy.name == name);
         let kept = plan.cases.iter().map(|case| {
@@ -408,7 +416,7 @@ impl SearchSpace {
 }
 
 /// Returns the user's settings as those of a single run.
-fn sample_config(base: &RunConfig) -> RunConfig {
+fn single_run_config(base: &RunConfig) -> RunConfig {
     let mut config = base.with_seed(1);
     config.fail_fast = false;
     config.workload = config

@@ -9,18 +9,18 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::campaign::Notes;
 
-use super::causes::{Causes, Occurrence};
+use super::causes::{FailureCauses, FailureOccurrence};
 use super::draw::{TestFeature, workload_of};
 use super::grid;
-use super::journal::{Entry, SmallestTest};
+use super::journal::{JournalEntry, SmallestTest};
 use super::observations::leaves_workload_untested;
-use super::requirements::{Exercised, Requirements};
+use super::requirements::{CoverageRequirements, ExercisedFeatureCounts};
 use crate::batch::matching::is_lost_write;
-use crate::batch::results::OwnCoverage;
+use crate::batch::results::BatchCoverage;
 use crate::support::counted;
-use crate::verdict::outcome::add_up;
-use crate::verdict::untested::allow;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::outcome::merge_repeated_properties;
+use crate::verdict::untested::allow_coverage_gaps;
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// A search passes only if at least this share of its tests reached a verdict.
 const DECIDED_MIN: f64 = 0.5;
@@ -32,9 +32,9 @@ const NAMED_MAX: usize = 5;
 #[derive(Default)]
 pub(crate) struct SearchSummary {
     possible: BTreeSet<TestFeature>,
-    exercised: Exercised,
+    exercised: ExercisedFeatureCounts,
     smallest: BTreeMap<String, SmallestTest>,
-    causes: Causes,
+    causes: FailureCauses,
     /// The lost writes that are listed as failures of their own.
     losses: BTreeSet<String>,
     /// The notes that have only the grid so far.
@@ -55,7 +55,7 @@ pub(crate) struct SearchSummary {
     /// The directories of the tests that were cut off, or could not run.
     undecided_dirs: Vec<String>,
     /// `None` in the journal of an earlier release.
-    required: Option<Requirements>,
+    required: Option<CoverageRequirements>,
     /// The properties of all tests, added up.
     properties: Vec<Property>,
     /// The reason why the last test that said nothing about its workload did so.
@@ -63,7 +63,7 @@ pub(crate) struct SearchSummary {
 }
 
 impl SearchSummary {
-    pub fn new(entries: Vec<Entry>) -> Self {
+    pub fn new(entries: Vec<JournalEntry>) -> Self {
         let mut summary = Self {
             grid: Notes::of_search(),
             ..Self::default()
@@ -71,10 +71,10 @@ impl SearchSummary {
         let mut examples = Vec::new();
         for entry in entries {
             match entry {
-                Entry::Space(features) => summary.possible.extend(features),
-                Entry::Required(required) => summary.required = Some(required),
-                Entry::Test(test) => {
-                    summary.causes.add_test(test.occurrences());
+                JournalEntry::Space(features) => summary.possible.extend(features),
+                JournalEntry::Required(required) => summary.required = Some(required),
+                JournalEntry::Test(test) => {
+                    summary.causes.add_test(test.occurrence_ids());
                     grid::add_test(&mut summary.grid, &test);
                     if test
                         .exercised
@@ -100,19 +100,19 @@ impl SearchSummary {
                         *summary.exercised.entry(feature).or_default() += 1;
                     }
                 }
-                Entry::Smallest(test) => examples.push(test),
-                Entry::CrashStates(_) => {}
+                JournalEntry::Smallest(test) => examples.push(test),
+                JournalEntry::CrashStates(_) => {}
             }
         }
         summary.smallest = summary.causes.smallest_tests(examples);
-        grid::add_gaps(&mut summary.grid, &summary.possible);
+        grid::add_empty_cells(&mut summary.grid, &summary.possible);
         summary
     }
 
     /// Gives the failures of a run the IDs of their causes, which are known only now that all tests have ended.
     fn name_by_cause(&mut self, failures: &mut [Failure]) {
         let causes = &self.causes;
-        causes.separate(failures);
+        causes.separate_unrelated_failures(failures);
         for failure in failures {
             // Which check sees a loss first is a matter of chance.
             if failure.after.is_none() && is_lost_write(&failure.id) {
@@ -136,7 +136,7 @@ impl SearchSummary {
         let tests = self
             .weak_tests
             .get(workload)
-            .filter(|_| Occurrence::of(&smallest.failure).is_stale_read())?;
+            .filter(|_| FailureOccurrence::from_id(&smallest.failure).is_stale_read())?;
         Some(format!(
             "because of this, {} checked only eventual consistency; if the store allows stale reads, set \
              guarantees.{workload} = \"eventual\" in its system file",
@@ -144,7 +144,7 @@ impl SearchSummary {
         ))
     }
 
-    fn enough_tests(&self) -> Property {
+    fn enough_tests_property(&self) -> Property {
         let assessment = if self.undecided as f64 > self.tests as f64 * (1.0 - DECIDED_MIN) {
             let reason = self.last_undecided.as_deref().unwrap_or_default();
             Assessment::untested(format!(
@@ -153,13 +153,13 @@ impl SearchSummary {
                 counted(self.tests, "test")
             ))
         } else {
-            Assessment::unrefuted(
+            Assessment::pass_if_observed(
                 self.tests - self.undecided,
-                |tests| tests.of("test"),
+                |tests| tests.format_with_noun("test"),
                 "no test has ended",
             )
         };
-        BuiltIn::EnoughTests.property(assessment.required())
+        BuiltInProperty::EnoughTests.property(assessment.fail_if_untested())
     }
 
     /// Returns the names of the features of one kind that could have been drawn, and never took effect.
@@ -176,7 +176,7 @@ impl SearchSummary {
     }
 }
 
-impl OwnCoverage for SearchSummary {
+impl BatchCoverage for SearchSummary {
     fn count(&mut self, run: &mut CampaignRun) {
         self.tests += 1;
         self.name_by_cause(&mut run.failures);
@@ -187,7 +187,7 @@ impl OwnCoverage for SearchSummary {
         let is_idle = run
             .properties
             .iter()
-            .any(|one| BuiltIn::EnoughOperations.is(one) && one.verdict == Outcome::Fail);
+            .any(|one| BuiltInProperty::EnoughOperations.matches(one) && one.verdict == Outcome::Fail);
         if run.outcome == RunOutcome::Inconclusive
             || run.outcome == RunOutcome::InsufficientCoverage && (is_idle || unexercised.is_some())
         {
@@ -199,35 +199,36 @@ impl OwnCoverage for SearchSummary {
 
         // The journal accounts for these. Earlier releases also stored the triggers that the search had drawn.
         let mut journaled = vec![
-            BuiltIn::Faults,
-            BuiltIn::FaultsEffective,
-            BuiltIn::Exercised,
-            BuiltIn::CrashPoints,
+            BuiltInProperty::Faults,
+            BuiltInProperty::FaultsEffective,
+            BuiltInProperty::Exercised,
+            BuiltInProperty::CrashPoints,
         ];
-        journaled.extend(self.required.is_none().then_some(BuiltIn::Triggers));
+        journaled.extend(self.required.is_none().then_some(BuiltInProperty::Triggers));
         run.properties
-            .retain(|one| !journaled.iter().any(|built_in| built_in.is(one)));
+            .retain(|one| !journaled.iter().any(|built_in| built_in.matches(one)));
         for property in run.properties.iter_mut().filter(|one| one.verdict == Outcome::Unknown) {
             property.verdict = Outcome::Vacuous;
         }
-        add_up(&mut self.properties, &run.properties);
+        merge_repeated_properties(&mut self.properties, &run.properties);
         run.properties
             .retain(|one| one.class != PropertyClass::Coverage || one.verdict == Outcome::Pass);
     }
 
     fn properties(&self) -> Vec<Property> {
         let required = self.required.clone().unwrap_or_default();
-        let mut workloads = required.of_workloads(&self.exercised, &self.unexercised_features("workloads"));
+        let mut workloads =
+            required.workload_coverage_property(&self.exercised, &self.unexercised_features("workloads"));
         if let Some(reason) = self.unexercised.as_ref().filter(|_| workloads.verdict == Outcome::Fail) {
             workloads.detail += &format!(", or fix the cause: {reason}");
         }
 
-        let mut properties = vec![self.enough_tests(), workloads];
-        properties.extend(required.of_faults(&self.exercised, &self.unexercised_features("faults")));
-        properties.extend(required.of_options());
-        properties.extend(required.of_crash_tests(&self.exercised, self.obstacle.as_deref()));
+        let mut properties = vec![self.enough_tests_property(), workloads];
+        properties.extend(required.fault_coverage_property(&self.exercised, &self.unexercised_features("faults")));
+        properties.extend(required.unused_option_property());
+        properties.extend(required.crash_test_coverage_property(&self.exercised, self.obstacle.as_deref()));
         properties.extend_from_slice(&self.properties);
-        allow(&required.allowed, &mut properties);
+        allow_coverage_gaps(&required.allowed, &mut properties);
         properties
     }
 
@@ -250,7 +251,10 @@ impl OwnCoverage for SearchSummary {
                 .retain(|example| example.command != smallest.run.command);
             failure.examples.insert(0, smallest.run.clone());
             failure.sentence.clone_from(&smallest.run.sentence);
-            for note in describe(smallest).into_iter().chain(self.weaker_model_note(smallest)) {
+            for note in describe_smallest_test(smallest)
+                .into_iter()
+                .chain(self.weaker_model_note(smallest))
+            {
                 notes.add_to_failure(&failure.id, note);
             }
         }
@@ -258,7 +262,7 @@ impl OwnCoverage for SearchSummary {
             .exercised
             .iter()
             .map(|(feature, tests)| (feature, format!(" ({tests})")));
-        let mut tried = by_kind(tried);
+        let mut tried = format_features_by_kind(tried);
         let untried = self.crash_points.iter().filter(|(_, is_tried)| !**is_tried);
         let untried = untried.map(|(name, _)| format!("`{name:.60}`")).collect_vec();
         if let seen @ 1.. = self.crash_points.len() {
@@ -283,7 +287,7 @@ impl OwnCoverage for SearchSummary {
             .possible
             .iter()
             .filter(|feature| !self.exercised.contains_key(feature));
-        let mut missed = by_kind(missed.map(|feature| (feature, String::new())));
+        let mut missed = format_features_by_kind(missed.map(|feature| (feature, String::new())));
         match untried.split_at_checked(NAMED_MAX) {
             Some((named, more @ [_, ..])) => {
                 missed.push(format!("crash points: {} and {} more", named.join(", "), more.len()));
@@ -311,10 +315,10 @@ impl OwnCoverage for SearchSummary {
 }
 
 fn is_from_final_reads(id: &str) -> bool {
-    [BuiltIn::Durability.id(), EVENTUAL].contains(&id.split('/').next().unwrap_or_default())
+    [BuiltInProperty::Durability.id(), EVENTUAL].contains(&id.split('/').next().unwrap_or_default())
 }
 
-fn describe(smallest: &SmallestTest) -> Vec<String> {
+fn describe_smallest_test(smallest: &SmallestTest) -> Vec<String> {
     if smallest.features.contains(&TestFeature::CrashTest) {
         return vec![match smallest.crash_state {
             Some(number) => format!(
@@ -336,11 +340,11 @@ fn describe(smallest: &SmallestTest) -> Vec<String> {
         .features
         .iter()
         .filter(|feature| !matches!(feature, TestFeature::Assumes(_)));
-    let needed = by_kind(needed.map(|feature| (feature, String::new()))).join("; ");
+    let needed = format_features_by_kind(needed.map(|feature| (feature, String::new()))).join("; ");
     let mut notes = vec![format!("smallest test ({needed}): {rate}")];
     notes.extend(smallest.features.iter().filter_map(|feature| match feature {
         TestFeature::Assumes(assumption) => {
-            let (key, what) = assumption.words();
+            let (key, what) = assumption.key_and_description();
             Some(format!(
                 "assumes: the store tolerates {what}; if not, set search.tolerates.{key} = false"
             ))
@@ -362,12 +366,12 @@ fn feature_kind_and_name(feature: &TestFeature) -> (&'static str, String) {
         TestFeature::CrashTest => ("restarts", "from the states of a crash test".to_owned()),
         TestFeature::Trigger(name) => ("triggers", name.clone()),
         TestFeature::Setting(name) => ("settings", name.clone()),
-        TestFeature::Assumes(assumption) => ("claims", assumption.words().0.replace('_', " ")),
+        TestFeature::Assumes(assumption) => ("claims", assumption.key_and_description().0.replace('_', " ")),
     }
 }
 
 /// Returns a line for each kind of feature. The features are sorted, and each has a suffix.
-fn by_kind<'a>(features: impl Iterator<Item = (&'a TestFeature, String)>) -> Vec<String> {
+fn format_features_by_kind<'a>(features: impl Iterator<Item = (&'a TestFeature, String)>) -> Vec<String> {
     let named = features.map(|(feature, suffix)| (feature_kind_and_name(feature), suffix));
     let kinds = named.chunk_by(|((kind, _), _)| *kind);
     let lines = kinds
@@ -396,8 +400,8 @@ mod tests {
             FaultKind::Bridge,
             FaultKind::LinkDelay,
         ];
-        let required = Requirements::new(&spec.config, &spec, &kinds.into());
-        let mut summary = SearchSummary::new(vec![Entry::Required(required)]);
+        let required = CoverageRequirements::new(&spec.config, &spec, &kinds.into());
+        let mut summary = SearchSummary::new(vec![JournalEntry::Required(required)]);
 
         summary
             .exercised
@@ -407,15 +411,17 @@ mod tests {
             .extend(faults.split(' ').map(|name| (TestFeature::Fault(name.to_owned()), 1)));
         for count in firings {
             let mut test = run(1, &[], Outcome::Fail);
-            test.properties
-                .push(BuiltIn::Triggers.property(Assessment::counted(*count, String::new()).required()));
+            test.properties.push(
+                BuiltInProperty::Triggers
+                    .property(Assessment::from_observation_count(*count, String::new()).fail_if_untested()),
+            );
             summary.count(&mut test);
         }
         summary.properties()
     }
 
     #[test]
-    fn pass_needs_the_main_faults_and_everything_requested() {
+    fn search_passes_only_if_main_and_requested_faults_were_tested() {
         let main = "kill pause bridge";
         for (flags, faults, firings, expected) in [
             (&[][..], main, [0, 1], 0),
@@ -438,7 +444,7 @@ mod tests {
             search_properties(&[], main, &[1]),
             search_properties(&["--workload=lock"], main, &[]),
         ];
-        BuiltIn::EnoughTests.assert_both_sides(cases.clone().map(|all| all[0].clone()));
-        BuiltIn::Workloads.assert_both_sides(cases.map(|all| all[1].clone()));
+        BuiltInProperty::EnoughTests.assert_expected_outcomes(cases.clone().map(|all| all[0].clone()));
+        BuiltInProperty::Workloads.assert_expected_outcomes(cases.map(|all| all[1].clone()));
     }
 }

@@ -17,7 +17,7 @@ pub(super) struct IssuedOperation {
 }
 
 /// Returns the operations of a run, in order.
-pub(super) fn issued(plan: &SimulatedPlan, tried: &TrialRun) -> Vec<IssuedOperation> {
+pub(super) fn issued_operations(plan: &SimulatedPlan, tried: &TrialRun) -> Vec<IssuedOperation> {
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
     let mut issued = Vec::new();
     for event in &tried.events {
@@ -49,7 +49,9 @@ fn nth_index(indexes: &[u32], nth: usize) -> Option<u32> {
     indexes.get(nth).copied().or(Some(indexes.last()? + again))
 }
 
-pub(super) fn kept<'a>(issued: impl Iterator<Item = &'a IssuedOperation>) -> BTreeMap<u32, Vec<u32>> {
+pub(super) fn operation_indexes_by_client<'a>(
+    issued: impl Iterator<Item = &'a IssuedOperation>,
+) -> BTreeMap<u32, Vec<u32>> {
     let mut kept: BTreeMap<u32, BTreeSet<u32>> = BTreeMap::new();
     for operation in issued {
         kept.entry(operation.client).or_default().insert(operation.index);

@@ -24,8 +24,8 @@ use tribunal_checker::minimise::smallest;
 use tribunal_history::{AnomalyClass, Event, Finding, Outcome, PropertyClass, Report, SimulatedPlan};
 use tribunal_world_simulation::swarm::calm;
 
-use self::issued::{IssuedOperation, issued, kept};
-use self::random_subsets::{random_part, vary_timing};
+use self::issued::{IssuedOperation, issued_operations, operation_indexes_by_client};
+use self::random_subsets::{draw_smaller_plan, vary_timing};
 use crate::support::threads::{cores, find_first};
 
 mod issued;
@@ -182,13 +182,13 @@ pub fn shrink(
         now: whole.clone(),
         whole,
     };
-    shrinker.trim();
+    shrinker.trim_after_failure();
     shrinker.whole = shrinker.now.clone();
     loop {
         let size = shrinker.now.size();
-        shrinker.try_random_parts();
-        shrinker.leave_out_each();
-        shrinker.trim();
+        shrinker.try_random_subsets();
+        shrinker.remove_unneeded_steps();
+        shrinker.trim_after_failure();
         if shrinker.is_over || shrinker.now.size() == size {
             break;
         }
@@ -218,7 +218,7 @@ struct FailingRun {
 
 impl FailingRun {
     fn new(plan: SimulatedPlan, tried: TrialRun) -> Self {
-        let issued = issued(&plan, &tried);
+        let issued = issued_operations(&plan, &tried);
         Self { plan, tried, issued }
     }
 
@@ -232,7 +232,7 @@ impl FailingRun {
     }
 
     /// Returns the time since the phase under faults began, in milliseconds.
-    fn since_ms(&self, time_ns: u64) -> u64 {
+    fn ms_since_fault_phase_start(&self, time_ns: u64) -> u64 {
         let began = self.tried.events.iter().find_map(|event| match event {
             Event::Phase(phase) => Some(phase.time_ns),
             _ => None,
@@ -242,7 +242,7 @@ impl FailingRun {
 }
 
 /// Returns the size of a run as one number.
-fn cost(faults: usize, operations: usize) -> usize {
+fn size_score(faults: usize, operations: usize) -> usize {
     FAULT * faults + operations
 }
 
@@ -286,7 +286,7 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     }
 
     /// Continues with this plan if it fails in the same way under one of a few seeds; none if the time is over.
-    fn take(&mut self, plan: SimulatedPlan) -> Option<bool> {
+    fn adopt_if_failing(&mut self, plan: SimulatedPlan) -> Option<bool> {
         let mut plans = vec![plan; SEEDS];
         plans[1..].iter_mut().for_each(|plan| vary_timing(plan, &mut self.rng));
         let is_taken = self.adopt_first_failing(&plans);
@@ -295,16 +295,16 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
 
     /// Leaves out everything after the finding, or else after the last
     /// fault and operation, and ends the run soon after it.
-    fn trim(&mut self) {
+    fn trim_after_failure(&mut self) {
         let FailingRun { plan, issued, tried } = &self.now;
-        let issued_ms = |operation: &IssuedOperation| self.now.since_ms(operation.time_ns);
+        let issued_ms = |operation: &IssuedOperation| self.now.ms_since_fault_phase_start(operation.time_ns);
         let found = first_finding(&tried.report, &self.property);
         let end_ms = found.map_or_else(
             || {
                 let steps = plan.schedule.steps.iter().map(|step| step.at_ms + step.duration_ms);
                 steps.chain(issued.iter().map(issued_ms)).max().unwrap_or(0)
             },
-            |finding| self.now.since_ms(finding.time_ns),
+            |finding| self.now.ms_since_fault_phase_start(finding.time_ns),
         );
         let ending_after = |ms| SimulatedPlan {
             time_limit_ms: plan.time_limit_ms.min(end_ms + ms),
@@ -312,14 +312,16 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
         };
         let mut short = ending_after(AFTER_FINDING_MS);
         short.schedule.steps.retain(|step| step.at_ms <= end_ms);
-        short.kept = Some(kept(issued.iter().filter(|operation| issued_ms(operation) <= end_ms)));
+        short.kept = Some(operation_indexes_by_client(
+            issued.iter().filter(|operation| issued_ms(operation) <= end_ms),
+        ));
         // Some failures depend on operations that are pending when the time is over.
         let long = ending_after(AFTER_FINDING_MS * 8);
         self.adopt_first_failing(&[short, long]);
     }
 
     /// Continues with random parts of the run that fail, until there was none for long.
-    fn try_random_parts(&mut self) {
+    fn try_random_subsets(&mut self) {
         let mut misses = 0;
         while !self.is_over {
             let RunSize { faults, operations, .. } = self.now.size();
@@ -331,13 +333,15 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
             let finding = first_finding(&from.tried.report, &self.property);
             let cost_of = |plan: &SimulatedPlan| {
                 let operations = plan.kept.iter().flat_map(BTreeMap::values).map(Vec::len).sum();
-                cost(plan.schedule.steps.len(), operations)
+                size_score(plan.schedule.steps.len(), operations)
             };
-            let mut cuts: Vec<SimulatedPlan> = (0..CUTS).map(|_| random_part(from, finding, &mut self.rng)).collect();
-            cuts.retain(|cut| cost_of(cut) < cost(faults, operations));
+            let mut cuts: Vec<SimulatedPlan> = (0..CUTS)
+                .map(|_| draw_smaller_plan(from, finding, &mut self.rng))
+                .collect();
+            cuts.retain(|cut| cost_of(cut) < size_score(faults, operations));
             cuts.sort_by_key(cost_of);
             if self.adopt_first_failing(&cuts) {
-                self.trim();
+                self.trim_after_failure();
                 misses = 0;
             } else {
                 misses += 1;
@@ -346,16 +350,16 @@ impl<R: Fn(&SimulatedPlan, &str) -> Option<TrialRun> + Sync> Shrinker<R> {
     }
 
     /// Leaves out every fault and every operation without which the run still fails.
-    fn leave_out_each(&mut self) {
+    fn remove_unneeded_steps(&mut self) {
         let steps = self.now.plan.schedule.steps.iter().map(|step| step.at_ms).collect();
         smallest(steps, |fewer: &[u64]| {
             let mut plan = self.now.plan.clone();
             plan.schedule.steps.retain(|step| fewer.contains(&step.at_ms));
-            self.take(plan)
+            self.adopt_if_failing(plan)
         });
         smallest(self.now.issued.clone(), |fewer| {
-            self.take(SimulatedPlan {
-                kept: Some(kept(fewer.iter())),
+            self.adopt_if_failing(SimulatedPlan {
+                kept: Some(operation_indexes_by_client(fewer.iter())),
                 ..self.now.plan.clone()
             })
         });

@@ -21,7 +21,7 @@ use crate::backend::Test;
 use crate::backend::simulation::record;
 use crate::commands::TestRunner;
 use crate::config::nemesis::trigger::Trigger;
-use crate::config::resolve::Selection;
+use crate::config::resolve::CallerOptions;
 use crate::config::spec::NemesisSpec;
 use crate::config::{Registry, RunConfig};
 use crate::execution::triggers::record as trigger_record;
@@ -122,17 +122,21 @@ pub fn shrink_with(
         no_sensitivity: true,
         ..settings.clone()
     };
-    let selection = Selection {
+    let selection = CallerOptions {
         outlasts_crashes: true,
-        ..Selection::default()
+        ..CallerOptions::default()
     };
     let test = Test::new(&config, &Registry::default(), &selection)?;
     runner.status(&format!("it failed: {}", report.verdict.headline));
     runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
     let began = Instant::now();
     let faults_before = steps.len();
-    let candidates = candidates(dir, &report, &steps, &test.spec.nemesis);
-    let triggers_before = candidates.iter().map(|causes| split(causes).1.len()).max().unwrap_or(0);
+    let candidates = candidate_fault_sets(dir, &report, &steps, &test.spec.nemesis);
+    let triggers_before = candidates
+        .iter()
+        .map(|causes| split_steps_and_triggers(causes).1.len())
+        .max()
+        .unwrap_or(0);
     let mut shrinker = Shrinker {
         test,
         runner,
@@ -144,7 +148,7 @@ pub fn shrink_with(
     let mut causes = Vec::new();
     let mut failure = None;
     for candidate in candidates {
-        failure = shrinker.fails(&candidate)?;
+        failure = shrinker.try_reproduce(&candidate)?;
         causes = candidate;
         if failure.is_some() {
             break;
@@ -154,14 +158,14 @@ pub fn shrink_with(
     let mut confirmations = 0;
     let mut ran_out_of_time = false;
     if let Some(failure) = &mut failure {
-        causes = shrinker.remove_causes(causes, failure)?;
+        causes = shrinker.remove_unneeded_faults(causes, failure)?;
         ran_out_of_time = shrinker.is_over();
 
         // The remaining time is spent on measuring how reliably it fails.
         shrinker.deadline = began + budget;
-        (confirmed, confirmations) = shrinker.confirm(&causes)?;
+        (confirmed, confirmations) = shrinker.measure_failure_rate(&causes)?;
     }
-    let (steps, triggers) = split(&causes);
+    let (steps, triggers) = split_steps_and_triggers(&causes);
     let command = match &failure {
         Some((_, dir)) => {
             // The next command must take this run, and not a later try.
@@ -186,25 +190,27 @@ pub fn shrink_with(
 
 /// A part of a run that may be needed for its failure.
 #[derive(Clone, Debug)]
-enum Cause {
+enum FaultSource {
     Step(Step),
     Trigger(Trigger),
 }
 
-fn split(causes: &[Cause]) -> (Vec<Step>, Vec<Trigger>) {
+fn split_steps_and_triggers(causes: &[FaultSource]) -> (Vec<Step>, Vec<Trigger>) {
     causes.iter().cloned().partition_map(|cause| match cause {
-        Cause::Step(step) => itertools::Either::Left(step),
-        Cause::Trigger(trigger) => itertools::Either::Right(trigger),
+        FaultSource::Step(step) => itertools::Either::Left(step),
+        FaultSource::Trigger(trigger) => itertools::Either::Right(trigger),
     })
 }
 
 /// Returns the sets of causes to start from, the most promising first. The last one is the original run.
-fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<Cause>> {
+fn candidate_fault_sets(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<FaultSource>> {
     let triggers = &nemesis.triggers.triggers;
     let custom = nemesis.custom_names();
     let with = |steps: &[Step], triggers: Vec<Trigger>| {
-        let steps = steps.iter().cloned().map(Cause::Step);
-        steps.chain(triggers.into_iter().map(Cause::Trigger)).collect_vec()
+        let steps = steps.iter().cloned().map(FaultSource::Step);
+        steps
+            .chain(triggers.into_iter().map(FaultSource::Trigger))
+            .collect_vec()
     };
 
     // A fault that started after the violation cannot have caused it.
@@ -217,10 +223,10 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec
     let earlier = &steps[..last.map_or(0, |last| last + 1)];
 
     let mut candidates = Vec::new();
-    if triggers.iter().any(Trigger::is_search)
+    if triggers.iter().any(Trigger::is_crash_point_search)
         && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
     {
-        for texts in record.repeating(report).into_iter().dedup() {
+        for texts in record.reproducing_triggers(report).into_iter().dedup() {
             let tried: Vec<Trigger> = texts
                 .into_iter()
                 .filter_map(|text| Trigger::parse(text, &custom).ok())
@@ -234,7 +240,7 @@ fn candidates(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec
 }
 
 /// The headline and the directory of a run that failed in the same way.
-type Failure = (String, PathBuf);
+type ReproducedFailure = (String, PathBuf);
 
 struct Shrinker<'a> {
     test: Test,
@@ -249,13 +255,17 @@ struct Shrinker<'a> {
 
 impl Shrinker<'_> {
     /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
-    fn remove_causes(&mut self, causes: Vec<Cause>, failure: &mut Failure) -> anyhow::Result<Vec<Cause>> {
+    fn remove_unneeded_faults(
+        &mut self,
+        causes: Vec<FaultSource>,
+        failure: &mut ReproducedFailure,
+    ) -> anyhow::Result<Vec<FaultSource>> {
         let mut broken = Ok(());
         let causes = smallest(causes, |fewer| {
             if self.is_over() {
                 return None;
             }
-            let again = self.fails(fewer).map_err(|error| broken = Err(error)).ok()?;
+            let again = self.try_reproduce(fewer).map_err(|error| broken = Err(error)).ok()?;
             Some(again.is_some_and(|again| {
                 *failure = again;
                 self.runner.status(&format!("{} left", counted(fewer.len(), "fault")));
@@ -266,12 +276,12 @@ impl Shrinker<'_> {
     }
 
     /// Repeats a run with these faults until it fails in the same way, a few times at most.
-    fn fails(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
+    fn try_reproduce(&mut self, causes: &[FaultSource]) -> anyhow::Result<Option<ReproducedFailure>> {
         for _ in 0..TRIES {
             if self.is_over() {
                 return Ok(None);
             }
-            if let Some(failure) = self.run(causes)? {
+            if let Some(failure) = self.run_with_faults(causes)? {
                 return Ok(Some(failure));
             }
         }
@@ -279,11 +289,11 @@ impl Shrinker<'_> {
     }
 
     /// Repeats a run with these faults, and returns how many runs failed, and how many there were.
-    fn confirm(&mut self, causes: &[Cause]) -> anyhow::Result<(u32, u32)> {
+    fn measure_failure_rate(&mut self, causes: &[FaultSource]) -> anyhow::Result<(u32, u32)> {
         let mut failed = 0;
         let mut of = 0;
         while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
-            failed += u32::from(self.run(causes)?.is_some());
+            failed += u32::from(self.run_with_faults(causes)?.is_some());
             of += 1;
         }
         Ok((failed, of))
@@ -293,9 +303,9 @@ impl Shrinker<'_> {
         self.is_interrupted || Instant::now() >= self.deadline
     }
 
-    fn run(&mut self, causes: &[Cause]) -> anyhow::Result<Option<Failure>> {
+    fn run_with_faults(&mut self, causes: &[FaultSource]) -> anyhow::Result<Option<ReproducedFailure>> {
         self.runs += 1;
-        let (steps, triggers) = split(causes);
+        let (steps, triggers) = split_steps_and_triggers(causes);
         let spec = self.test.spec.with_triggers(triggers);
         let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
         let time_limit = match last.filter(|_| spec.nemesis.triggers.is_empty()) {
@@ -308,7 +318,7 @@ impl Shrinker<'_> {
             not_tried: Vec::new(),
         };
 
-        let test = self.test.variant(spec.with_schedule(schedule, time_limit));
+        let test = self.test.with_spec(spec.with_schedule(schedule, time_limit));
         let (report, dir) = self.runner.run(test)?;
         self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
         let is_same = report.findings.iter().any(|finding| finding.property == self.property);

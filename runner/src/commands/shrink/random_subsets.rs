@@ -8,7 +8,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Fault, Finding, Moment, Outage, Seq, SimulatedPlan};
 use tribunal_store::points;
 
-use super::issued::{IssuedOperation, kept};
+use super::issued::{IssuedOperation, operation_indexes_by_client};
 use super::{FailingRun, SEEDS_END};
 
 /// Largest distance from a fault or the finding at which operations are kept for it, in milliseconds.
@@ -24,18 +24,18 @@ const DUPLICATION_PPM: u32 = 300_000;
 const PASSES_MAX: u64 = 2;
 
 /// Draws a part of a run, which is under another seed and may have more snapshots and duplicated messages.
-pub(super) fn random_part(run: &FailingRun, finding: Option<&Finding>, rng: &mut ChaCha8Rng) -> SimulatedPlan {
+pub(super) fn draw_smaller_plan(run: &FailingRun, finding: Option<&Finding>, rng: &mut ChaCha8Rng) -> SimulatedPlan {
     let mut plan = run.plan.clone();
     plan.schedule.steps = random_subset(&plan.schedule.steps, rng);
     let steps = plan.schedule.steps.iter();
     let mut moments: Vec<u64> = steps
         .flat_map(|step| [step.at_ms, step.at_ms + step.duration_ms])
         .collect();
-    moments.extend(finding.map(|finding| run.since_ms(finding.time_ns)));
+    moments.extend(finding.map(|finding| run.ms_since_fault_phase_start(finding.time_ns)));
     // Small distances are tried as often as large ones.
     let around_ms = AROUND_MS >> rng.random_range(0..8);
     let is_near = |operation: &&IssuedOperation| {
-        let issued_ms = run.since_ms(operation.time_ns);
+        let issued_ms = run.ms_since_fault_phase_start(operation.time_ns);
         moments.iter().any(|moment| moment.abs_diff(issued_ms) <= around_ms)
     };
     let mut operations: Vec<IssuedOperation> = match rng.random_bool(0.5) {
@@ -48,7 +48,7 @@ pub(super) fn random_part(run: &FailingRun, finding: Option<&Finding>, rng: &mut
         let shown = run.issued.iter().filter(|operation| shown.contains(&operation.seq));
         operations.extend(shown.cloned());
     }
-    plan.kept = Some(kept(operations.iter()));
+    plan.kept = Some(operation_indexes_by_client(operations.iter()));
     let environment = &mut plan.weather;
     if rng.random_bool(0.5) {
         environment.snapshot_count = (SNAPSHOT_COUNT_MAX >> rng.random_range(0..5)).min(environment.snapshot_count);

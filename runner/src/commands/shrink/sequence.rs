@@ -41,7 +41,7 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
 
     // The command has a sequence or no faults in place of the drawn ones, so it cannot use their settings.
     let scheduled = spec.with_schedule(spec.schedule(), spec.time_limit);
-    Ok(scheduled.recorded_as(record).record.command())
+    Ok(scheduled.with_record(record).record.command())
 }
 
 /// Returns the length of a run with these faults, or `None` if there are none.
@@ -51,7 +51,7 @@ fn seconds_needed(steps: &[Step]) -> Option<u64> {
 }
 
 /// Changes the `settings` of the run in `dir` to the faults that shrinking has left there, if it has.
-pub(crate) fn restore(settings: &mut RunConfig, dir: &Path) -> Result<(), RecordError> {
+pub(crate) fn apply_shrunk_faults(settings: &mut RunConfig, dir: &Path) -> Result<(), RecordError> {
     let path = dir.join(FILE);
     if !path.exists() {
         return Ok(());
@@ -68,7 +68,7 @@ pub(crate) fn restore(settings: &mut RunConfig, dir: &Path) -> Result<(), Record
 fn format_sequence(steps: &[Step]) -> String {
     let mut lines = steps.iter().map(|step| {
         let name = fault_name(&step.fault);
-        let target = target(&step.fault).filter(|_| !SequenceStep::new(name.to_owned()).has_fixed_target());
+        let target = target_name(&step.fault).filter(|_| !SequenceStep::new(name.to_owned()).has_fixed_target());
         let target = target.map_or_else(String::new, |target| format!(" target = \"{target}\","));
         let at_ms = step.at_ms.saturating_sub(FIRST_ROUND_MS);
         let for_ms = step.duration_ms;
@@ -78,7 +78,7 @@ fn format_sequence(steps: &[Step]) -> String {
 }
 
 /// Returns the target as a step names it. A user's own fault chooses its target.
-fn target(fault: &Fault) -> Option<String> {
+fn target_name(fault: &Fault) -> Option<String> {
     Some(match fault.select() {
         _ if matches!(fault, Fault::Recorded { .. }) => return None,
         Select::Nodes { nodes } if !nodes.is_empty() => nodes.iter().join(","),
@@ -97,7 +97,7 @@ mod tests {
     use crate::config::{Registry, RunConfig};
 
     #[test]
-    fn the_command_schedules_the_same_faults() {
+    fn printed_command_reproduces_fault_schedule() {
         let test = |words: Vec<String>| {
             let settings = RunConfig::parse_words(words).expect("valid flags");
             settings.test(&Registry::default()).expect("a test")

@@ -28,7 +28,7 @@ use self::process::Worker;
 pub use self::restored::run_seed_with_old_copies;
 #[doc(hidden)]
 pub use self::slow_links::{SLOW_LINKS_HEADLINE, run_seed_with_slow_links};
-use self::totals::SeedSums;
+use self::totals::SweepTotals;
 pub use self::totals::ineffective_faults;
 use crate::backend::simulation::run as simulated;
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
@@ -37,7 +37,7 @@ use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
 use crate::support::threads::{cores, lock};
 use crate::verdict::outcome::ExitPolicy;
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 /// Largest number of seeds with a run directory of their own; other failing seeds can be run again by their number.
 const DIRS_MAX: usize = 50;
@@ -65,7 +65,7 @@ pub struct Sweep {
     pub runs_dir: PathBuf,
     /// The policy for the exit code in the summary.
     pub policy: ExitPolicy,
-    allowed: Vec<Gap>,
+    allowed: Vec<CoverageGap>,
 }
 
 /// Receives the totals of a sweep several times a second, and with each seed that did not pass.
@@ -106,7 +106,7 @@ impl Sweep {
         let mut source = SeedSource {
             workers: &workers,
             seeds: self.seeds.clone(),
-            sums: SeedSums::new(),
+            sums: SweepTotals::new(),
             on_progress,
         };
         let failures_max = if self.fail_fast { Some(1) } else { self.stop_after };
@@ -124,10 +124,10 @@ impl Sweep {
             let mut worker = reused.map_or_else(|| Worker::start(&workers, None), Ok)?;
             let result = worker.run(*seed)?;
             lock(&idle).push(worker);
-            let failing = workers.confirm(&result);
+            let failing = workers.rerun_failing_seed(&result);
             Ok((result, failing))
         });
-        source.sums.summary(&totals, workers.is_interrupted(), self)
+        source.sums.into_summary(&totals, workers.is_interrupted(), self)
     }
 }
 
@@ -179,7 +179,7 @@ pub fn run_seed(
 struct SeedSource<'a> {
     workers: &'a Workers<'a>,
     seeds: RangeInclusive<u64>,
-    sums: SeedSums,
+    sums: SweepTotals,
     on_progress: OnProgress<'a>,
 }
 
@@ -196,9 +196,9 @@ impl TestSource for SeedSource<'_> {
         let (result, failing) = match ended.output {
             // A seed that was cut short proves nothing.
             Ok((result, _)) if result.outcome == RunOutcome::Interrupted => return Ok(Some(result.outcome)),
-            Err(_) if self.workers.was_interrupted() => return Ok(Some(RunOutcome::Interrupted)),
+            Err(_) if self.workers.is_interrupted_after_grace() => return Ok(Some(RunOutcome::Interrupted)),
             Ok((result, failing)) => (Some(result), failing),
-            Err(error) => (None, Some(failing(ended.test, error.to_string()))),
+            Err(error) => (None, Some(new_failing_seed(ended.test, error.to_string()))),
         };
         if failing.is_some() {
             (self.on_progress)(&self.sums.sums, failing.as_ref());
@@ -240,7 +240,7 @@ impl Workers<'_> {
     }
 
     /// Like [`Workers::is_interrupted`], after a job ended unusually. Ctrl-C may have reached the job first.
-    fn was_interrupted(&self) -> bool {
+    fn is_interrupted_after_grace(&self) -> bool {
         if !self.is_interrupted() {
             std::thread::sleep(TICK);
         }
@@ -248,20 +248,20 @@ impl Workers<'_> {
     }
 
     /// Runs a seed that did not pass again, in a process of its own that writes its directory.
-    fn confirm(&self, outcome: &SeedOutcome) -> Option<FailingSeed> {
+    fn rerun_failing_seed(&self, outcome: &SeedOutcome) -> Option<FailingSeed> {
         match outcome.outcome {
             // A single seed need not try every kind of fault.
             RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted => return None,
             RunOutcome::Violation | RunOutcome::HarnessError | RunOutcome::Inconclusive => {}
         }
-        let mut failing = failing(outcome.seed, outcome.headline.clone());
+        let mut failing = new_failing_seed(outcome.seed, outcome.headline.clone());
         if self.dirs.fetch_add(1, Ordering::SeqCst) >= DIRS_MAX {
             return Some(failing);
         }
         match Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(outcome.seed)) {
             // A second run that was cut short neither confirms nor contradicts the first.
-            Ok(again) if again.hash != outcome.hash && self.was_interrupted() => {}
-            Err(_) if self.was_interrupted() => {}
+            Ok(again) if again.hash != outcome.hash && self.is_interrupted_after_grace() => {}
+            Err(_) if self.is_interrupted_after_grace() => {}
             Ok(again) => {
                 failing.confirmed = Some(again.outcome == outcome.outcome && again.hash == outcome.hash);
                 failing.dir = again.dir;
@@ -275,7 +275,7 @@ impl Workers<'_> {
     }
 }
 
-fn failing(seed: u64, headline: String) -> FailingSeed {
+fn new_failing_seed(seed: u64, headline: String) -> FailingSeed {
     FailingSeed {
         seed,
         headline,

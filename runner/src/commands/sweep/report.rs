@@ -15,7 +15,7 @@ use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::program::program;
 use crate::support::{STAMP, nanos};
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Number of seeds that the page describes.
 const SEEDS_SHOWN: usize = 50;
@@ -57,17 +57,19 @@ impl Sweep {
             .iter()
             .map(|seed| (seed.seed, Assessment::undecided(seed.headline.clone())));
         for (seed, assessment) in failing.chain(undecided).take(SEEDS_SHOWN) {
-            draft.properties.push(BuiltIn::Consistency.named(
+            draft.properties.push(BuiltInProperty::Consistency.property_with_name(
                 &format!("seed-{seed}"),
                 &format!("Seed {seed}"),
                 assessment,
             ));
         }
         if draft.properties.is_empty() {
-            let checked = Assessment::counted(summary.ok, plural(summary.ok, "successful operation"));
-            draft
-                .properties
-                .push(BuiltIn::Consistency.named("seeds", "No seed has a violation", checked));
+            let checked = Assessment::from_observation_count(summary.ok, plural(summary.ok, "successful operation"));
+            draft.properties.push(BuiltInProperty::Consistency.property_with_name(
+                "seeds",
+                "No seed has a violation",
+                checked,
+            ));
         }
 
         let last = first.saturating_add(summary.seeds.saturating_sub(1));

@@ -25,7 +25,7 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
             "all responding nodes agree".to_owned(),
             ran,
         ),
-        Ok(ran) => (RunOutcome::Violation, disagreement(&ran), ran),
+        Ok(ran) => (RunOutcome::Violation, describe_disagreement(&ran), ran),
         Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
     };
     let counters = [
@@ -49,7 +49,7 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
 }
 
 /// Describes the responses of the nodes.
-fn disagreement(ran: &Outcome) -> String {
+fn describe_disagreement(ran: &Outcome) -> String {
     let count = |(node, keys): (_, &BTreeMap<_, _>)| format!("{node} has {} keys", keys.len());
     let answers: Vec<String> = ran.answers.iter().map(count).collect();
     let restored: Vec<String> = ran.restored.iter().map(ToString::to_string).collect();

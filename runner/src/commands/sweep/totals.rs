@@ -8,15 +8,15 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 use super::Sweep;
 use crate::batch::Totals;
 use crate::verdict::outcome::combine;
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 /// The sums of the results so far.
-pub(super) struct SeedSums {
+pub(super) struct SweepTotals {
     /// The summary, whose outcome and exit code are not known before the end.
     pub sums: SweepSummary,
 }
 
-impl SeedSums {
+impl SweepTotals {
     pub(super) fn new() -> Self {
         let sums = SweepSummary {
             outcome: RunOutcome::Inconclusive,
@@ -75,13 +75,13 @@ impl SeedSums {
     }
 
     /// Returns the summary of the sweep.
-    pub(super) fn summary(self, totals: &Totals, is_interrupted: bool, sweep: &Sweep) -> SweepSummary {
+    pub(super) fn into_summary(self, totals: &Totals, is_interrupted: bool, sweep: &Sweep) -> SweepSummary {
         let mut summary = self.sums;
         summary.failing.sort_by_key(|failing| failing.seed);
         summary.undecided.sort_by_key(|undecided| undecided.seed);
 
         let has_dead_fault =
-            !ineffective_faults(&summary.faults).is_empty() && !sweep.allowed.contains(&Gap::FaultsEffective);
+            !ineffective_faults(&summary.faults).is_empty() && !sweep.allowed.contains(&CoverageGap::FaultsEffective);
         let outcomes = [
             Some(totals.outcome_of_repetitions()),
             has_dead_fault.then_some(RunOutcome::InsufficientCoverage),
@@ -114,12 +114,12 @@ mod tests {
         }
 
         fn summary(self, is_interrupted: bool) -> SweepSummary {
-            let mut sums = SeedSums::new();
+            let mut sums = SweepTotals::new();
             let mut totals = Totals::default();
             for (outcome, failing) in self.0 {
                 totals.add(Some(sums.add(outcome, failing)));
             }
-            sums.summary(&totals, is_interrupted, &Sweep::new(1..=1))
+            sums.into_summary(&totals, is_interrupted, &Sweep::new(1..=1))
         }
     }
 

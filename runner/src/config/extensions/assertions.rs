@@ -64,7 +64,7 @@ struct AssertionCounts {
 
 /// Returns a result for each assertion in the directories of the nodes. An assertion that was not exercised is listed,
 /// and fails the run's coverage only if its message is `required`.
-pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> {
+pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> {
     // By message, kind, and whether it must be hit.
     let mut tallies: BTreeMap<(String, AssertionKind, bool), AssertionCounts> = BTreeMap::new();
     let mut results = Vec::new();
@@ -76,12 +76,12 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
             // Other lines are lifecycle events of the SDK, or were truncated by a kill.
             let read = for_each_line(&path, |_, line| {
                 if let Ok(SdkLine { antithesis_assert }) = serde_json::from_slice(line) {
-                    add(&mut tallies, &name, antithesis_assert);
+                    count_assertion_event(&mut tallies, &name, antithesis_assert);
                 }
             });
             if let Err(error) = read {
                 let error = CheckResult::error(format!("cannot read the assertions of {name}: {error}"));
-                results.push(error.named("assertions", "Assertions"));
+                results.push(error.with_id_and_title("assertions", "Assertions"));
             }
         }
     }
@@ -91,9 +91,9 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
         .filter(|message| !tallies.keys().any(|(seen, ..)| seen == *message))
     {
         let result = CheckResult::coverage(
-            Assessment::untested(format!("no node reached the assertion \"{message}\"")).required(),
+            Assessment::untested(format!("no node reached the assertion \"{message}\"")).fail_if_untested(),
         );
-        results.push(result.named(&property_id("assertion", message), message));
+        results.push(result.with_id_and_title(&property_id("assertion", message), message));
     }
     for ((message, kind, must_hit), tally) in tallies {
         let (word, is_safety) = match kind {
@@ -106,22 +106,31 @@ pub(super) fn check(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> 
             "held on {}",
             Vec::from_iter(tally.held_on.iter().map(String::as_str)).join(", ")
         );
-        let missed =
-            |reason| CheckResult::coverage(Assessment::untested(reason).required_if(required.contains(&message)));
+        let missed = |reason| {
+            CheckResult::coverage(
+                Assessment::untested(reason).fail_if_required_and_untested(required.contains(&message)),
+            )
+        };
         let result = match tally.violation {
             Some(sentence) => CheckResult::violation(sentence, []),
             None if !tally.held_on.is_empty() && is_safety => CheckResult::pass(held),
-            None if !tally.held_on.is_empty() => CheckResult::coverage(Assessment::counted(tally.held_on.len(), held)),
+            None if !tally.held_on.is_empty() => {
+                CheckResult::coverage(Assessment::from_observation_count(tally.held_on.len(), held))
+            }
             None if kind == AssertionKind::Reachability && is_safety => CheckResult::pass("no node reached it"),
             None if tally.is_reached => missed(format!("the assertion \"{message}\" never held")),
             None => missed(format!("no node reached the assertion \"{message}\"")),
         };
-        results.push(result.named(&property_id("assertion", &message), &format!("{word}: {message}")));
+        results.push(result.with_id_and_title(&property_id("assertion", &message), &format!("{word}: {message}")));
     }
     results
 }
 
-fn add(tallies: &mut BTreeMap<(String, AssertionKind, bool), AssertionCounts>, node: &str, event: AssertionEvent) {
+fn count_assertion_event(
+    tallies: &mut BTreeMap<(String, AssertionKind, bool), AssertionCounts>,
+    node: &str,
+    event: AssertionEvent,
+) {
     let (is_violated, verb) = match event.assert_type {
         AssertionKind::Always => (event.hit && !event.condition, "violated the assertion"),
         AssertionKind::Sometimes => (false, ""),

@@ -39,7 +39,7 @@ pub(super) struct CommandCheck {
 /// A line of the command's output: a finding, or the count at the end.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct CheckOutputLine {
     message: Option<String>,
     #[serde(default)]
     operations: BTreeSet<usize>,
@@ -48,7 +48,7 @@ struct Line {
 
 /// Everything that one execution printed. The order of findings does not matter.
 #[derive(PartialEq)]
-struct Output {
+struct CheckOutput {
     findings: BTreeSet<(BTreeSet<usize>, String)>,
     checked: u64,
 }
@@ -64,7 +64,7 @@ impl CommandCheck {
     }
 
     /// Executes the command once. With `earlier`, it is an error if the output differs from that.
-    fn execute(&self, history: &History<'_>, earlier: Option<&Output>) -> Result<Output, String> {
+    fn execute(&self, history: &History<'_>, earlier: Option<&CheckOutput>) -> Result<CheckOutput, String> {
         let operations = history.operations();
         let mut program = UserProgram::start("check", &self.command, &self.directory)?;
         program.send(operations.iter().enumerate().flat_map(encode_operation).collect());
@@ -73,7 +73,7 @@ impl CommandCheck {
         let mut findings = BTreeSet::new();
         let mut count = None;
         let mut room = BYTES_MAX + operations.len() * BYTES_PER_OPERATION;
-        while let Some(line) = program.read::<Line>(deadline)? {
+        while let Some(line) = program.read::<CheckOutputLine>(deadline)? {
             match (line.message, line.checked) {
                 _ if count.is_some() => return Err(program.error("printed more lines after `checked`")),
                 (None, Some(checked)) => count = Some(checked),
@@ -81,7 +81,8 @@ impl CommandCheck {
                     if let Some(id) = line.operations.last().filter(|id| **id >= operations.len()) {
                         return Err(program.error(format_args!("named operation {id}, which is not in the history")));
                     }
-                    let size = size_of::<Line>() + message.len() + line.operations.len() * size_of::<usize>();
+                    let size =
+                        size_of::<CheckOutputLine>() + message.len() + line.operations.len() * size_of::<usize>();
                     room = room
                         .checked_sub(size)
                         .ok_or_else(|| program.error("printed too many findings"))?;
@@ -91,7 +92,7 @@ impl CommandCheck {
             }
         }
         let checked = count.ok_or_else(|| program.error(r#"exited without the last line, {"checked": COUNT}"#))?;
-        let output = Output { findings, checked };
+        let output = CheckOutput { findings, checked };
         match earlier {
             Some(earlier) if *earlier != output => {
                 Err(program.error("gave two different results for the same history"))
@@ -112,7 +113,7 @@ impl Check for CommandCheck {
 
     fn check(&self, history: &History<'_>) -> CheckResult {
         let first = self.execute(history, None);
-        let Output { findings, checked } = match first.and_then(|first| self.execute(history, Some(&first))) {
+        let CheckOutput { findings, checked } = match first.and_then(|first| self.execute(history, Some(&first))) {
             Ok(output) => output,
             Err(error) => return CheckResult::error(error),
         };

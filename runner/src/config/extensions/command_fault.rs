@@ -3,7 +3,7 @@
 use tribunal_history::FaultKind;
 use tribunal_world_process::system::file::NamedFault;
 
-use crate::config::fault::on_nodes;
+use crate::config::fault::untargeted_node_fault;
 use crate::config::{Fault, FaultTarget, Injection};
 
 /// The entry of such a fault in the registry.
@@ -30,7 +30,7 @@ impl Fault for CommandFault {
     }
 
     fn inject(&self, injection: &mut Injection<'_>) {
-        if let Some(fault) = self.during().and_then(on_nodes) {
+        if let Some(fault) = self.during().and_then(untargeted_node_fault) {
             injection.apply(fault, injection.targets());
         }
         // The cluster runs the commands, because only it knows their hosts and the values of their placeholders.

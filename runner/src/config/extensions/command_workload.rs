@@ -89,7 +89,7 @@ impl Workload for CommandWorkload {
                     lines.len() + 1
                 ))
             };
-            types.insert(request(&self.base, fields).map_err(invalid)?.function());
+            types.insert(parse_request(&self.base, fields).map_err(invalid)?.function());
             if types.len() > TYPES_MAX {
                 return Err(program.error(format_args!("printed more than {TYPES_MAX} types of operations")));
             }
@@ -113,13 +113,13 @@ impl Workload for CommandWorkload {
 }
 
 /// Converts a line of the command's output.
-fn request(base: &WorkloadBase, mut fields: Map<String, Json>) -> Result<Request, OperationError> {
+fn parse_request(base: &WorkloadBase, mut fields: Map<String, Json>) -> Result<Request, OperationError> {
     let Some(Json::String(function)) = fields.shift_remove("type") else {
         return Err(OperationError::NoType);
     };
     fields
         .into_iter()
-        .try_fold(base.request(&function)?, |request, (name, value)| {
+        .try_fold(base.empty_request(&function)?, |request, (name, value)| {
             check_field(&name, &value)?;
             Ok(request.with(&name, value))
         })
@@ -143,7 +143,7 @@ impl MessageWorkload for ClientOperations {
     fn next(&mut self, _: &mut Draw<'_>) -> Request {
         let fields = serde_json::from_str(&self.lines[self.next]).expect("the line was parsed before");
         self.next += self.clients;
-        request(&self.base, fields).expect("the line was validated before")
+        parse_request(&self.base, fields).expect("the line was validated before")
     }
 
     fn is_exhausted(&self) -> bool {

@@ -77,16 +77,19 @@ impl LogRules {
                 (_, _, true) => CheckResult::violation(first, []),
                 (_, _, false) => {
                     let reason = format!("no node logged /{}/: {absent}", rule.pattern);
-                    let logged =
-                        Assessment::unrefuted(count, |lines| format!("{}; first: {first}", lines.of("line")), reason);
-                    CheckResult::coverage(logged.required())
+                    let logged = Assessment::pass_if_observed(
+                        count,
+                        |lines| format!("{}; first: {first}", lines.format_with_noun("line")),
+                        reason,
+                    );
+                    CheckResult::coverage(logged.fail_if_untested())
                 }
             };
             let (id, title) = match rule.is_forbidden {
                 true => ("log-never", "No node logs"),
                 false => ("log-at-least-once", "A node logs"),
             };
-            result.named(
+            result.with_id_and_title(
                 &property_id(id, rule.pattern.as_str()),
                 &format!("{title} /{}/", rule.pattern),
             )

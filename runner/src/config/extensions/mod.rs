@@ -38,7 +38,7 @@ pub(crate) type SpannedError = (Range<usize>, String);
 /// The extensions in a system file.
 #[derive(Clone, Default)]
 pub(crate) struct Extensions {
-    workloads: Vec<OwnWorkload>,
+    workloads: Vec<CustomWorkload>,
     /// The model of each workload that has one; the key `None` is for all others.
     models: BTreeMap<Option<String>, Arc<dyn Check>>,
     /// Each check with the workloads that it applies to; all if there are none.
@@ -55,7 +55,7 @@ pub(crate) struct Extensions {
 }
 
 #[derive(Clone)]
-enum OwnWorkload {
+enum CustomWorkload {
     Table(TableWorkload),
     Command(CommandWorkload),
 }
@@ -152,7 +152,7 @@ impl Extensions {
                 with_suggestion(&error.message().replace('\n', "; ")),
             )
         });
-        let extensions = document.and_then(|document| Self::from_document(file, document));
+        let extensions = document.and_then(|document| Self::from_toml(file, document));
         let mut extensions =
             extensions.map_err(|(span, message)| SystemFileError::at(&file.path, text, span.start, message))?;
         extensions.nemesis = NemesisTables::parse(&file.path, text, custom_faults)?;
@@ -160,7 +160,7 @@ impl Extensions {
         Ok(extensions)
     }
 
-    fn from_document(file: &SystemFile, document: Document) -> Result<Self, SpannedError> {
+    fn from_toml(file: &SystemFile, document: Document) -> Result<Self, SpannedError> {
         let mut extensions = Self::default();
         let mut models = vec![(None, document.model)];
         // The first workload in the file is the default one.
@@ -168,16 +168,16 @@ impl Extensions {
         workloads.sort_by_key(|(name, _)| name.span().start);
         for (name, mut table) in workloads {
             models.push((Some(name.get_ref().clone()), table.model.take()));
-            extensions.workloads.extend(own_workload(file, &name, table)?);
+            extensions.workloads.extend(parse_custom_workload(file, &name, table)?);
         }
         for (workload, words) in models {
             if let Some(words) = words {
-                let model = ExternalModel::new(command(words)?, file.folder.clone());
+                let model = ExternalModel::new(parse_command(words)?, file.folder.clone());
                 extensions.models.insert(workload, Arc::new(model));
             }
         }
         for (name, table) in document.check {
-            plain_name(&name)?;
+            validate_name(&name)?;
             for workload in &table.workloads {
                 let named = workload.get_ref();
                 let mut known: Vec<&str> = extensions.workload_names().collect();
@@ -187,7 +187,12 @@ impl Extensions {
                     return Err((workload.span(), UnknownName::new("workload", named, known).to_string()));
                 }
             }
-            let check = CommandCheck::new(name.into_inner(), table.about, command(table.command)?, &file.folder);
+            let check = CommandCheck::new(
+                name.into_inner(),
+                table.about,
+                parse_command(table.command)?,
+                &file.folder,
+            );
             let workloads = table.workloads.into_iter().map(Spanned::into_inner).collect();
             extensions.checks.push((Arc::new(check), workloads));
         }
@@ -211,15 +216,15 @@ impl Extensions {
     /// Returns the names of the file's own workloads, in order.
     pub fn workload_names(&self) -> impl Iterator<Item = &str> {
         self.workloads.iter().map(|workload| match workload {
-            OwnWorkload::Table(table) => tribunal_workload::definition::Workload::name(table),
-            OwnWorkload::Command(command) => tribunal_workload::definition::Workload::name(command),
+            CustomWorkload::Table(table) => tribunal_workload::definition::Workload::name(table),
+            CustomWorkload::Command(command) => tribunal_workload::definition::Workload::name(command),
         })
     }
 
     /// Returns the types of operations that the file lists for one of its own workloads.
     pub fn functions(&self, workload: &str) -> BTreeSet<&str> {
         let tables = self.workloads.iter().filter_map(|own| match own {
-            OwnWorkload::Table(table) if tribunal_workload::definition::Workload::name(table) == workload => {
+            CustomWorkload::Table(table) if tribunal_workload::definition::Workload::name(table) == workload => {
                 Some(table)
             }
             _ => None,
@@ -234,8 +239,8 @@ impl Extensions {
         }
         for workload in self.workloads.clone() {
             match workload {
-                OwnWorkload::Table(table) => registry.add_workload(table),
-                OwnWorkload::Command(command) => registry.add_workload(command),
+                CustomWorkload::Table(table) => registry.add_workload(table),
+                CustomWorkload::Command(command) => registry.add_workload(command),
             }
         }
     }
@@ -274,18 +279,18 @@ impl Extensions {
         let mut nodes: Vec<_> = entries.map(|entry| entry.path()).collect();
         nodes.sort();
         let mut results = self.logs.check(&nodes);
-        results.extend(assertions::check(&nodes, &self.required_assertions));
+        results.extend(assertions::check_assertions(&nodes, &self.required_assertions));
         results
     }
 }
 
 /// Returns the workload that a table defines, or `None` if it only gives a built-in workload a model.
-fn own_workload(
+fn parse_custom_workload(
     file: &SystemFile,
     name: &Spanned<String>,
     table: WorkloadTable,
-) -> Result<Option<OwnWorkload>, SpannedError> {
-    plain_name(name)?;
+) -> Result<Option<CustomWorkload>, SpannedError> {
+    validate_name(name)?;
     let mistake = |message: &str| Err((name.span(), message.to_owned()));
     let has_operations = table.operations.is_some() || table.command.is_some();
     // A file keeps its own workload if a later release adds one with the same name.
@@ -303,17 +308,17 @@ fn own_workload(
     }
     let base = table_workload::WorkloadBase::new(name.get_ref(), table.reads, table.setup, table.last)?;
     match (table.operations, table.command) {
-        (Some(operations), None) => Ok(Some(OwnWorkload::Table(TableWorkload::new(base, operations)?))),
-        (None, Some(words)) => Ok(Some(OwnWorkload::Command(CommandWorkload::new(
+        (Some(operations), None) => Ok(Some(CustomWorkload::Table(TableWorkload::new(base, operations)?))),
+        (None, Some(words)) => Ok(Some(CustomWorkload::Command(CommandWorkload::new(
             base,
-            command(words)?,
+            parse_command(words)?,
             &file.folder,
         )))),
         _ => mistake("expected either `operations`, or a `command` that prints them"),
     }
 }
 
-fn command(words: Spanned<Words>) -> Result<Vec<OsString>, SpannedError> {
+fn parse_command(words: Spanned<Words>) -> Result<Vec<OsString>, SpannedError> {
     let span = words.span();
     match words.into_inner().split() {
         Ok(words) if words.first().is_some_and(|program| !program.is_empty()) => {
@@ -333,7 +338,7 @@ fn property_id(prefix: &str, text: &str) -> String {
 }
 
 /// Names become property ids and parts of file names.
-fn plain_name(name: &Spanned<String>) -> Result<(), SpannedError> {
+fn validate_name(name: &Spanned<String>) -> Result<(), SpannedError> {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     match !name.get_ref().is_empty() && name.get_ref().chars().all(is_plain) {
         true => Ok(()),

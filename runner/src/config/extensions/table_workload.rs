@@ -56,17 +56,17 @@ impl WorkloadBase {
         };
         base.setup = setup
             .into_iter()
-            .map(|table| base.constant(table))
+            .map(|table| base.parse_constant_request(table))
             .collect::<Result<_, _>>()?;
         base.last = last
             .into_iter()
-            .map(|table| base.constant(table))
+            .map(|table| base.parse_constant_request(table))
             .collect::<Result<_, _>>()?;
         Ok(base)
     }
 
     /// Returns a request of this type without fields.
-    pub fn request(&self, function: &str) -> Result<Request, OperationError> {
+    pub fn empty_request(&self, function: &str) -> Result<Request, OperationError> {
         if function.is_empty() || function == "init" {
             return Err(OperationError::Type(function.to_owned()));
         }
@@ -76,12 +76,12 @@ impl WorkloadBase {
         })
     }
 
-    fn constant(&self, table: Spanned<OperationTable>) -> Result<Request, SpannedError> {
+    fn parse_constant_request(&self, table: Spanned<OperationTable>) -> Result<Request, SpannedError> {
         let span = table.span();
-        let Operation { request, args, .. } = Operation::new(self, table)?;
+        let OperationTemplate { request, args, .. } = OperationTemplate::new(self, table)?;
         args.into_iter()
             .try_fold(request, |request, (name, argument)| match argument {
-                Argument::Choice(values) if values.len() == 1 => Ok(request.with(&name, values[0].clone())),
+                ArgumentGenerator::Choice(values) if values.len() == 1 => Ok(request.with(&name, values[0].clone())),
                 _ => Err((
                     span.clone(),
                     format!("`{name}` must be a constant in `setup` and `final`"),
@@ -131,7 +131,7 @@ pub(super) fn check_field(name: &str, value: &Json) -> Result<(), OperationError
 /// The generator of one argument.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "lowercase")]
-enum Argument {
+enum ArgumentGenerator {
     /// A number that no other operation uses.
     Unique(bool),
     /// An integer between two bounds, both included.
@@ -142,7 +142,7 @@ enum Argument {
     Last(String),
 }
 
-impl Argument {
+impl ArgumentGenerator {
     fn new(name: &str, written: Json) -> Result<Self, OperationError> {
         let argument = match written {
             Json::Object(_) => Self::deserialize(written).map_err(|_| OperationError::Argument)?,
@@ -162,7 +162,7 @@ impl Argument {
     }
 
     /// Returns the type and the field of the response that it needs.
-    fn source(&self) -> Option<(&str, &str)> {
+    fn response_dependency(&self) -> Option<(&str, &str)> {
         match self {
             Self::Last(path) => path.split_once('.'),
             _ => None,
@@ -170,13 +170,13 @@ impl Argument {
     }
 }
 
-struct Operation {
+struct OperationTemplate {
     request: Request,
     weight: u32,
-    args: Vec<(String, Argument)>,
+    args: Vec<(String, ArgumentGenerator)>,
 }
 
-impl Operation {
+impl OperationTemplate {
     fn new(base: &WorkloadBase, table: Spanned<OperationTable>) -> Result<Self, SpannedError> {
         let span = table.span();
         let table = table.into_inner();
@@ -189,21 +189,23 @@ impl Operation {
         }
         let args = table.args.into_iter().map(|(name, value)| {
             let span = value.span();
-            let argument =
-                Argument::new(name.get_ref(), value.into_inner()).map_err(|error| (span, error.to_string()))?;
+            let argument = ArgumentGenerator::new(name.get_ref(), value.into_inner())
+                .map_err(|error| (span, error.to_string()))?;
             Ok((name.into_inner(), argument))
         });
         Ok(Self {
             request: base
-                .request(&table.function)
+                .empty_request(&table.function)
                 .map_err(|error| (span, error.to_string()))?,
             weight: table.weight.map_or(1, Spanned::into_inner),
             args: args.collect::<Result<_, SpannedError>>()?,
         })
     }
 
-    fn sources(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.args.iter().filter_map(|(_, argument)| argument.source())
+    fn response_dependencies(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.args
+            .iter()
+            .filter_map(|(_, argument)| argument.response_dependency())
     }
 }
 
@@ -211,7 +213,7 @@ impl Operation {
 #[derive(Clone)]
 pub(super) struct TableWorkload {
     base: Arc<WorkloadBase>,
-    operations: Arc<[Operation]>,
+    operations: Arc<[OperationTemplate]>,
     /// The latest successful response of each type.
     responses: BTreeMap<String, Value>,
 }
@@ -223,18 +225,24 @@ impl TableWorkload {
         let operations = tables
             .into_inner()
             .into_iter()
-            .map(|table| Operation::new(&base, table));
-        let operations: Vec<Operation> = operations.collect::<Result<_, _>>()?;
+            .map(|table| OperationTemplate::new(&base, table));
+        let operations: Vec<OperationTemplate> = operations.collect::<Result<_, _>>()?;
         for (operation, span) in operations.iter().zip(spans) {
             let is_listed = |function: &str| operations.iter().any(|other| other.request.function() == function);
-            if let Some((function, _)) = operation.sources().find(|(function, _)| !is_listed(function)) {
+            if let Some((function, _)) = operation
+                .response_dependencies()
+                .find(|(function, _)| !is_listed(function))
+            {
                 return Err((
                     span,
                     format!("`last` names the type {function:?}, which is not in `operations`"),
                 ));
             }
         }
-        if operations.iter().all(|operation| operation.sources().next().is_some()) {
+        if operations
+            .iter()
+            .all(|operation| operation.response_dependencies().next().is_some())
+        {
             return Err((
                 all,
                 "expected at least one operation that does not use `last`".to_owned(),
@@ -251,7 +259,7 @@ impl TableWorkload {
         self.operations.iter().map(|operation| operation.request.function())
     }
 
-    fn received(&self, (function, field): (&str, &str)) -> Option<&Value> {
+    fn last_response_field(&self, (function, field): (&str, &str)) -> Option<&Value> {
         self.responses.get(function)?.get(field)
     }
 }
@@ -262,7 +270,11 @@ impl MessageWorkload for TableWorkload {
     }
 
     fn next(&mut self, draw: &mut Draw<'_>) -> Request {
-        let is_ready = |operation: &&Operation| operation.sources().all(|source| self.received(source).is_some());
+        let is_ready = |operation: &&OperationTemplate| {
+            operation
+                .response_dependencies()
+                .all(|source| self.last_response_field(source).is_some())
+        };
         let ready = || self.operations.iter().filter(is_ready);
         let mut left = draw.below(ready().map(|operation| operation.weight).sum());
         let chosen = ready().find(|operation| {
@@ -276,12 +288,16 @@ impl MessageWorkload for TableWorkload {
             .iter()
             .fold(operation.request.clone(), |request, (name, argument)| {
                 let value: Json = match argument {
-                    Argument::Unique(_) => draw.unique().into(),
-                    Argument::Range(low, high) => {
+                    ArgumentGenerator::Unique(_) => draw.unique().into(),
+                    ArgumentGenerator::Range(low, high) => {
                         (i64::from(*low) + i64::from(draw.below(high.abs_diff(*low) + 1))).into()
                     }
-                    Argument::Choice(values) => values[draw.below(values.len() as u32) as usize].clone(),
-                    Argument::Last(_) => serde_json::json!(argument.source().and_then(|source| self.received(source))),
+                    ArgumentGenerator::Choice(values) => values[draw.below(values.len() as u32) as usize].clone(),
+                    ArgumentGenerator::Last(_) => serde_json::json!(
+                        argument
+                            .response_dependency()
+                            .and_then(|source| self.last_response_field(source))
+                    ),
                 };
                 request.with(name, value)
             })

@@ -35,7 +35,7 @@ fn parse(tables: &str) -> Result<Extensions, String> {
 }
 
 #[test]
-fn a_table_generates_operations_by_weight_once_their_arguments_are_known() {
+fn declared_workload_honors_weights_and_argument_dependencies() {
     let mut registry = Registry::default();
     parse(STREAM).expect("valid").register(&mut registry);
     let context = GeneratorContext::new(
@@ -78,7 +78,7 @@ fn a_table_generates_operations_by_weight_once_their_arguments_are_known() {
 }
 
 #[test]
-fn mistakes_are_reported_with_their_position() {
+fn config_errors_have_line_and_column() {
     for (from, to, expected) in [
         (
             "unique = true",
@@ -152,7 +152,7 @@ fn inspect(tables: &str, files: &[(&str, &str)]) -> Vec<(Outcome, PropertyClass,
 }
 
 #[test]
-fn a_forbidden_log_line_is_a_violation_and_a_missing_one_is_missing_coverage() {
+fn forbidden_log_line_fails_safety_and_missing_one_fails_coverage() {
     let good = inspect(STREAM, &[("log", "starting\r\nready\r\n")]);
     assert!(good.iter().all(|(outcome, ..)| *outcome == Outcome::Pass), "{good:?}");
     let bad = inspect(STREAM, &[("log", "not ready\nthread panicked \u{1b}[31m\n")]);

@@ -16,12 +16,12 @@ pub struct Injection<'a> {
     scheduled: &'a Primitive,
     members: &'a [NodeId],
     targets: &'a [NodeId],
-    actions: Vec<Action>,
+    actions: Vec<FaultAction>,
 }
 
 /// One part of a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Action {
+pub(crate) enum FaultAction {
     /// The world applies a primitive fault to these nodes.
     Apply(Primitive, Vec<NodeId>),
     /// [`Fault::start`] is called for this node.
@@ -30,12 +30,12 @@ pub(crate) enum Action {
 
 impl<'a> Injection<'a> {
     /// Returns the actions of `fault` when a step of the schedule starts it on `targets`.
-    pub(crate) fn actions(
+    pub(crate) fn collect_actions(
         fault: &dyn Fault,
         scheduled: &'a Primitive,
         members: &'a [NodeId],
         targets: &'a [NodeId],
-    ) -> Vec<Action> {
+    ) -> Vec<FaultAction> {
         let mut injection = Self {
             scheduled,
             members,
@@ -94,25 +94,25 @@ impl<'a> Injection<'a> {
 
     /// Calls [`Fault::start`] for each of the nodes, and [`Fault::stop`] when the fault ends.
     pub fn start_on(&mut self, nodes: &[NodeId]) {
-        self.actions.extend(nodes.iter().copied().map(Action::Start));
+        self.actions.extend(nodes.iter().copied().map(FaultAction::Start));
     }
 
     /// Passes the step of the schedule on to the world, with the parameters that were drawn for it.
     pub(crate) fn apply_scheduled(&mut self) {
-        let action = Action::Apply(self.scheduled.clone(), self.targets.to_vec());
+        let action = FaultAction::Apply(self.scheduled.clone(), self.targets.to_vec());
         self.actions.push(action);
     }
 
     pub(crate) fn apply(&mut self, fault: Primitive, nodes: &[NodeId]) {
         if !nodes.is_empty() {
-            let action = Action::Apply(fault.aimed_at(nodes.to_vec()), nodes.to_vec());
+            let action = FaultAction::Apply(fault.aimed_at(nodes.to_vec()), nodes.to_vec());
             self.actions.push(action);
         }
     }
 }
 
 /// Returns a fault of this kind without a target, or `None` if the kind is not a kill, a pause or an isolation.
-pub(crate) fn on_nodes(kind: FaultKind) -> Option<Primitive> {
+pub(crate) fn untargeted_node_fault(kind: FaultKind) -> Option<Primitive> {
     let select = Select::Nodes { nodes: Vec::new() };
     let direction = match kind {
         FaultKind::Kill => return Some(Primitive::Kill { select }),
@@ -140,8 +140,8 @@ pub(crate) fn kinds_used_by(fault: &dyn Fault, nodes: u16) -> BTreeSet<FaultKind
         };
         // A target that does not exist is reported when the fault starts.
         let targets = resolve(&fault.target().select(leader), &view).unwrap_or_default();
-        for action in Injection::actions(fault, &scheduled, &members, &targets) {
-            if let Action::Apply(primitive, _) = action {
+        for action in Injection::collect_actions(fault, &scheduled, &members, &targets) {
+            if let FaultAction::Apply(primitive, _) = action {
                 kinds.insert(primitive.kind());
             }
         }

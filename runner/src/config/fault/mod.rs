@@ -8,7 +8,7 @@ use tribunal_history::FaultKind;
 pub use tribunal_nemesis::sequence::Role as FaultTarget;
 
 pub use self::injection::Injection;
-pub(crate) use self::injection::{kinds_used_by, on_nodes};
+pub(crate) use self::injection::{kinds_used_by, untargeted_node_fault};
 use crate::config::Node;
 
 /// A fault. The nemesis gives it turns between the other faults, and records it in the history. A trigger or a step of
@@ -35,7 +35,7 @@ pub trait Fault: Send + Sync + 'static {
     /// [`Fault::start`] for each target, inside the fault that [`Fault::during`] names.
     fn inject(&self, injection: &mut Injection<'_>) {
         let targets = injection.targets();
-        if let Some(fault) = self.during().and_then(on_nodes) {
+        if let Some(fault) = self.during().and_then(untargeted_node_fault) {
             injection.apply(fault, targets);
         }
         injection.start_on(targets);

@@ -15,8 +15,8 @@ use tribunal_checker::{Consistency, JudgeError, Judgement, Options};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation, Outcome, Value};
 
-use super::process::{Cache, Hello, Interned, Process, Step, Stop};
-use super::{ABOUT, ModelResult, NAME, check_result, measure_sensitivity, require_linearizability};
+use super::process::{InternedValue, ModelHandshake, ModelProcess, ResponseCache, StepQuery, StopReason};
+use super::{ABOUT, ModelResult, NAME, measure_sensitivity, require_linearizability, to_check_result};
 use crate::config::check::{Check, CheckResult, History};
 
 /// On a cache miss, this many operations before and after the requested one are fetched for the same state.
@@ -33,7 +33,7 @@ pub struct ExternalModel {
     command: Vec<OsString>,
     directory: PathBuf,
     /// The process that the last call of [`ExternalModel::judge`] used.
-    idle: Mutex<Option<Process>>,
+    idle: Mutex<Option<ModelProcess>>,
 }
 
 impl ExternalModel {
@@ -76,9 +76,9 @@ impl ExternalModel {
     /// # Errors
     /// Returns a sentence that says how the model failed to start or to follow the protocol.
     pub fn probe(&self) -> Result<String, String> {
-        let mut process = Process::start(&self.command, &self.directory, None)?;
-        process.request(&[], 0, None)?;
-        let Hello {
+        let mut process = ModelProcess::start(&self.command, &self.directory, None)?;
+        process.request_outcomes(&[], 0, None)?;
+        let ModelHandshake {
             initial,
             reads,
             partition,
@@ -106,11 +106,11 @@ impl ExternalModel {
     ) -> Result<ModelResult, JudgeError> {
         require_linearizability(options)?;
         let operations = pair(events)?;
-        let mut cache = Cache::new(options);
+        let mut cache = ResponseCache::new(options);
         let idle = lock(&self.idle).take();
-        let process = match idle.map_or_else(|| Process::start(&self.command, &self.directory, options.time), Ok) {
+        let process = match idle.map_or_else(|| ModelProcess::start(&self.command, &self.directory, options.time), Ok) {
             Ok(process) => process,
-            Err(error) => return Ok(stopped(&operations, Stop::Failed(error))),
+            Err(error) => return Ok(stopped_model_result(&operations, StopReason::Failed(error))),
         };
         let hello = process.hello.clone();
         cache.process = Some(process);
@@ -125,7 +125,7 @@ impl ExternalModel {
             ..options.clone()
         };
         let judgement = Judgement::from(model::check_with(&remote, &history, &search_options));
-        let mut stop = remote.confirm();
+        let mut stop = remote.verify_determinism();
         let mut sensitivity = None;
         // Each injected error takes about as long to check as the history did.
         let has_time = options
@@ -134,23 +134,23 @@ impl ExternalModel {
             .is_none_or(|(all, left): (Duration, _)| left > all.mul_f64(0.8));
         if stop.is_none() && measures_sensitivity && has_time {
             sensitivity = measure_sensitivity(&remote, &history, &judgement, options);
-            match remote.confirm() {
-                Some(Stop::Reached(_)) => sensitivity = None,
+            match remote.verify_determinism() {
+                Some(StopReason::Reached(_)) => sensitivity = None,
                 other => stop = other,
             }
         }
         *lock(&self.idle) = remote.cache().process.take();
         Ok(stop.map_or(ModelResult { judgement, sensitivity }, |stop| {
-            stopped(&operations, stop)
+            stopped_model_result(&operations, stop)
         }))
     }
 }
 
 /// Returns the result of a check in which the model was stopped. Nothing that the search found can be trusted.
-fn stopped(operations: &[Operation], stop: Stop) -> ModelResult {
+fn stopped_model_result(operations: &[Operation], stop: StopReason) -> ModelResult {
     let (outcome, detail) = match stop {
-        Stop::Failed(sentence) => (Outcome::Error, sentence),
-        Stop::Reached(limit) => (
+        StopReason::Failed(sentence) => (Outcome::Error, sentence),
+        StopReason::Reached(limit) => (
             Outcome::Unknown,
             format!("the model's steps exceed a limit: raise {}", limit.flag()),
         ),
@@ -196,7 +196,7 @@ impl Check for ExternalModel {
         let result = self.judge(history.events(), history.options(), history.measures_sensitivity);
         // Nothing outlives a run.
         *lock(&self.idle) = None;
-        check_result(result)
+        to_check_result(result)
     }
 }
 
@@ -209,18 +209,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 struct RemoteModel(Arc<RemoteState>);
 
 struct RemoteState {
-    cache: Mutex<Cache>,
-    initial: Interned,
-    null: Interned,
+    cache: Mutex<ResponseCache>,
+    initial: InternedValue,
+    null: InternedValue,
     needs_output: bool,
     /// The operations of the history, by key and then in order of invocation.
-    recorded: Vec<Recorded>,
+    recorded: Vec<RecordedOperation>,
 }
 
 /// An operation of the history.
-struct Recorded {
-    op: Op,
-    output: Option<Interned>,
+struct RecordedOperation {
+    op: ModelCall,
+    output: Option<InternedValue>,
     key: Option<String>,
     label: String,
     is_read: bool,
@@ -229,32 +229,36 @@ struct Recorded {
 
 /// A function with its input.
 #[derive(Clone, Debug)]
-struct Op {
-    text: Interned,
+struct ModelCall {
+    text: InternedValue,
     /// Index into [`RemoteState::recorded`]. It does not count in comparisons.
     index: usize,
 }
 
-impl PartialEq for Op {
+impl PartialEq for ModelCall {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
 }
 
-impl Eq for Op {}
+impl Eq for ModelCall {}
 
-impl Hash for Op {
+impl Hash for ModelCall {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.text.hash(hasher);
     }
 }
 
-type Calls = std::vec::IntoIter<(Op, Option<Interned>)>;
+type Calls = std::vec::IntoIter<(ModelCall, Option<InternedValue>)>;
 
 impl RemoteModel {
     /// Returns the model, and each of `operations` in its terms.
-    fn new(mut cache: Cache, hello: &Hello, operations: &[Operation]) -> Result<(Self, Calls), ParseOperation> {
-        let keys = keys(operations, hello.partition.as_deref())?;
+    fn new(
+        mut cache: ResponseCache,
+        hello: &ModelHandshake,
+        operations: &[Operation],
+    ) -> Result<(Self, Calls), ParseOperation> {
+        let keys = operation_keys(operations, hello.partition.as_deref())?;
         let mut calls = vec![None; operations.len()];
         let by_key = keys.into_iter().zip(0..).sorted().enumerate();
         let recorded = by_key.map(|(index, (key, position)): (_, (_, usize))| {
@@ -267,14 +271,14 @@ impl RemoteModel {
             } = &operations[position];
             let [name, arguments] = [&function.as_str().into(), input].map(|value| cache.intern_value(value));
             let text = cache.intern(&format!("\"function\":{name:?},\"input\":{arguments:?}"));
-            let op = Op { text, index };
+            let op = ModelCall { text, index };
             let output = (*ending == Ending::Ok).then(|| cache.intern_value(output));
             calls[position] = Some((op.clone(), output.clone()));
-            Recorded {
+            RecordedOperation {
                 op,
                 output,
                 key,
-                label: label(function, input),
+                label: request_label(function, input),
                 is_read: hello.reads.contains(function),
                 is_failed: *ending == Ending::Fail,
             }
@@ -292,19 +296,19 @@ impl RemoteModel {
         ))
     }
 
-    fn cache(&self) -> MutexGuard<'_, Cache> {
+    fn cache(&self) -> MutexGuard<'_, ResponseCache> {
         lock(&self.0.cache)
     }
 
     /// Confirms the responses so far, and returns the reason if they cannot be used.
-    fn confirm(&self) -> Option<Stop> {
+    fn verify_determinism(&self) -> Option<StopReason> {
         let mut cache = self.cache();
-        cache.confirm();
+        cache.verify_determinism();
         cache.stop.clone()
     }
 
-    fn step_query(&self, state: &Interned, op: &Op, output: Option<&Interned>) -> Step {
-        Step {
+    fn step_query(&self, state: &InternedValue, op: &ModelCall, output: Option<&InternedValue>) -> StepQuery {
+        StepQuery {
             state: state.clone(),
             operation: op.text.clone(),
             output: output.filter(|_| self.0.needs_output).cloned(),
@@ -313,7 +317,7 @@ impl RemoteModel {
 }
 
 /// Returns the key of each operation: the value of `field` in its input. Either all operations have one, or none.
-fn keys(operations: &[Operation], field: Option<&str>) -> Result<Vec<Option<String>>, ParseOperation> {
+fn operation_keys(operations: &[Operation], field: Option<&str>) -> Result<Vec<Option<String>>, ParseOperation> {
     let key = |operation: &Operation| Some(operation.input.get(field?)?.to_string());
     let keys = operations.iter().map(key).collect_vec();
     match keys.iter().position(Option::is_none) {
@@ -329,7 +333,7 @@ fn keys(operations: &[Operation], field: Option<&str>) -> Result<Vec<Option<Stri
 }
 
 /// Describes a request, such as `cas(expect: 1, key: k3, value: 2)`.
-fn label(function: &str, input: &Value) -> String {
+fn request_label(function: &str, input: &Value) -> String {
     match input {
         Value::Null => format!("{function}()"),
         Value::Map(fields) => {
@@ -341,15 +345,15 @@ fn label(function: &str, input: &Value) -> String {
 }
 
 impl Model for RemoteModel {
-    type State = Interned;
-    type Op = Op;
-    type Ret = Interned;
+    type State = InternedValue;
+    type Op = ModelCall;
+    type Ret = InternedValue;
 
-    fn initial(&self) -> Interned {
+    fn initial(&self) -> InternedValue {
         self.0.initial.clone()
     }
 
-    fn step(&self, state: &mut Interned, op: &Op) -> Interned {
+    fn step(&self, state: &mut InternedValue, op: &ModelCall) -> InternedValue {
         let mut outcomes = Vec::new();
         self.outcomes(state, op, None, &mut outcomes);
         outcomes.pop().map_or(self.0.null.clone(), |(next, output)| {
@@ -358,7 +362,13 @@ impl Model for RemoteModel {
         })
     }
 
-    fn outcomes(&self, state: &Interned, op: &Op, output: Option<&Interned>, all: &mut Vec<(Interned, Interned)>) {
+    fn outcomes(
+        &self,
+        state: &InternedValue,
+        op: &ModelCall,
+        output: Option<&InternedValue>,
+        all: &mut Vec<(InternedValue, InternedValue)>,
+    ) {
         let step = self.step_query(state, op, output);
         let mut cache = self.cache();
         if let Some(outcomes) = cache.get(&step) {
@@ -370,7 +380,7 @@ impl Model for RemoteModel {
             .take(2 * NEIGHBORS + 1);
         let near = near.filter(|other| !other.is_failed && other.key == recorded[op.index].key);
         let near = near.map(|other| self.step_query(state, &other.op, other.output.as_ref()));
-        cache.fetch(std::iter::once(step.clone()).chain(near));
+        cache.fetch_uncached(std::iter::once(step.clone()).chain(near));
         match cache.get(&step) {
             Some(outcomes) => all.extend_from_slice(outcomes),
             // The model was stopped, and the verdict will be discarded. Allowing everything ends the search quickly.
@@ -378,25 +388,25 @@ impl Model for RemoteModel {
         }
     }
 
-    fn partition(&self, op: &Op) -> Option<String> {
+    fn partition(&self, op: &ModelCall) -> Option<String> {
         self.0.recorded[op.index].key.clone()
     }
 
-    fn is_read(&self, op: &Op) -> bool {
+    fn is_read(&self, op: &ModelCall) -> bool {
         self.0.recorded[op.index].is_read
     }
 
-    fn describe_operation(&self, op: &Op, output: Option<&Interned>) -> String {
-        let Recorded { label, is_read, .. } = &self.0.recorded[op.index];
+    fn describe_operation(&self, op: &ModelCall, output: Option<&InternedValue>) -> String {
+        let RecordedOperation { label, is_read, .. } = &self.0.recorded[op.index];
         match output.filter(|output| *is_read || **output != self.0.null) {
             Some(output) => format!("{label} → {output:?}"),
             None => label.clone(),
         }
     }
 
-    fn prefetch(&self, steps: &mut dyn Iterator<Item = (&Interned, &Op)>) {
-        let output = |op: &Op| self.0.recorded[op.index].output.as_ref();
+    fn prefetch(&self, steps: &mut dyn Iterator<Item = (&InternedValue, &ModelCall)>) {
+        let output = |op: &ModelCall| self.0.recorded[op.index].output.as_ref();
         self.cache()
-            .fetch(steps.map(|(state, op)| self.step_query(state, op, output(op))));
+            .fetch_uncached(steps.map(|(state, op)| self.step_query(state, op, output(op))));
     }
 }

@@ -49,10 +49,10 @@ pub struct ModelResult {
 /// ```
 pub struct ModelCheck<M: Model> {
     model: M,
-    parse: Box<Parse<M::Op, M::Ret>>,
+    parse: Box<OperationParser<M::Op, M::Ret>>,
 }
 
-type Parse<Op, Ret> = dyn Fn(&Operation) -> Option<(Op, Option<Ret>)> + Send + Sync;
+type OperationParser<Op, Ret> = dyn Fn(&Operation) -> Option<(Op, Option<Ret>)> + Send + Sync;
 
 impl<M: Model> ModelCheck<M> {
     /// Creates the check. `parse` converts a recorded operation to an operation of the model and, if it succeeded, its
@@ -91,7 +91,7 @@ impl<M: Model> Check for ModelCheck<M> {
             let sensitivity = history.measures_sensitivity.then(measure).flatten();
             Ok(ModelResult { judgement, sensitivity })
         };
-        check_result(judge())
+        to_check_result(judge())
     }
 }
 
@@ -114,15 +114,15 @@ fn measure_sensitivity<M: Model>(
     options: &Options,
 ) -> Option<Property> {
     let inject = |each, options: &Options| model::sensitivity(model, history, each, options);
-    sensitivity::measured(judgement, options.time, inject)
+    sensitivity::measure_with_injector(judgement, options.time, inject)
 }
 
-fn check_result(result: Result<ModelResult, JudgeError>) -> CheckResult {
+fn to_check_result(result: Result<ModelResult, JudgeError>) -> CheckResult {
     match result {
         Ok(ModelResult { judgement, sensitivity }) => CheckResult {
             sensitivity,
             ..judgement.into()
         },
-        Err(error) => CheckResult::of_checker(Consistency::Linearizable, Err(error)),
+        Err(error) => CheckResult::from_checker_result(Consistency::Linearizable, Err(error)),
     }
 }

@@ -39,7 +39,7 @@ const ENTRY_BYTES: u64 = 96;
 /// The first line that a model prints.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(super) struct Hello {
+pub(super) struct ModelHandshake {
     protocol: u32,
     pub initial: Value,
     /// The functions that never change the state.
@@ -61,17 +61,17 @@ struct Response {
 }
 
 /// A running model that has introduced itself.
-pub(super) struct Process {
+pub(super) struct ModelProcess {
     program: UserProgram,
-    pub hello: Hello,
+    pub hello: ModelHandshake,
     requests: u64,
 }
 
-impl Process {
+impl ModelProcess {
     /// Starts a model. `time` is the time limit of the whole check.
     pub fn start(command: &[OsString], directory: &Path, time: Option<Duration>) -> Result<Self, String> {
         let mut program = UserProgram::start("model", command, directory)?;
-        let hello: Hello = read(&mut program, timeout(START_TIMEOUT, time))?;
+        let hello: ModelHandshake = read_response(&mut program, capped_timeout(START_TIMEOUT, time))?;
         if hello.protocol != PROTOCOL {
             let found = hello.protocol;
             return Err(program.error(format_args!("uses protocol {found}, but only {PROTOCOL} is supported")));
@@ -84,7 +84,7 @@ impl Process {
     }
 
     /// Sends `count` steps, given as the elements of a JSON array, and returns the outcomes of each.
-    pub fn request(
+    pub fn request_outcomes(
         &mut self,
         steps: &[u8],
         count: usize,
@@ -93,7 +93,7 @@ impl Process {
         self.requests += 1;
         let head = format!("{{\"id\":{},\"steps\":[", self.requests);
         self.program.send([head.as_bytes(), steps, b"]}\n"].concat());
-        let Response { id, outcomes } = read(&mut self.program, timeout(RESPONSE_TIMEOUT, time))?;
+        let Response { id, outcomes } = read_response(&mut self.program, capped_timeout(RESPONSE_TIMEOUT, time))?;
         if id != self.requests {
             let expected = self.requests;
             return Err(self
@@ -111,37 +111,37 @@ impl Process {
 }
 
 /// Shortens a timeout to the time limit of the check.
-fn timeout(usual: Duration, time: Option<Duration>) -> Duration {
+fn capped_timeout(usual: Duration, time: Option<Duration>) -> Duration {
     time.map_or(usual, |time| usual.min(time))
 }
 
-fn read<T: DeserializeOwned>(program: &mut UserProgram, timeout: Duration) -> Result<T, String> {
+fn read_response<T: DeserializeOwned>(program: &mut UserProgram, timeout: Duration) -> Result<T, String> {
     let line = program.read(Instant::now() + timeout)?;
     line.ok_or_else(|| program.error("exited without responding"))
 }
 
 /// An interned state, output or operation. It is compared by its number, and displayed as its text.
 #[derive(Clone)]
-pub(super) struct Interned {
+pub(super) struct InternedValue {
     number: u32,
     text: Arc<str>,
 }
 
-impl PartialEq for Interned {
+impl PartialEq for InternedValue {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
     }
 }
 
-impl Eq for Interned {}
+impl Eq for InternedValue {}
 
-impl Hash for Interned {
+impl Hash for InternedValue {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.number.hash(hasher);
     }
 }
 
-impl fmt::Debug for Interned {
+impl fmt::Debug for InternedValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)
     }
@@ -149,15 +149,15 @@ impl fmt::Debug for Interned {
 
 /// A step that the model is asked about.
 #[derive(Clone, PartialEq, Eq, Hash)]
-pub(super) struct Step {
-    pub state: Interned,
+pub(super) struct StepQuery {
+    pub state: InternedValue,
     /// The members `function` and `input` of a JSON object.
-    pub operation: Interned,
+    pub operation: InternedValue,
     /// The recorded output, if there is one and the model needs it.
-    pub output: Option<Interned>,
+    pub output: Option<InternedValue>,
 }
 
-impl fmt::Display for Step {
+impl fmt::Display for StepQuery {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{{\"state\":{},{}", self.state.text, self.operation.text)?;
         if let Some(output) = &self.output {
@@ -168,11 +168,11 @@ impl fmt::Display for Step {
 }
 
 /// Pairs of a next state and an output, sorted and without duplicates.
-type Outcomes = Box<[(Interned, Interned)]>;
+type StepOutcomes = Box<[(InternedValue, InternedValue)]>;
 
 /// The reason why a model is not asked any more.
 #[derive(Clone, Debug)]
-pub(super) enum Stop {
+pub(super) enum StopReason {
     /// The model misbehaved, as this sentence says.
     Failed(String),
     /// The check reached a limit.
@@ -180,20 +180,20 @@ pub(super) enum Stop {
 }
 
 /// The responses of a model during one check.
-pub(super) struct Cache {
+pub(super) struct ResponseCache {
     /// None once it has been taken back, or has failed.
-    pub process: Option<Process>,
-    pub stop: Option<Stop>,
+    pub process: Option<ModelProcess>,
+    pub stop: Option<StopReason>,
     values: HashMap<Arc<str>, u32>,
-    outcomes: HashMap<Step, Outcomes>,
+    outcomes: HashMap<StepQuery, StepOutcomes>,
     /// The steps that the model has been asked about only once, in order.
-    unconfirmed: Vec<Step>,
+    unconfirmed: Vec<StepQuery>,
     started: Instant,
     time: Option<Duration>,
     bytes_left: u64,
 }
 
-impl Cache {
+impl ResponseCache {
     /// Starts the clock. The cache may use half of the memory limit.
     pub fn new(options: &Options) -> Self {
         Self {
@@ -212,31 +212,31 @@ impl Cache {
         self.time.map(|time| time.saturating_sub(self.started.elapsed()))
     }
 
-    pub fn intern(&mut self, text: &str) -> Interned {
+    pub fn intern(&mut self, text: &str) -> InternedValue {
         if let Some((text, &number)) = self.values.get_key_value(text) {
             let text = Arc::clone(text);
-            return Interned { number, text };
+            return InternedValue { number, text };
         }
         self.bytes_left = self.bytes_left.saturating_sub(ENTRY_BYTES + text.len() as u64);
         let number = self.values.len() as u32;
         let text = Arc::<str>::from(text);
         self.values.insert(Arc::clone(&text), number);
-        Interned { number, text }
+        InternedValue { number, text }
     }
 
     /// Interns a value as JSON. Equal values have equal texts, because the members of objects are sorted.
-    pub fn intern_value(&mut self, value: &Value) -> Interned {
+    pub fn intern_value(&mut self, value: &Value) -> InternedValue {
         self.intern(&serde_json::to_string(value).expect("values serialize"))
     }
 
-    pub fn get(&self, step: &Step) -> Option<&Outcomes> {
+    pub fn get(&self, step: &StepQuery) -> Option<&StepOutcomes> {
         self.outcomes.get(step)
     }
 
     /// Asks the model about those `steps` that are not cached.
-    pub fn fetch(&mut self, steps: impl Iterator<Item = Step>) {
+    pub fn fetch_uncached(&mut self, steps: impl Iterator<Item = StepQuery>) {
         let mut seen = HashSet::new();
-        let is_new = |step: &Step| !self.outcomes.contains_key(step) && seen.insert(step.clone());
+        let is_new = |step: &StepQuery| !self.outcomes.contains_key(step) && seen.insert(step.clone());
         let steps = steps.filter(is_new).collect_vec();
         let responses = self.query(&steps);
         for (step, outcomes) in steps.into_iter().zip(responses) {
@@ -249,7 +249,7 @@ impl Cache {
     }
 
     /// Asks the model again about every step, in reverse order, and fails it if a response differs.
-    pub fn confirm(&mut self) {
+    pub fn verify_determinism(&mut self) {
         let steps = std::mem::take(&mut self.unconfirmed);
         let count = steps.len().max(REPEATED_MIN);
         let steps = steps.into_iter().rev().cycle().take(count).collect_vec();
@@ -265,12 +265,12 @@ impl Cache {
         let step = excerpt(step.to_string().as_bytes());
         if let Some(process) = self.process.take() {
             let what = format_args!("is not deterministic: for {step} it returned {first}, and later {second}");
-            self.stop = Some(Stop::Failed(process.program.error(what)));
+            self.stop = Some(StopReason::Failed(process.program.error(what)));
         }
     }
 
     /// Returns the outcomes of `steps`; of fewer if the model has to be stopped.
-    fn query(&mut self, steps: &[Step]) -> Vec<Outcomes> {
+    fn query(&mut self, steps: &[StepQuery]) -> Vec<StepOutcomes> {
         let mut all = Vec::with_capacity(steps.len());
         while all.len() < steps.len() && self.stop.is_none() {
             match self.query_batch(&steps[all.len()..]) {
@@ -282,12 +282,12 @@ impl Cache {
     }
 
     /// Sends one request with as many of `steps` as fit.
-    fn query_batch(&mut self, steps: &[Step]) -> Result<Vec<Vec<(Value, Value)>>, Stop> {
+    fn query_batch(&mut self, steps: &[StepQuery]) -> Result<Vec<Vec<(Value, Value)>>, StopReason> {
         if self.time_left() == Some(Duration::ZERO) {
-            return Err(Stop::Reached(Limit::Time));
+            return Err(StopReason::Reached(Limit::Time));
         }
         if self.bytes_left == 0 {
-            return Err(Stop::Reached(Limit::Memory));
+            return Err(StopReason::Reached(Limit::Memory));
         }
         let mut batch = Vec::new();
         let mut count = 0;
@@ -296,14 +296,14 @@ impl Cache {
             count += 1;
         }
         let process = self.process.as_mut().expect("the model runs until it is stopped");
-        let response = process.request(&batch, count, self.time);
+        let response = process.request_outcomes(&batch, count, self.time);
         response.map_err(|error| {
             self.process = None;
-            Stop::Failed(error)
+            StopReason::Failed(error)
         })
     }
 
-    fn intern_outcomes(&mut self, outcomes: &[(Value, Value)]) -> Outcomes {
+    fn intern_outcomes(&mut self, outcomes: &[(Value, Value)]) -> StepOutcomes {
         let outcomes = outcomes.iter().sorted().dedup();
         outcomes
             .map(|(state, output)| (self.intern_value(state), self.intern_value(output)))

@@ -26,7 +26,7 @@ const OF_LEADER: f64 = 0.9;
 const STREAM: u64 = 2 << 32;
 
 /// Draws the pauses for a whole run with this number of nodes.
-pub fn schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
+pub fn draw_pause_schedule(seed: u64, nodes: u16, time_limit: Duration, lease: Duration) -> Schedule {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
@@ -66,9 +66,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_pause_outlasts_a_lease_and_the_leader_is_the_first() {
-        let drawn = schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2));
-        assert_eq!(drawn, schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2)));
+    fn pauses_outlast_lease_and_target_leader_first() {
+        let drawn = draw_pause_schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2));
+        assert_eq!(
+            drawn,
+            draw_pause_schedule(7, 3, Duration::from_secs(60), Duration::from_secs(2))
+        );
         assert!(drawn.steps.len() >= 12, "{} pauses", drawn.steps.len());
         assert!(matches!(drawn.steps[0].fault.select(), Select::Leader { .. }));
         for pair in drawn.steps.windows(2) {
@@ -83,7 +86,7 @@ mod tests {
 
     #[test]
     fn reports_run_too_short_for_pause() {
-        let drawn = schedule(7, 3, Duration::from_secs(3), Duration::from_secs(2));
+        let drawn = draw_pause_schedule(7, 3, Duration::from_secs(3), Duration::from_secs(2));
         assert_eq!((drawn.steps, drawn.not_tried), (Vec::new(), vec![FaultKind::Pause]));
     }
 }

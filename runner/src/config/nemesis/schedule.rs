@@ -16,7 +16,7 @@ const GROWN_TO: u16 = 5;
 const SPARES_MIN: u16 = 2;
 
 /// Returns the number of nodes that membership changes can add.
-pub(crate) fn spares(spec: &RunSpec) -> u16 {
+pub(crate) fn spare_node_count(spec: &RunSpec) -> u16 {
     match GROWN_TO.saturating_sub(spec.cluster.nodes) {
         _ if !spec.nemesis.kinds.contains(&FaultKind::MemberGrow) => 0,
         0 => SPARES_MIN,
@@ -25,11 +25,11 @@ pub(crate) fn spares(spec: &RunSpec) -> u16 {
 }
 
 /// Returns the parameters from which any backend draws its faults.
-pub(crate) fn plan(spec: &RunSpec) -> Plan {
+pub(crate) fn nemesis_plan(spec: &RunSpec) -> Plan {
     Plan {
         interval: spec.config.nemesis_interval,
         election_timeout_max: spec.cluster.election_timeout * 2,
-        spares: spec.spares(),
+        spares: spec.spare_node_count(),
         ..Plan::new(
             spec.seed,
             spec.cluster.nodes,
@@ -41,12 +41,12 @@ pub(crate) fn plan(spec: &RunSpec) -> Plan {
 
 /// Draws one fault at a time, then adds the overlapping ones, and moves all of them away from excluded targets.
 pub(crate) fn draw(spec: &RunSpec) -> Schedule {
-    let mut plan = plan(spec);
+    let mut plan = nemesis_plan(spec);
     let overlap = spec.nemesis.overlap;
     if overlap > 1 {
         tribunal_nemesis::make_room_for_overlap(&mut plan);
     }
-    let mut schedule = one_at_a_time(spec, plan.clone());
+    let mut schedule = draw_sequential_faults(spec, plan.clone());
     if overlap > 1 {
         plan.aims_at_spares = plan.spares > 0;
         tribunal_nemesis::overlap(&mut schedule, &plan, overlap);
@@ -55,7 +55,7 @@ pub(crate) fn draw(spec: &RunSpec) -> Schedule {
     schedule
 }
 
-fn one_at_a_time(spec: &RunSpec, mut plan: Plan) -> Schedule {
+fn draw_sequential_faults(spec: &RunSpec, mut plan: Plan) -> Schedule {
     let names: Vec<&str> = spec.nemesis.custom.iter().map(String::as_str).collect();
     // Keeps the schedules of the usual faults independent of the other kinds.
     let is_usual = |kind: &FaultKind| ["kill", "pause", "partition", "membership"].contains(&kind.group());
@@ -66,7 +66,7 @@ fn one_at_a_time(spec: &RunSpec, mut plan: Plan) -> Schedule {
     if let Some(longer_than) = spec.clients.workload.profile().pause_longer_than
         && plan.kinds.remove(&FaultKind::Pause)
     {
-        let pauses = |time| pauses::schedule(spec.seed, spec.cluster.nodes, time, longer_than);
+        let pauses = |time| pauses::draw_pause_schedule(spec.seed, spec.cluster.nodes, time, longer_than);
         if plan.kinds.is_empty() && names.is_empty() {
             return pauses(spec.time_limit);
         }
@@ -86,7 +86,7 @@ fn one_at_a_time(spec: &RunSpec, mut plan: Plan) -> Schedule {
         if is_leader_unknown && names.is_empty() {
             make_room_for_pauses(&mut plan);
         }
-        return hitting_the_leader(spec, draw_with(&plan, &names));
+        return ensure_leader_is_targeted(spec, draw_with(&plan, &names));
     }
     plan.aims_at_spares = plan.spares > 0;
     let membership = Plan {
@@ -96,12 +96,12 @@ fn one_at_a_time(spec: &RunSpec, mut plan: Plan) -> Schedule {
         ..plan.clone()
     };
     plan.kinds = others;
-    let faults = hitting_the_leader(spec, draw_with(&plan, &names));
+    let faults = ensure_leader_is_targeted(spec, draw_with(&plan, &names));
     together([faults, tribunal_nemesis::draw(&membership)])
 }
 
 /// Makes sure that the node which does the work is among the targets.
-fn hitting_the_leader(spec: &RunSpec, mut schedule: Schedule) -> Schedule {
+fn ensure_leader_is_targeted(spec: &RunSpec, mut schedule: Schedule) -> Schedule {
     match spec.system.leadership {
         Leadership::Elected | Leadership::Ignored => cover_leader(&mut schedule),
         leadership => cover_any_node(&mut schedule, spec.cluster.nodes, leadership == Leadership::Named),

@@ -164,9 +164,9 @@ impl NemesisTables {
                         format!("--nemesis {name:?} already has a meaning; choose another name"),
                     ));
                 }
-                sequences.insert(name, table.check(path, &text)?);
+                sequences.insert(name, table.into_sequence_file(path, &text)?);
             }
-            let exclusions = nemesis.exclude.iter().map(|text| value(text, str::parse));
+            let exclusions = nemesis.exclude.iter().map(|text| parse_spanned(text, str::parse));
             Ok(Self {
                 faults: nemesis.faults.map(|names| match names.is_empty() {
                     true => "none".to_owned(),
@@ -180,7 +180,7 @@ impl NemesisTables {
                 triggers: nemesis
                     .triggers
                     .iter()
-                    .map(|text| value(text, |text| Trigger::parse(text, custom)))
+                    .map(|text| parse_spanned(text, |text| Trigger::parse(text, custom)))
                     .collect::<Result<_, _>>()?,
                 sequences,
             })
@@ -205,11 +205,13 @@ impl SequenceFile {
     }
 
     pub(super) fn parse(path: &Path, text: &str) -> Result<Self, SystemFileError> {
-        parse(path, text, |table: SequenceTable| table.check(path, &Arc::from(text)))
+        parse(path, text, |table: SequenceTable| {
+            table.into_sequence_file(path, &Arc::from(text))
+        })
     }
 
     /// Returns the names of its faults, as a value of `--nemesis`.
-    pub fn faults(&self) -> String {
+    pub fn fault_names(&self) -> String {
         let names: Vec<&str> = self.sequence.steps.iter().map(|step| step.fault.as_str()).collect();
         names.join(",")
     }
@@ -217,7 +219,7 @@ impl SequenceFile {
     /// Checks that each step names one of the `known` faults.
     pub fn check_names(&self, known: &[&str]) -> Result<(), SystemFileError> {
         let is_known = |step: &SequenceStep| step.kind().is_some() || known.contains(&step.fault.as_str());
-        self.check_steps(|step| (!is_known(step)).then(|| unknown_fault(&step.fault, known)))
+        self.check_steps(|step| (!is_known(step)).then(|| unknown_fault_message(&step.fault, known)))
     }
 
     /// Checks that the cluster has enough nodes for each step.
@@ -250,21 +252,24 @@ impl SequenceFile {
 }
 
 /// Returns the message for an unknown name of a fault.
-pub(crate) fn unknown_fault(name: &str, known: &[&str]) -> String {
+pub(crate) fn unknown_fault_message(name: &str, known: &[&str]) -> String {
     UnknownName::new("fault", name, known).listed_as("faults").to_string()
 }
 
 impl SequenceTable {
-    fn check(self, path: &Path, text: &Arc<str>) -> Result<SequenceFile, SpannedError> {
+    fn into_sequence_file(self, path: &Path, text: &Arc<str>) -> Result<SequenceFile, SpannedError> {
         if self.steps.get_ref().is_empty() {
             let example = "add a step, such as { fault = \"kill\", target = \"leader\" }";
             return Err((self.steps.span(), format!("the sequence is empty; {example}")));
         }
         let tables = self.steps.into_inner();
-        let steps = tables.iter().enumerate().map(|(index, table)| table.check(index));
+        let steps = tables
+            .iter()
+            .enumerate()
+            .map(|(index, table)| table.to_sequence_step(index));
         let mut sequence = Sequence::new(steps.collect::<Result<_, _>>()?);
         if let Some(rest) = &self.rest {
-            sequence.rest_ms = value(rest, times)?;
+            sequence.rest_ms = parse_spanned(rest, parse_duration_range_ms)?;
         }
         Ok(SequenceFile {
             sequence,
@@ -277,10 +282,10 @@ impl SequenceTable {
 
 impl StepTable {
     /// Checks the step that follows `index` others.
-    fn check(&self, index: usize) -> Result<SequenceStep, SpannedError> {
+    fn to_sequence_step(&self, index: usize) -> Result<SequenceStep, SpannedError> {
         let mut step = SequenceStep::new(self.fault.get_ref().clone());
         if let Some(target) = &self.target {
-            let role = value(target, str::parse)?;
+            let role = parse_spanned(target, str::parse)?;
             if step.has_fixed_target() {
                 let reason = "damage stays on one minority of the nodes, and a new member is a spare node";
                 return Err((target.span(), format!("remove the target of {}: {reason}", step.fault)));
@@ -295,11 +300,15 @@ impl StepTable {
             step.target = Some(role);
         }
         if let Some(when) = &self.when {
-            step.trigger = Some(value(when, str::parse::<Event>)?.to_string());
+            step.trigger = Some(parse_spanned(when, str::parse::<Event>)?.to_string());
         }
-        step.at_ms = self.at.as_ref().map(|at| value(at, times)).transpose()?;
+        step.at_ms = self
+            .at
+            .as_ref()
+            .map(|at| parse_spanned(at, parse_duration_range_ms))
+            .transpose()?;
         if let Some(duration) = &self.duration {
-            step.duration_ms = value(duration, times)?;
+            step.duration_ms = parse_spanned(duration, parse_duration_range_ms)?;
         }
         for (key, span, parameter) in self.parameters()? {
             if !step.accepts(&parameter) {
@@ -315,7 +324,7 @@ impl StepTable {
                 Role::Nodes(nodes) => nodes.len() == 1,
                 other => !matches!(other, Role::Majority | Role::All),
             };
-            let receiver = value(to, str::parse)?;
+            let receiver = parse_spanned(to, str::parse)?;
             let has_sender = step
                 .target
                 .as_ref()
@@ -334,20 +343,22 @@ impl StepTable {
     fn parameters(&self) -> Result<Vec<KeyedParameter>, SpannedError> {
         type Parser = fn(&str) -> Result<Parameter, ValueError>;
         let texts: [(_, _, Parser); 4] = [
-            ("direction", &self.direction, direction),
+            ("direction", &self.direction, parse_direction),
             ("to", &self.to, |text| {
                 text.parse().map(Parameter::To).map_err(ValueError::Target)
             }),
-            ("delay", &self.delay, |text| times(text).map(Parameter::Delay)),
+            ("delay", &self.delay, |text| {
+                parse_duration_range_ms(text).map(Parameter::Delay)
+            }),
             ("by", &self.by, |text| match text.strip_prefix('-') {
-                Some(text) => time(text).map(|ms| Parameter::By(-ms.cast_signed())),
-                None => time(text).map(|ms| Parameter::By(ms.cast_signed())),
+                Some(text) => parse_duration_ms(text).map(|ms| Parameter::By(-ms.cast_signed())),
+                None => parse_duration_ms(text).map(|ms| Parameter::By(ms.cast_signed())),
             }),
         ];
         let mut all = Vec::new();
         for (key, text, parser) in texts {
             if let Some(text) = text {
-                all.push((key, text.span(), value(text, parser)?));
+                all.push((key, text.span(), parse_spanned(text, parser)?));
             }
         }
         if let Some(percent) = &self.percent {
@@ -368,7 +379,10 @@ impl StepTable {
     }
 }
 
-fn value<T, E: ToString>(text: &Spanned<String>, parser: impl Fn(&str) -> Result<T, E>) -> Result<T, SpannedError> {
+fn parse_spanned<T, E: ToString>(
+    text: &Spanned<String>,
+    parser: impl Fn(&str) -> Result<T, E>,
+) -> Result<T, SpannedError> {
     parser(text.get_ref()).map_err(|error| (text.span(), error.to_string()))
 }
 
@@ -383,7 +397,7 @@ fn check_range<T: Copy + PartialOrd + std::fmt::Display>(
     Err((number.span(), message))
 }
 
-fn direction(text: &str) -> Result<Parameter, ValueError> {
+fn parse_direction(text: &str) -> Result<Parameter, ValueError> {
     Ok(Parameter::Direction(match text {
         "both" => Direction::Both,
         "inbound" => Direction::Inbound,
@@ -393,16 +407,16 @@ fn direction(text: &str) -> Result<Parameter, ValueError> {
 }
 
 /// Parses a time or a range of times, in milliseconds.
-fn times(text: &str) -> Result<RangeInclusive<u64>, ValueError> {
+fn parse_duration_range_ms(text: &str) -> Result<RangeInclusive<u64>, ValueError> {
     let (least, most) = text.split_once("..").unwrap_or((text, text));
-    let range = time(least)?..=time(most)?;
+    let range = parse_duration_ms(least)?..=parse_duration_ms(most)?;
     if range.is_empty() {
         return Err(ValueError::EmptyRange);
     }
     Ok(range)
 }
 
-fn time(text: &str) -> Result<u64, ValueError> {
+fn parse_duration_ms(text: &str) -> Result<u64, ValueError> {
     let duration = humantime::parse_duration(text.trim()).ok();
     let ms = duration.and_then(|duration| u64::try_from(duration.as_millis()).ok());
     ms.filter(|ms| *ms <= TIME_MAX_MS).ok_or(ValueError::Time)

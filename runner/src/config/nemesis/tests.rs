@@ -46,7 +46,7 @@ fn a_sequence_file_becomes_the_schedule() {
 }
 
 #[test]
-fn the_file_adds_its_faults_and_its_exclusions() {
+fn system_file_adds_custom_faults_and_exclusions() {
     let kills_all = |flags| {
         let steps = resolve(flags, "").expect("a test").schedule().steps;
         assert!(

@@ -8,7 +8,7 @@ use regex_lite::Regex;
 use tribunal_history::{Fault, FaultKind, Needs};
 use tribunal_nemesis::{Plan, fault_name};
 
-use crate::config::fault::on_nodes;
+use crate::config::fault::untargeted_node_fault;
 
 /// The trigger that runs the tour, and its earlier name.
 pub(crate) const TOUR: &str = "tour";
@@ -143,7 +143,7 @@ impl Trigger {
     }
 
     /// Returns true if it chooses its own events.
-    pub fn is_search(&self) -> bool {
+    pub fn is_crash_point_search(&self) -> bool {
         self.kind != TriggerKind::Tour && matches!(self.event, Event::CrashPoints)
     }
 
@@ -152,19 +152,19 @@ impl Trigger {
             Event::File {
                 is_before, operation, ..
             } => is_before && ["sync", "open"].contains(&operation),
-            _ => self.is_search(),
+            _ => self.is_crash_point_search(),
         };
         can_stall && matches!(self.target, None | Some(Target::Node)) && self.delay.is_none() && !self.is_in_recovery
     }
 }
 
 /// Returns a fault of this kind with parameters from the seed, or `None` if a trigger cannot choose its target.
-pub(crate) fn drawn_fault(kind: FaultKind, seed: u64) -> Option<Fault> {
+pub(crate) fn draw_triggered_fault(kind: FaultKind, seed: u64) -> Option<Fault> {
     // Damage must stay on one minority of the nodes, and membership changes follow their own cycle.
     if kind.declaration().needs == Needs::FaultyMinority || ["member-grow", "member-shrink"].contains(&kind.name()) {
         return None;
     }
-    on_nodes(kind).or_else(|| {
+    untargeted_node_fault(kind).or_else(|| {
         // Five nodes are enough for every kind. The trigger replaces the target.
         let plan = Plan::new(seed, 5, [kind].into(), Duration::from_secs(10));
         tribunal_nemesis::draw(&plan)
@@ -176,7 +176,7 @@ pub(crate) fn drawn_fault(kind: FaultKind, seed: u64) -> Option<Fault> {
 }
 
 /// Splits off the first word.
-fn word(text: &str) -> (&str, &str) {
+fn split_first_word(text: &str) -> (&str, &str) {
     let (word, rest) = text.split_once(char::is_whitespace).unwrap_or((text, ""));
     (word, rest.trim_start())
 }
@@ -189,7 +189,7 @@ fn time(keyword: &str, text: &str) -> Result<Duration, SyntaxError> {
     })
 }
 
-fn check_line(text: &str) -> Result<&str, SyntaxError> {
+fn require_single_short_line(text: &str) -> Result<&str, SyntaxError> {
     if text.len() > LENGTH_MAX || text.trim().contains(['\n', '\r']) {
         return Err(SyntaxError::TooLong);
     }
@@ -199,9 +199,9 @@ fn check_line(text: &str) -> Result<&str, SyntaxError> {
 impl Trigger {
     /// Parses a trigger whose fault is a built-in one, or has one of the `custom` names.
     pub fn parse(text: &str, custom: &[&str]) -> Result<Self, SyntaxError> {
-        let (name, mut rest) = match check_line(text)? {
+        let (name, mut rest) = match require_single_short_line(text)? {
             "crash-points" | TOUR | SCENARIOS => ("kill", "at crash-points"),
-            text => word(text),
+            text => split_first_word(text),
         };
         let kind = match text.trim() {
             TOUR | SCENARIOS => TriggerKind::Tour,
@@ -210,7 +210,7 @@ impl Trigger {
         };
         let fault = match name.parse::<FaultKind>().ok() {
             _ if custom.contains(&name) || kind == TriggerKind::Stall => Fault::Recorded { name: name.to_owned() },
-            Some(kind) => drawn_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
+            Some(kind) => draw_triggered_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
             None => {
                 let found = name.to_owned();
                 let known = [&["kill", "pause", "isolate"], custom].concat().join(", ");
@@ -223,8 +223,8 @@ impl Trigger {
         let mut is_once = false;
         let mut is_in_recovery = false;
         loop {
-            let (keyword, after) = word(rest);
-            let (value, after_value) = word(after);
+            let (keyword, after) = split_first_word(rest);
+            let (value, after_value) = split_first_word(after);
             rest = match keyword {
                 "for" if duration.is_none() => {
                     duration = Some(time(keyword, value)?);
@@ -253,7 +253,7 @@ impl Trigger {
         }
         let event = match kind {
             TriggerKind::Stall if rest.is_empty() => Event::CrashPoints,
-            TriggerKind::Stall => any_event(rest)?,
+            TriggerKind::Stall => parse_event(rest)?,
             TriggerKind::Fault | TriggerKind::Tour => rest.parse()?,
         };
         if is_in_recovery && matches!(event, Event::CrashPoints) {
@@ -284,17 +284,17 @@ impl FromStr for Event {
     type Err = SyntaxError;
 
     fn from_str(text: &str) -> Result<Self, SyntaxError> {
-        match any_event(text)? {
+        match parse_event(text)? {
             Self::File { operation: "open", .. } => Err(SyntaxError::Open),
             event => Ok(event),
         }
     }
 }
 
-fn any_event(text: &str) -> Result<Event, SyntaxError> {
-    let (first, rest) = word(check_line(text)?);
-    match (first, word(rest)) {
-        ("before" | "after", _) => file_event(first == "before", rest),
+fn parse_event(text: &str) -> Result<Event, SyntaxError> {
+    let (first, rest) = split_first_word(require_single_short_line(text)?);
+    match (first, split_first_word(rest)) {
+        ("before" | "after", _) => parse_file_event(first == "before", rest),
         ("on", ("log" | "log-kind", "")) => Err(SyntaxError::NoPattern),
         ("on", ("log", pattern)) => Regex::new(pattern)
             .map(Event::Log)
@@ -308,8 +308,8 @@ fn any_event(text: &str) -> Result<Event, SyntaxError> {
     }
 }
 
-fn file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
-    let (nth, text) = match word(text) {
+fn parse_file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
+    let (nth, text) = match split_first_word(text) {
         (ordinal, rest) if ordinal.starts_with(|c: char| c.is_ascii_digit()) => {
             let suffixes = ["st", "nd", "rd", "th"];
             let digits = suffixes.iter().find_map(|suffix| ordinal.strip_suffix(suffix));
@@ -318,7 +318,7 @@ fn file_event(is_before: bool, text: &str) -> Result<Event, SyntaxError> {
         }
         _ => (1, text),
     };
-    let (name, glob) = word(text);
+    let (name, glob) = split_first_word(text);
     let operation = OPERATIONS.into_iter().find(|operation| *operation == name);
     let operation = operation.ok_or_else(|| SyntaxError::Operation(name.to_owned()))?;
     if glob.contains(char::is_whitespace) {
@@ -358,7 +358,7 @@ impl fmt::Display for Trigger {
         for (keyword, is_set) in [(" once", self.is_once), (" in-recovery", self.is_in_recovery)] {
             f.write_str(if is_set { keyword } else { "" })?;
         }
-        if self.kind == TriggerKind::Stall && self.is_search() {
+        if self.kind == TriggerKind::Stall && self.is_crash_point_search() {
             return Ok(());
         }
         write!(f, " {}", self.event)
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn random_words_are_rejected_or_printed_in_a_form_that_parses() {
+    fn random_trigger_text_is_rejected_or_round_trips() {
         let words: Vec<&str> =
             "all other in-recovery for delay 0s 1.5s once before before after after on log log sync sync open 4294967295th 13 * é ( \t restart"
                 .split(' ')

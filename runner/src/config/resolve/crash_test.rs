@@ -91,7 +91,7 @@ pub(crate) fn chosen_flags(requested: &RunConfig) -> BTreeMap<String, String> {
 }
 
 /// Returns the command that repeats a crash test with these settings.
-pub(crate) fn command(requested: &RunConfig) -> String {
+pub(crate) fn repeat_command(requested: &RunConfig) -> String {
     let mut flags = chosen_flags(requested);
     flags.remove("crash-test");
     if requested.nodes.is_none_or(|nodes| nodes == 1) {

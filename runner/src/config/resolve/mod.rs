@@ -27,17 +27,17 @@ use tribunal_world_process::{DiskMode, Snapshots};
 pub(crate) use self::nemesis::SequenceTooLong;
 #[cfg(feature = "bundled")]
 pub(crate) use self::nemesis::needs_volatile_disk;
-use crate::config::capabilities::{Capabilities, Defaults, Feature, SystemTraits};
+use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, SystemTraits};
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::tables::SequenceFile;
 use crate::config::settings::values::{LoadShape, consistency};
 use crate::config::spec::{
-    CheckSpec, ClientSpec, ClusterSpec, ExplicitRequests, NemesisSpec, OptionalRequest, PileUpSpec, RunRecord, RunSpec,
-    Unavailable,
+    CheckSpec, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, OptionalFeature, PileUpSpec, RunRecord,
+    RunSpec, UnavailableFeature,
 };
 use crate::config::{Check, ClientFactory, Registry, RunConfig};
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 const DEFAULT_WORKLOAD: &str = "register";
 pub(crate) const DEFAULT_LIVENESS_BOUND: Duration = Duration::from_secs(15);
@@ -49,9 +49,9 @@ const OPERATIONS_PER_OUTAGE_MIN: f64 = 30.0;
 const RACERS: u32 = 4;
 
 /// Everything that the user asked for, with the files that it names already read.
-pub(crate) struct Request<'a> {
+pub(crate) struct RunRequest<'a> {
     pub config: RunConfig,
-    pub selection: &'a Selection,
+    pub selection: &'a CallerOptions,
     pub extensions: Extensions,
     /// The file that `--nemesis` names, if it names one.
     pub sequence_file: Option<SequenceFile>,
@@ -62,7 +62,7 @@ pub(crate) struct Request<'a> {
 
 /// The choices of a caller for which the settings have no flag.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Selection {
+pub(crate) struct CallerOptions {
     /// The registered checks and faults that the test uses in addition to those that its settings name.
     pub checks: Vec<String>,
     pub faults: Vec<String>,
@@ -75,8 +75,8 @@ pub(crate) struct Selection {
     pub is_generated: bool,
 }
 
-impl Selection {
-    pub fn generated() -> Self {
+impl CallerOptions {
+    pub fn for_generated_test() -> Self {
         Self {
             is_generated: true,
             ..Self::default()
@@ -86,11 +86,11 @@ impl Selection {
 
 /// Validates every setting, looks up every name, and fills in the defaults.
 pub(crate) fn resolve(
-    mut request: Request<'_>,
+    mut request: RunRequest<'_>,
     capabilities: Capabilities,
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
-    slow_links::imply_settings(&mut request.config, &capabilities)?;
+    slow_links::apply_implied_settings(&mut request.config, &capabilities)?;
     let config = &request.config;
     let defaults = &capabilities.defaults;
     require_features(config, &capabilities)?;
@@ -99,7 +99,7 @@ pub(crate) fn resolve(
     let name = config
         .workload
         .as_deref()
-        .or_else(|| crate::config::planted::workload(&config.defect));
+        .or_else(|| crate::config::planted::workload_for_defects(&config.defect));
     let workload = registry.workloads().get(name.unwrap_or(DEFAULT_WORKLOAD))?;
     let profile = workload.profile();
 
@@ -156,8 +156,8 @@ pub(crate) fn resolve(
         ok_min: config.min_ok.unwrap_or((default_ok_min as u64).max(1)),
     };
 
-    let fallback = capabilities.network_fallback.clone().map(|reason| Unavailable {
-        request: OptionalRequest::PrivateNetwork,
+    let fallback = capabilities.network_fallback.clone().map(|reason| UnavailableFeature {
+        request: OptionalFeature::PrivateNetwork,
         reason,
     });
     let mut spec = RunSpec {
@@ -175,7 +175,7 @@ pub(crate) fn resolve(
         clients,
         nemesis: NemesisSpec::new(registry.faults().clone(), [].into()),
         checks,
-        requested: ExplicitRequests {
+        requested: ExplicitlyRequested {
             faults: Vec::new(),
             has_volatile_disk: requests_volatile_disk(config)
                 || config.disk.is_none() && defaults.prefers_volatile_disk,
@@ -188,10 +188,10 @@ pub(crate) fn resolve(
     prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
-    slow_links::schedule(&mut spec);
+    slow_links::schedule_slow_links(&mut spec);
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
-    spec.clients.pile_ups = pile_ups(&spec);
+    spec.clients.pile_ups = resolve_pile_up_clients(&spec);
 
     record_resolved_defaults(&mut spec, defaults);
     if request.selection.is_generated {
@@ -217,14 +217,17 @@ fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::R
 }
 
 /// Returns the extra clients of a run, as far as their requests could show a violation.
-fn pile_ups(spec: &RunSpec) -> PileUpSpec {
+fn resolve_pile_up_clients(spec: &RunSpec) -> PileUpSpec {
     let config = &spec.config;
     let is_wanted = !config.no_pile_ups && !config.crash_test && spec.clients.count > 1;
     if !is_wanted || !spec.system.takes_extra_clients || !spec.clients.workload.profile().supports_pile_ups {
         return PileUpSpec::default();
     }
 
-    let can_race = spec.functions().is_none_or(|functions| functions.contains("cas")) && spec.mix(0).swaps > 0;
+    let can_race = spec
+        .supported_functions()
+        .is_none_or(|functions| functions.contains("cas"))
+        && spec.operation_mix(0).swaps > 0;
     let triggered = spec
         .nemesis
         .triggers
@@ -282,27 +285,36 @@ fn record_resolved_defaults(spec: &mut RunSpec, defaults: &Defaults) {
     }
 
     let optional = [
-        (Gap::Faults, config.nemesis.is_none()),
-        (Gap::PowerFailure, config.disk.is_none() && defaults.disk.is_some()),
+        (CoverageGap::Faults, config.nemesis.is_none()),
+        (
+            CoverageGap::PowerFailure,
+            config.disk.is_none() && defaults.disk.is_some(),
+        ),
     ];
     let optional = optional
         .into_iter()
         .filter_map(|(aspect, is_default)| is_default.then_some(aspect));
     let allowed = optional.chain(config.allow_untested.iter().copied()).sorted().dedup();
-    let allowed = allowed.map(Gap::id).join(",");
+    let allowed = allowed.map(CoverageGap::id).join(",");
     flags.extend((!allowed.is_empty()).then(|| ("allow-untested".to_owned(), allowed)));
 }
 
 /// Rejects flags for features that the backend lacks.
 fn require_features(config: &RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
     let features = [
-        (Feature::NetworkChoice, config.network.is_some()),
-        (Feature::VolatileDisk, requests_volatile_disk(config)),
-        (Feature::Upgrade, config.upgrade_to.is_some()),
-        (Feature::SnapshotSettings, config.snapshots() != Snapshots::default()),
-        (Feature::CatchupEntries, config.snapshot_catchup_entries.is_some()),
-        (Feature::Lie, config.lie.is_some()),
-        (Feature::FailFast, config.fail_fast),
+        (BackendFeature::NetworkChoice, config.network.is_some()),
+        (BackendFeature::VolatileDisk, requests_volatile_disk(config)),
+        (BackendFeature::Upgrade, config.upgrade_to.is_some()),
+        (
+            BackendFeature::SnapshotSettings,
+            config.snapshots() != Snapshots::default(),
+        ),
+        (
+            BackendFeature::CatchupEntries,
+            config.snapshot_catchup_entries.is_some(),
+        ),
+        (BackendFeature::Lie, config.lie.is_some()),
+        (BackendFeature::FailFast, config.fail_fast),
     ];
 
     let system = &capabilities.system;
@@ -342,7 +354,7 @@ fn requests_volatile_disk(config: &RunConfig) -> bool {
 
 /// Returns the kind of client, if it can run the workload.
 fn select_client(
-    request: &Request<'_>,
+    request: &RunRequest<'_>,
     capabilities: &Capabilities,
     workload: &dyn Workload,
     registry: &Registry,
@@ -355,7 +367,7 @@ fn select_client(
         .get(custom.unwrap_or(SystemClient::name_for(system.protocol)))?;
 
     if let Some(name) = custom {
-        let supported = capabilities.require(Feature::CustomParts);
+        let supported = capabilities.require(BackendFeature::CustomParts);
         supported.map_err(|lack| anyhow!("the client {name} {lack}"))?;
         // Without a system file, replicas are compared through the client.
         ensure!(
@@ -373,7 +385,7 @@ fn select_client(
         );
     } else if workload.profile().is_built_in {
         // A system file lists the functions of built-in workloads only.
-        capabilities.require(Feature::BuiltInWorkloads)?;
+        capabilities.require(BackendFeature::BuiltInWorkloads)?;
         if let Some(file) = system.program.as_ref().filter(|_| system.has_configured_client) {
             ensure!(
                 system.functions.contains_key(workload_name),
@@ -396,7 +408,7 @@ fn select_client(
 
 /// Returns the checks of the history. The first is the system file's model, or else the workload's own check.
 fn history_checks(
-    request: &Request<'_>,
+    request: &RunRequest<'_>,
     name: &str,
     specification: Option<&str>,
     registry: &Registry,
@@ -454,7 +466,7 @@ fn fault_list<'a>(config: &'a RunConfig, defaults: &Defaults, profile: &Profile)
     config.nemesis.as_deref().or(of_workload).unwrap_or(defaults.nemesis)
 }
 
-fn run_record(request: &Request<'_>, capabilities: &Capabilities, workload: &str, profile: &Profile) -> RunRecord {
+fn run_record(request: &RunRequest<'_>, capabilities: &Capabilities, workload: &str, profile: &Profile) -> RunRecord {
     let defaults = &capabilities.defaults;
     let mut config = with_defaults(request.config.with_seed(request.seed), defaults, profile);
     config.workload = Some(workload.to_owned());

@@ -8,14 +8,14 @@ use itertools::Itertools as _;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::{Exclusion, Plan, Script, parse_kinds};
 
-use super::{Request, fault_list, requests_volatile_disk};
-use crate::config::capabilities::{Capabilities, Feature, Leadership};
-use crate::config::fault::{kinds_used_by, on_nodes};
-use crate::config::nemesis::tables::{SequenceFile, unknown_fault};
-use crate::config::spec::{FaultRequest, OptionalRequest, RunSpec, Unavailable};
+use super::{RunRequest, fault_list, requests_volatile_disk};
+use crate::config::capabilities::{BackendFeature, Capabilities, Leadership};
+use crate::config::fault::{kinds_used_by, untargeted_node_fault};
+use crate::config::nemesis::tables::{SequenceFile, unknown_fault_message};
+use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec, UnavailableFeature};
 
 /// Fills in the faults of a run whose cluster and clients are resolved.
-pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities: &Capabilities) -> anyhow::Result<()> {
     let config = &request.config;
     let profile = spec.clients.workload.profile();
     let mut possible = capabilities.faults.clone();
@@ -25,13 +25,13 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     let list = fault_list(config, &capabilities.defaults, &profile);
     let sequence = sequence_named(list, request, spec)?;
     let list = match &sequence {
-        Some(file) => file.faults(),
+        Some(file) => file.fault_names(),
         None if list == "all" => std::iter::once(list)
             .chain(request.extensions.faults.keys().map(String::as_str))
             .join(","),
         None => list.to_owned(),
     };
-    let built_in = split_off_custom(spec, &list, &request.selection.faults);
+    let built_in = extract_custom_faults(spec, &list, &request.selection.faults);
     let is_named = |kind: &FaultKind| built_in.split(',').any(|name| name.parse() == Ok(*kind));
     if let Some((_, error)) = capabilities.missing_faults.iter().find(|(kind, _)| is_named(kind)) {
         bail!("{error}");
@@ -58,7 +58,7 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     let is_listed = |kind: &FaultKind| is_all || built_in.split(',').any(|name| kind.selectors().contains(&name));
     let missing = capabilities.missing_faults.iter();
     for (kind, reason) in missing.filter(|(kind, _)| is_listed(kind) && is_wanted(kind)) {
-        spec.mark_unavailable(OptionalRequest::Fault(*kind), reason);
+        spec.mark_unavailable(OptionalFeature::Fault(*kind), reason);
     }
     // In a simulation, the seed chooses among the faults.
     if !capabilities.defaults.depend_on_seed {
@@ -83,7 +83,7 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &Request<'_>, capabilities: &
     let cluster = &spec.cluster;
     spec.nemesis.fixed_schedule =
         script.map(|script| script.schedule(seed, cluster.nodes, cluster.election_timeout, spec.time_limit));
-    compose(spec, capabilities, sequence)
+    resolve_fault_composition(spec, capabilities, sequence)
 }
 
 /// Returns a request for each name that stands for a fault.
@@ -103,16 +103,16 @@ fn fault_requests<'a>(names: impl Iterator<Item = &'a str>, possible: &BTreeSet<
 }
 
 impl RunSpec {
-    pub(super) fn mark_unavailable(&mut self, request: OptionalRequest, reason: &str) {
+    pub(super) fn mark_unavailable(&mut self, request: OptionalFeature, reason: &str) {
         let reason = reason.to_owned();
-        self.unavailable.push(Unavailable { request, reason });
+        self.unavailable.push(UnavailableFeature { request, reason });
     }
 }
 
 /// Returns the user's sequence that the list names: one in the system file, or a file of its own.
 fn sequence_named<'a>(
     list: &str,
-    request: &'a Request<'_>,
+    request: &'a RunRequest<'_>,
     spec: &RunSpec,
 ) -> anyhow::Result<Option<&'a SequenceFile>> {
     let sequences = &request.extensions.nemesis.sequences;
@@ -130,7 +130,7 @@ fn sequence_named<'a>(
 
 /// Adds the custom faults in the list and among the selected ones to the run. Returns the rest of the list, which
 /// names built-in kinds and groups.
-fn split_off_custom(spec: &mut RunSpec, list: &str, selected: &[String]) -> String {
+fn extract_custom_faults(spec: &mut RunSpec, list: &str, selected: &[String]) -> String {
     let registered = &spec.nemesis.registered;
     let is_custom = |name: &&str| registered.get(name).is_ok_and(|fault| fault.built_in_kind().is_none());
     let (custom, built_in): (Vec<&str>, Vec<&str>) = list.split(',').map(str::trim).partition(is_custom);
@@ -174,10 +174,10 @@ pub(super) fn check_custom_fault(
     possible: &BTreeSet<FaultKind>,
 ) -> anyhow::Result<bool> {
     let fault = spec.nemesis.registered.get(name)?;
-    let supported = capabilities.require(Feature::CustomParts);
+    let supported = capabilities.require(BackendFeature::CustomParts);
     supported.map_err(|lack| anyhow!("the fault {name} {lack}"))?;
     ensure!(
-        fault.during().is_none_or(|kind| on_nodes(kind).is_some()),
+        fault.during().is_none_or(|kind| untargeted_node_fault(kind).is_some()),
         "the fault {name} can happen only during a kill, a pause or an isolation"
     );
     let used = kinds_used_by(&*fault, spec.cluster.nodes);
@@ -207,7 +207,7 @@ pub(super) fn choose_disks(
     let Some(probe) = capabilities.volatile_disks.as_ref().filter(|_| is_wanted) else {
         return Ok(());
     };
-    let Some(reason) = probe.obstacle() else {
+    let Some(reason) = probe.failure_reason() else {
         spec.cluster.has_volatile_disks = true;
         return Ok(());
     };
@@ -216,21 +216,25 @@ pub(super) fn choose_disks(
         "this machine does not support volatile disks or disk faults: {reason}"
     );
     if is_preferred {
-        spec.mark_unavailable(OptionalRequest::VolatileDisk, reason);
+        spec.mark_unavailable(OptionalFeature::VolatileDisk, reason);
     }
     for kind in disk_faults {
         spec.nemesis.kinds.remove(&kind);
-        spec.mark_unavailable(OptionalRequest::Fault(kind), reason);
+        spec.mark_unavailable(OptionalFeature::Fault(kind), reason);
     }
     Ok(())
 }
 
 /// Adds `--overlap`, `--exclude` and the user's sequence, with the defaults of the system file.
-fn compose(spec: &mut RunSpec, capabilities: &Capabilities, sequence: Option<&SequenceFile>) -> anyhow::Result<()> {
+fn resolve_fault_composition(
+    spec: &mut RunSpec,
+    capabilities: &Capabilities,
+    sequence: Option<&SequenceFile>,
+) -> anyhow::Result<()> {
     let config = &spec.config;
     let tables = &spec.checks.extensions.nemesis;
     if config.overlap.is_some() || !config.exclude.is_empty() || sequence.is_some() {
-        capabilities.require(Feature::FaultComposition)?;
+        capabilities.require(BackendFeature::FaultComposition)?;
     }
     ensure!(
         config.overlap.is_none_or(|most| most == 1) || sequence.is_none() && spec.nemesis.fixed_schedule.is_none(),
@@ -250,7 +254,7 @@ fn compose(spec: &mut RunSpec, capabilities: &Capabilities, sequence: Option<&Se
     spec.nemesis.exclusions = exclusions;
     let Some(file) = sequence else { return Ok(()) };
     let mut plan = Plan::new(spec.seed, spec.cluster.nodes, file.sequence.kinds(), spec.time_limit);
-    plan.spares = spec.spares();
+    plan.spares = spec.spare_node_count();
     file.check_cluster(&plan)?;
     let drawn = file.sequence.draw(&plan);
     ensure!(
@@ -286,7 +290,7 @@ fn check_exclusion(exclusion: &Exclusion, spec: &RunSpec) -> anyhow::Result<()> 
         .collect();
     known.extend(spec.nemesis.registered.names());
     if let Some(name) = exclusion.fault().filter(|name| !known.contains(name)) {
-        bail!("cannot exclude {exclusion}: {}", unknown_fault(name, &known));
+        bail!("cannot exclude {exclusion}: {}", unknown_fault_message(name, &known));
     }
     if let Some(node) = exclusion.node().filter(|node| u32::from(node.0) > spec.nodes_max()) {
         bail!("cannot exclude {node}: the last node is n{}", spec.nodes_max());

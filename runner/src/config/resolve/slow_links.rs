@@ -28,7 +28,7 @@ const BOUND_TRANSMISSIONS: f64 = 4.0;
 /// Time by which the default run outlasts the bound, since an outage need not begin with the first write.
 const MARGIN: Duration = Duration::from_secs(12);
 
-pub(super) fn imply_settings(config: &mut RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
+pub(super) fn apply_implied_settings(config: &mut RunConfig, capabilities: &Capabilities) -> anyhow::Result<()> {
     let Some(bandwidth) = config.bandwidth else {
         return Ok(());
     };
@@ -59,7 +59,7 @@ pub(super) fn imply_settings(config: &mut RunConfig, capabilities: &Capabilities
     };
 
     // A client that gave up sooner would add to a backlog that no bound covers.
-    let bound = bound(bandwidth, clients, value_bytes);
+    let bound = outage_bound_for_bandwidth(bandwidth, clients, value_bytes);
     config.op_timeout = config.op_timeout.max(Some(bound));
     config.time_limit.get_or_insert(bound + MARGIN);
     config.min_ok.get_or_insert(clients.into());
@@ -67,7 +67,7 @@ pub(super) fn imply_settings(config: &mut RunConfig, capabilities: &Capabilities
 }
 
 /// Slows the links that leave each node.
-pub(super) fn schedule(spec: &mut RunSpec) {
+pub(super) fn schedule_slow_links(spec: &mut RunSpec) {
     let Some(bytes_per_second) = spec.config.bandwidth else {
         return;
     };
@@ -92,7 +92,7 @@ pub(super) fn schedule(spec: &mut RunSpec) {
 
 /// Returns the longest time without an acknowledged write that the bandwidth explains, if the run limits it.
 pub(crate) fn outage_bound(spec: &RunSpec) -> Option<Duration> {
-    Some(bound(
+    Some(outage_bound_for_bandwidth(
         spec.config.bandwidth?,
         spec.clients.count,
         spec.padded_value_bytes(),
@@ -100,7 +100,7 @@ pub(crate) fn outage_bound(spec: &RunSpec) -> Option<Duration> {
 }
 
 /// Each client has at most one write under way, and all of them may share a link.
-fn bound(bandwidth: u64, clients: u32, value_bytes: u32) -> Duration {
+fn outage_bound_for_bandwidth(bandwidth: u64, clients: u32, value_bytes: u32) -> Duration {
     let bytes = f64::from(clients) * (f64::from(value_bytes) + f64::from(WRITE_OVERHEAD_BYTES));
     BOUND_BASE + Duration::from_secs((BOUND_TRANSMISSIONS * bytes / bandwidth as f64).ceil() as u64)
 }

@@ -1,7 +1,7 @@
 use tribunal_history::FaultKind;
 
 use super::*;
-use crate::config::capabilities::{Leadership, Probe};
+use crate::config::capabilities::{LazyCapabilityProbe, Leadership};
 use crate::support::program::program;
 
 /// Resolves flags for a backend with every fault of processes, after `change` has adjusted its capabilities.
@@ -9,9 +9,9 @@ pub(crate) fn resolved(flags: &[&str], change: impl FnOnce(&mut Capabilities)) -
     let traits = SystemTraits::new("toy".to_owned());
     let mut capabilities = Capabilities::new(traits, tribunal_nemesis::kinds_in("process"));
     change(&mut capabilities);
-    let request = Request {
+    let request = RunRequest {
         config: RunConfig::from_words(flags),
-        selection: &Selection::default(),
+        selection: &CallerOptions::default(),
         extensions: Extensions::default(),
         sequence_file: None,
         seed: 9,
@@ -22,10 +22,10 @@ pub(crate) fn resolved(flags: &[&str], change: impl FnOnce(&mut Capabilities)) -
 }
 
 fn without_fuse(capabilities: &mut Capabilities) {
-    capabilities.volatile_disks = Some(Probe::new(|| Some("no FUSE".to_owned())));
+    capabilities.volatile_disks = Some(LazyCapabilityProbe::new(|| Some("no FUSE".to_owned())));
 }
 
-fn unavailable(spec: &RunSpec) -> Vec<OptionalRequest> {
+fn unavailable(spec: &RunSpec) -> Vec<OptionalFeature> {
     spec.unavailable.iter().map(|missing| missing.request).collect()
 }
 
@@ -37,17 +37,17 @@ fn run_lists_unavailable_features() {
         capabilities.network_fallback = Some("no namespaces".to_owned());
     });
     let spec = spec.expect("all of it is optional");
-    use OptionalRequest::{FileEvents, PrivateNetwork, VolatileDisk};
+    use OptionalFeature::{FileEvents, PrivateNetwork, VolatileDisk};
     assert_eq!(unavailable(&spec), [PrivateNetwork, VolatileDisk, FileEvents]);
     assert!(!spec.cluster.has_volatile_disks && !spec.nemesis.triggers.needs_disks);
 
     let all = resolved(&["--nemesis=all"], without_fuse).expect("`all` adapts");
-    assert!(unavailable(&all).contains(&OptionalRequest::Fault(FaultKind::DiskFull)));
+    assert!(unavailable(&all).contains(&OptionalFeature::Fault(FaultKind::DiskFull)));
     assert!(!all.nemesis.kinds.contains(&FaultKind::DiskFull) && all.nemesis.kinds.contains(&FaultKind::BitRot));
 }
 
 #[test]
-fn an_explicit_request_that_cannot_be_met_is_an_error() {
+fn rejects_explicit_flag_for_unavailable_feature() {
     for (flag, expected) in [
         ("--disk=volatile", "no FUSE"),
         ("--nemesis=disk-full", "no FUSE"),
@@ -59,16 +59,16 @@ fn an_explicit_request_that_cannot_be_met_is_an_error() {
             without_fuse(capabilities);
             capabilities.faults.remove(&FaultKind::Ring);
             capabilities.missing_faults = [(FaultKind::Ring, "ring needs a switch".to_owned())].into();
-            capabilities.missing_features = [(Feature::Lie, "no lies here".to_owned())].into();
+            capabilities.missing_features = [(BackendFeature::Lie, "no lies here".to_owned())].into();
         });
         assert!(error.is_err_and(|error| error.contains(expected)), "{flag}");
     }
 }
 
 #[test]
-fn the_machine_is_probed_only_if_the_run_needs_the_result() {
+fn host_capabilities_are_probed_lazily() {
     let spec = resolved(&[], |capabilities| {
-        capabilities.volatile_disks = Some(Probe::new(|| panic!("probed")));
+        capabilities.volatile_disks = Some(LazyCapabilityProbe::new(|| panic!("probed")));
     });
     assert_eq!(unavailable(&spec.expect("the defaults")), []);
 }
@@ -92,7 +92,7 @@ fn the_recorded_settings_resolve_to_the_same_faults() {
         (again.schedule(), &again.record.flags),
         (first.schedule(), &first.record.flags)
     );
-    assert_eq!(again.config.allow_untested, [Gap::Faults]);
+    assert_eq!(again.config.allow_untested, [CoverageGap::Faults]);
 }
 
 #[test]
@@ -119,7 +119,7 @@ fn the_pauses_for_leases_overlap_no_other_fault() {
 }
 
 #[test]
-fn the_command_that_repeats_a_run_has_only_the_flags_that_it_needs() {
+fn rerun_command_omits_redundant_flags() {
     let command = |words: &[&str]| {
         let test = RunConfig::from_words(words).test(&Registry::default());
         test.expect("valid flags").command()
@@ -133,7 +133,7 @@ fn the_command_that_repeats_a_run_has_only_the_flags_that_it_needs() {
 }
 
 #[test]
-fn fault_timing_is_adaptive_unless_set_also_in_rerun() {
+fn fault_timing_defaults_to_adaptive_and_is_kept_in_rerun() {
     let named = |flags: &[&str]| {
         let spec = resolved(flags, |capabilities| capabilities.system.leadership = Leadership::Named);
         spec.expect("valid flags")

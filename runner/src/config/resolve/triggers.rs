@@ -6,23 +6,23 @@ use tribunal_history::{FaultKind, NodeId, Select};
 use tribunal_nemesis::Plan;
 
 use super::nemesis::{check_custom_fault, choose_disks, needs_volatile_disk};
-use crate::config::capabilities::{Capabilities, Feature, Leadership};
+use crate::config::capabilities::{BackendFeature, Capabilities, Leadership};
 use crate::config::nemesis::trigger::{Event, Target, Trigger, TriggerKind};
 use crate::config::nemesis::trigger_set::{TriggerSet, may_target};
-use crate::config::spec::{OptionalRequest, RunSpec};
+use crate::config::spec::{OptionalFeature, RunSpec};
 
 /// The value of `--trigger` that records crash points without trying them.
 const OBSERVE: &str = "observe";
 
 /// Adds the values of `--trigger`, or else the triggers of the system file, and the events of the sequence.
 pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
-    let mut set = parse(spec)?;
+    let mut set = parse_triggers(spec)?;
     if set.is_empty() {
         return Ok(());
     }
-    capabilities.require(Feature::Triggers)?;
+    capabilities.require(BackendFeature::Triggers)?;
     for trigger in &set.triggers {
-        let checked = check(trigger, spec, capabilities);
+        let checked = validate_trigger(trigger, spec, capabilities);
         checked.map_err(|error| anyhow!("cannot use the trigger `{trigger}`: {error}"))?;
     }
 
@@ -47,10 +47,10 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
     let has_points = set.is_observed || events.iter().any(|event| matches!(event, Event::CrashPoints));
     let probe = capabilities.volatile_disks.as_ref();
     if let Some(probe) = probe.filter(|_| needs_files || has_points) {
-        match probe.obstacle() {
+        match probe.failure_reason() {
             None => set.needs_disks = true,
             Some(reason) if needs_files => bail!("a trigger on a file operation needs FUSE: {reason}"),
-            Some(reason) => spec.mark_unavailable(OptionalRequest::FileEvents, reason),
+            Some(reason) => spec.mark_unavailable(OptionalFeature::FileEvents, reason),
         }
     }
     spec.nemesis.triggers = set;
@@ -63,7 +63,7 @@ fn fits_cluster(kind: FaultKind, spec: &RunSpec) -> bool {
     !plan.applicable().is_empty()
 }
 
-fn parse(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
+fn parse_triggers(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
     let mut set = TriggerSet::default();
     if spec.config.trigger.is_empty() {
         set.triggers.clone_from(&spec.checks.extensions.nemesis.triggers);
@@ -86,7 +86,7 @@ fn parse(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
     Ok(set)
 }
 
-fn check(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
+fn validate_trigger(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
     let kind = trigger.fault.kind();
     if let Some(name) = trigger.custom_fault() {
         if check_custom_fault(name, spec, capabilities, &capabilities.faults)? {
@@ -104,7 +104,7 @@ fn check(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> 
         "a single node has no links; raise --nodes"
     );
     ensure!(
-        kind == FaultKind::Recorded || spec.spares() > 0 || fits_cluster(kind, spec),
+        kind == FaultKind::Recorded || spec.spare_node_count() > 0 || fits_cluster(kind, spec),
         "the cluster is too small for {kind}; raise --nodes"
     );
     ensure!(

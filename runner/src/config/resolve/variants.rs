@@ -16,11 +16,11 @@ use crate::config::Check;
 use crate::config::capabilities::SystemTraits;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::{RunRecord, RunSpec};
-use crate::config::variation::Variation;
+use crate::config::variation::SettingsVariation;
 
 impl RunSpec {
     /// Returns the run with the numbers and the schedule of a simulation's record.
-    pub(crate) fn replaying(&self, record: &SimulatedPlan) -> Self {
+    pub(crate) fn for_replay(&self, record: &SimulatedPlan) -> Self {
         let mut spec = self.clone();
         if !record.defects.is_empty() {
             spec.record.flags.insert("defect".to_owned(), record.defects.join(","));
@@ -55,7 +55,7 @@ impl RunSpec {
     }
 
     /// Returns the run with its directory in `runs_dir/name`.
-    pub(crate) fn writing_into(&self, runs_dir: &Path, name: &str) -> Self {
+    pub(crate) fn with_output_dir(&self, runs_dir: &Path, name: &str) -> Self {
         let mut spec = self.clone();
         runs_dir.clone_into(&mut spec.config.runs_dir);
         name.clone_into(&mut spec.config.name);
@@ -77,7 +77,7 @@ impl RunSpec {
     }
 
     /// Returns the run with other kinds of fault.
-    pub(crate) fn with_kinds(&self, kinds: BTreeSet<FaultKind>) -> Self {
+    pub(crate) fn with_fault_kinds(&self, kinds: BTreeSet<FaultKind>) -> Self {
         let mut spec = self.clone();
         spec.nemesis.kinds = kinds;
         spec
@@ -97,14 +97,14 @@ impl RunSpec {
     }
 
     /// Returns the run with another record, without the flags in it that have no effect.
-    pub(crate) fn recorded_as(self, record: RunRecord) -> Self {
+    pub(crate) fn with_record(self, record: RunRecord) -> Self {
         let mut spec = Self { record, ..self };
         spec.omit_ignored_flags();
         spec
     }
 
     /// Returns the run with the settings of one tour. The backend applies its options.
-    pub(crate) fn varied(&self, variation: &Variation) -> Self {
+    pub(crate) fn with_variation(&self, variation: &SettingsVariation) -> Self {
         let mut spec = self.clone();
         spec.config.etcd_flag.extend_from_slice(&variation.etcd_flags);
         spec.config.read_share = variation.read_share.or(self.config.read_share);
@@ -114,7 +114,7 @@ impl RunSpec {
     }
 
     /// Returns the run with the model and the functions that a built-in client has found on its server, and further checks.
-    pub(crate) fn on_server(&self, profile: &ServerProfile, checks: Vec<Arc<dyn Check>>) -> Self {
+    pub(crate) fn with_server_profile(&self, profile: &ServerProfile, checks: Vec<Arc<dyn Check>>) -> Self {
         let mut spec = self.clone();
         let requested = spec.checks.options.consistency;
         spec.checks.options.consistency = requested.or_else(|| Consistency::named(profile.setup.consistency?));

@@ -35,7 +35,7 @@ macro_rules! flag_group {
 
         impl Args for $name {
             fn augment_args(command: Command) -> Command {
-                command$(.arg(flag_of_run(stringify!($field))$(.help($help).long_help(None))?))*
+                command$(.arg(run_command_flag(stringify!($field))$(.help($help).long_help(None))?))*
             }
 
             fn augment_args_for_update(command: Command) -> Command {
@@ -120,7 +120,7 @@ impl SimulationFlags {
 }
 
 /// Returns a flag of `tribunal run`, without its ties to the other flags of that command.
-fn flag_of_run(field: &str) -> Arg {
+fn run_command_flag(field: &str) -> Arg {
     static RUN: std::sync::LazyLock<Command> =
         std::sync::LazyLock::new(|| RunConfig::augment_args(Command::new("run")));
 
@@ -163,13 +163,13 @@ impl FlagValue for bool {
 }
 
 /// The type of a flag that has a default value.
-trait WithDefault: Clone + Send + Sync + 'static {}
+trait FlagWithDefault: Clone + Send + Sync + 'static {}
 
-impl WithDefault for Duration {}
-impl WithDefault for PathBuf {}
-impl WithDefault for u64 {}
+impl FlagWithDefault for Duration {}
+impl FlagWithDefault for PathBuf {}
+impl FlagWithDefault for u64 {}
 
-impl<T: WithDefault> FlagValue for T {
+impl<T: FlagWithDefault> FlagValue for T {
     fn read(matches: &ArgMatches, field: &str) -> Self {
         Option::read(matches, field).expect("it has a default")
     }

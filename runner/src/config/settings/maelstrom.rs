@@ -35,19 +35,19 @@ pub struct MaelstromSettings {
     #[arg(alias = "duration", long, default_value = "60", value_parser = seconds, value_name = "SECONDS")]
     pub(crate) time_limit: Duration,
     /// Total operations per second; 0 sends none
-    #[arg(long, default_value = "5", value_parser = rate, value_name = "RATE")]
+    #[arg(long, default_value = "5", value_parser = parse_rate, value_name = "RATE")]
     pub(crate) rate: f64,
     /// Number of clients; `4n` means four per node
     #[arg(long, default_value = "1n", value_parser = per_node, value_name = "COUNT")]
     pub(crate) concurrency: PerNode,
     /// Mean latency of messages between nodes, in milliseconds
-    #[arg(long, default_value = "0", value_parser = milliseconds, value_name = "MILLIS")]
+    #[arg(long, default_value = "0", value_parser = parse_milliseconds, value_name = "MILLIS")]
     latency: Duration,
     /// Distribution of the latencies
     #[arg(long, default_value = "constant", value_parser = choice_parser(&Distribution::ALL, |one| one.name().into()), value_name = "TYPE")]
     latency_dist: Distribution,
     /// Percentage of messages that are lost, except those to and from clients
-    #[arg(long, default_value = "0", value_parser = percent, value_name = "PERCENT")]
+    #[arg(long, default_value = "0", value_parser = parse_percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject
     #[arg(alias = "faults", long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
@@ -56,7 +56,7 @@ pub struct MaelstromSettings {
     #[arg(alias = "fault-interval", long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]
     pub(crate) nemesis_interval: Duration,
     /// Fraction of operations that must succeed: `total`, or a number from 0 to 1 [default: any]
-    #[arg(long, value_parser = availability, value_name = "FRACTION")]
+    #[arg(long, value_parser = parse_availability, value_name = "FRACTION")]
     pub(crate) availability: Option<f64>,
     /// Consistency models that transactions must satisfy; see `tribunal list consistency`
     #[arg(
@@ -103,7 +103,7 @@ pub struct MaelstromSettings {
 
 impl MaelstromSettings {
     /// Returns the settings of the nodes and their network.
-    pub(crate) fn cluster(&self, print: Printer) -> anyhow::Result<Config> {
+    pub(crate) fn cluster_config(&self, print: Printer) -> anyhow::Result<Config> {
         let mut cluster = Config::default();
         cluster.nodes = match self.node_count {
             Some(count) => (0..count).map(NodeId).collect(),
@@ -183,27 +183,27 @@ enum InvalidNumber {
     Availability,
 }
 
-fn milliseconds(text: &str) -> Result<Duration, InvalidNumber> {
+fn parse_milliseconds(text: &str) -> Result<Duration, InvalidNumber> {
     let number = text.strip_suffix("ms").unwrap_or(text).parse::<f64>().ok();
     let time = number.and_then(|number| Duration::try_from_secs_f64(number / 1_000.0).ok());
     time.ok_or(InvalidNumber::Milliseconds)
 }
 
-fn rate(text: &str) -> Result<f64, InvalidNumber> {
+fn parse_rate(text: &str) -> Result<f64, InvalidNumber> {
     match text.parse::<f64>() {
         Ok(rate) if (0.0..=1_000_000.0).contains(&rate) => Ok(rate),
         _ => Err(InvalidNumber::Rate),
     }
 }
 
-fn percent(text: &str) -> Result<f64, InvalidNumber> {
+fn parse_percent(text: &str) -> Result<f64, InvalidNumber> {
     match text.trim_end_matches('%').parse::<f64>() {
         Ok(percent) if (0.0..=100.0).contains(&percent) => Ok(percent),
         _ => Err(InvalidNumber::Percent),
     }
 }
 
-fn availability(text: &str) -> Result<f64, InvalidNumber> {
+fn parse_availability(text: &str) -> Result<f64, InvalidNumber> {
     match text.parse::<f64>() {
         _ if text == "total" => Ok(1.0),
         Ok(part) if (0.0..=1.0).contains(&part) => Ok(part),
@@ -216,13 +216,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_seconds_as_in_the_tutorials() {
+    fn parses_maelstrom_durations_rates_and_percentages() {
         assert_eq!(seconds("20"), Ok(Duration::from_secs(20)));
         assert_eq!(seconds("2m"), Ok(Duration::from_secs(120)));
-        assert_eq!(milliseconds("100"), Ok(Duration::from_millis(100)));
+        assert_eq!(parse_milliseconds("100"), Ok(Duration::from_millis(100)));
         assert!(seconds("-1").is_err() && seconds("soon").is_err() && positive_seconds("0").is_err());
-        assert_eq!((availability("total"), availability("0.5")), (Ok(1.0), Ok(0.5)));
-        assert!(availability("2").is_err() && rate("-1").is_err() && rate("0").is_ok() && percent("101").is_err());
+        assert_eq!(
+            (parse_availability("total"), parse_availability("0.5")),
+            (Ok(1.0), Ok(0.5))
+        );
+        assert!(
+            parse_availability("2").is_err()
+                && parse_rate("-1").is_err()
+                && parse_rate("0").is_ok()
+                && parse_percent("101").is_err()
+        );
     }
 
     #[test]

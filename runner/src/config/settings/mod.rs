@@ -27,13 +27,13 @@ pub use self::groups::{CoverageFlags, CrashTestFlags, SimulationFlags};
 #[cfg(feature = "bundled")]
 pub(crate) use self::recorded::is_switch;
 pub(crate) use self::recorded::shell_flags;
-use self::recorded::{as_lines, as_text};
+use self::recorded::{serialize_as_lines, serialize_as_text};
 use self::values::{
-    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, etcd_flag, isolation, nodes, per_node,
-    positive_duration, rate, share, size,
+    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, nodes, parse_etcd_flag, parse_isolation,
+    parse_share, per_node, positive_duration, rate, size,
 };
 use crate::config::settings::values::LoadShape;
-use crate::verdict::untested::Gap;
+use crate::verdict::untested::CoverageGap;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
 const VALUE_BYTES_MAX: i64 = 1 << 16;
@@ -59,7 +59,7 @@ pub struct RunConfig {
     ///
     /// Repeat it for each primary and replica. The run removes its data at the end, and never records passwords.
     #[arg(help_heading = CLUSTER, long, value_parser = ServerUrl::parse, value_name = "URL", conflicts_with_all = ["system", "defect", "disk", "network", "upgrade_to"])]
-    #[serde(serialize_with = "as_lines")]
+    #[serde(serialize_with = "serialize_as_lines")]
     pub(crate) url: Vec<ServerUrl>,
     /// Total number of nodes [default: 3, or that of the system file]
     #[arg(help_heading = CLUSTER, short, long, value_parser = nodes, value_name = "N")]
@@ -69,7 +69,7 @@ pub struct RunConfig {
     #[arg(help_heading = WORKLOAD, short, long)]
     pub(crate) workload: Option<String>,
     /// Isolation level of SQL transactions to use and check; `all` compares the levels [default: serializable]
-    #[arg(help_heading = WORKLOAD, long, value_parser = isolation, value_name = "LEVEL")]
+    #[arg(help_heading = WORKLOAD, long, value_parser = parse_isolation, value_name = "LEVEL")]
     pub(crate) isolation: Option<String>,
     /// Number of keys [default: 10]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = clap::value_parser!(u32).range(1..=100_000))]
@@ -79,7 +79,7 @@ pub struct RunConfig {
     pub(crate) value_bytes: Option<u32>,
     /// Number of clients; `4n` means four per node [default: 4n; 2n for a system file; 10 for SQL; 5 in simulation]
     #[arg(help_heading = WORKLOAD, long, value_parser = per_node, value_name = "CLIENTS")]
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_as_text")]
     pub(crate) concurrency: Option<PerNode>,
     /// Total operations per second [default: 200; 1000 for SQL]
     #[arg(help_heading = WORKLOAD, short, long, value_parser = rate)]
@@ -88,10 +88,10 @@ pub struct RunConfig {
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_enum, value_name = "SHAPE")]
     pub(crate) load: Option<LoadShape>,
     /// Share of reads, from 0 to 1 [default: 0.5, or that of the system file]
-    #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = share, value_name = "SHARE")]
+    #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = parse_share, value_name = "SHARE")]
     pub(crate) read_share: Option<f64>,
     /// Share of `register` writes that delete their key; needs etcd's API [default: 0]
-    #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = share, value_name = "SHARE")]
+    #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = parse_share, value_name = "SHARE")]
     pub(crate) delete_share: Option<f64>,
     /// Write some registers only once, so that a lost write is still missing at the end [default: if the consistency
     /// model allows stale reads]
@@ -130,7 +130,7 @@ pub struct RunConfig {
     /// Start a fault on an event, as in `kill before rename *.snap`. `crash-points`, `tour` and `stall` choose their
     /// own events. Can be repeated [default: as in the system file]
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
-    #[serde(serialize_with = "as_lines")]
+    #[serde(serialize_with = "serialize_as_lines")]
     pub(crate) trigger: Vec<String>,
     /// Kill and restart all nodes before the final reads
     #[arg(help_heading = FAULTS, hide_short_help = true, long)]
@@ -149,7 +149,7 @@ pub struct RunConfig {
     pub(crate) defect: Vec<String>,
     /// Make clients record a few false results, to confirm that they are detected: `stale-read` or `lost-write`
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_name = "LIE")]
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_as_text")]
     pub(crate) lie: Option<Lie>,
     /// Whether killing a node loses its unsynced writes: `volatile` (lost) or `real` (kept) [default: volatile for the
     /// bundled store; otherwise as in the system file, or real]
@@ -172,7 +172,7 @@ pub struct RunConfig {
     /// Network between the nodes: `private` gives each node its own host, `proxy` uses TCP proxies, and `auto` is private
     /// where this machine allows it [default: that of the system file, or proxy]
     #[arg(help_heading = CLUSTER, long, value_name = "MODE")]
-    #[serde(serialize_with = "as_text")]
+    #[serde(serialize_with = "serialize_as_text")]
     pub(crate) network: Option<tribunal_world_process::NetworkMode>,
     /// Version that the `upgrade` fault switches nodes to: `etcd:3.6.17`, or the path of a program
     #[arg(help_heading = FAULTS, hide_short_help = true, long, value_name = "VERSION")]
@@ -190,8 +190,8 @@ pub struct RunConfig {
     #[arg(help_heading = CLUSTER, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) snapshot_catchup_entries: Option<u64>,
     /// Pass a flag to each node of etcd or the bundled store, as in `--etcd-flag=--pre-vote=false`. Can be repeated
-    #[arg(help_heading = CLUSTER, hide_short_help = true, long, allow_hyphen_values = true, value_delimiter = '\n', value_parser = etcd_flag, value_name = "FLAG")]
-    #[serde(serialize_with = "as_lines")]
+    #[arg(help_heading = CLUSTER, hide_short_help = true, long, allow_hyphen_values = true, value_delimiter = '\n', value_parser = parse_etcd_flag, value_name = "FLAG")]
+    #[serde(serialize_with = "serialize_as_lines")]
     pub(crate) etcd_flag: Vec<String>,
     /// Consistency model to check; see `tribunal list consistency` [default: that of the system file, or the strongest]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "MODEL")]
@@ -206,7 +206,7 @@ pub struct RunConfig {
     pub(crate) max_outage: Option<Duration>,
     /// Pass despite these gaps in the coverage, such as `faults,triggers`
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "PARTS")]
-    pub(crate) allow_untested: Vec<Gap>,
+    pub(crate) allow_untested: Vec<CoverageGap>,
     /// Minimum number of successful operations for a pass [default: 10 per second of --time-limit, fewer at low rates]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_name = "COUNT")]
     pub(crate) min_ok: Option<u64>,
@@ -231,7 +231,7 @@ pub struct RunConfig {
     #[serde(skip)]
     pub(crate) runs_dir: PathBuf,
     /// Subdirectory of --runs-dir for this run
-    #[arg(help_heading = RESULTS, hide_short_help = true, long, default_value = "run", value_parser = plain_name)]
+    #[arg(help_heading = RESULTS, hide_short_help = true, long, default_value = "run", value_parser = parse_directory_name)]
     #[serde(skip)]
     pub(crate) name: String,
     /// Keep the nodes' data directories even if the run passes
@@ -261,7 +261,7 @@ pub struct RunConfig {
 }
 
 /// Parses the name of a directory, which must not lead out of the directory above.
-fn plain_name(text: &str) -> Result<String, &'static str> {
+fn parse_directory_name(text: &str) -> Result<String, &'static str> {
     let plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
     if text.is_empty() || text.starts_with('.') || !text.chars().all(plain) {
         return Err("use only letters, digits, `-`, `_` and `.`, and do not start with `.`");

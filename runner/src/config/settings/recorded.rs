@@ -18,10 +18,10 @@ use super::RunConfig;
 use super::secrets::redact_argument;
 
 /// The flags that a run records, with their defaults.
-static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::default().fields());
+static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::default().to_json_fields());
 
 impl RunConfig {
-    fn fields(&self) -> Map<String, Value> {
+    fn to_json_fields(&self) -> Map<String, Value> {
         match serde_json::to_value(self) {
             Ok(Value::Object(fields)) => fields,
             other => unreachable!("a struct of text and numbers is an object, not {other:?}"),
@@ -30,7 +30,7 @@ impl RunConfig {
 
     /// Returns the value of each recorded flag that is set.
     pub(crate) fn flags(&self) -> BTreeMap<String, String> {
-        let flags = self.fields().into_iter();
+        let flags = self.to_json_fields().into_iter();
         // Earlier releases, which may read this record, did not write the default world.
         let flags = flags.filter(|(flag, value)| flag != "world" || value != "process");
         flags
@@ -99,7 +99,7 @@ impl RunConfig {
                 "{path} passes flags to the nodes; if you trust it, add{named}"
             );
         }
-        self.replace_recorded(&mut flags);
+        self.override_recorded_flags(&mut flags);
         if let Some(flag) = flags.keys().find(|flag| !RECORDED.contains_key(*flag)) {
             bail!("{path} sets --{flag}, which a run directory cannot set; pass it on the command line instead");
         }
@@ -128,7 +128,7 @@ impl RunConfig {
     }
 
     /// Writes the flags that are set here over those of a run directory.
-    fn replace_recorded(&self, recorded: &mut BTreeMap<String, String>) {
+    fn override_recorded_flags(&self, recorded: &mut BTreeMap<String, String>) {
         // A run records adaptive timing even as a default, and triggers cannot have it.
         if !self.trigger.is_empty() {
             recorded.remove("fault-timing");
@@ -185,12 +185,12 @@ fn format_flag_value(value: &Value) -> Option<String> {
 }
 
 /// Serializes a value as it is displayed.
-pub(super) fn as_text<S: Serializer>(value: &Option<impl Display>, serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn serialize_as_text<S: Serializer>(value: &Option<impl Display>, serializer: S) -> Result<S::Ok, S::Error> {
     value.as_ref().map(ToString::to_string).serialize(serializer)
 }
 
 /// Serializes the values of a repeated flag, which may contain commas, as lines.
-pub(super) fn as_lines<S: Serializer>(values: &[impl Display], serializer: S) -> Result<S::Ok, S::Error> {
+pub(super) fn serialize_as_lines<S: Serializer>(values: &[impl Display], serializer: S) -> Result<S::Ok, S::Error> {
     (!values.is_empty())
         .then(|| values.iter().join("\n"))
         .serialize(serializer)
@@ -211,7 +211,7 @@ mod tests {
         upgrade-to=etcd:3.6.17 value-bytes=16 workload=set world=simulation write-once-keys=true";
 
     #[test]
-    fn exactly_the_reviewed_flags_are_recorded_as_they_are_written() {
+    fn recorded_flags_match_reviewed_list() {
         let pairs = REVIEWED.split(' ').filter_map(|word| word.split_once('='));
         let flags: BTreeMap<String, String> = pairs.map(|(flag, value)| (flag.into(), value.into())).collect();
         // `repeating` takes these only from the command line.

@@ -65,7 +65,7 @@ pub fn consistency(text: &str) -> Result<Consistency, String> {
 }
 
 /// Parses `all` or the name of an isolation level.
-pub(crate) fn isolation(text: &str) -> Result<String, UnknownName> {
+pub(crate) fn parse_isolation(text: &str) -> Result<String, UnknownName> {
     match Isolation::named(text) {
         Some(level) => Ok(level.name().to_owned()),
         None if text == "all" => Ok(text.to_owned()),
@@ -160,7 +160,7 @@ pub fn rate(text: &str) -> Result<f64, String> {
 pub(super) struct InvalidShare;
 
 /// Parses a share of the operations.
-pub(super) fn share(text: &str) -> Result<f64, InvalidShare> {
+pub(super) fn parse_share(text: &str) -> Result<f64, InvalidShare> {
     let share = text.parse().ok().filter(|share| (0.0..=1.0).contains(share));
     share.ok_or(InvalidShare)
 }
@@ -175,7 +175,7 @@ pub(super) enum EtcdFlagError {
 }
 
 /// Parses a flag for etcd. Those that place a node or join it to the cluster would take it out of the run's control.
-pub(super) fn etcd_flag(text: &str) -> Result<String, EtcdFlagError> {
+pub(super) fn parse_etcd_flag(text: &str) -> Result<String, EtcdFlagError> {
     let name = text.split('=').next().unwrap_or_default().strip_prefix("--");
     let Some(name) = name.filter(|name| name.starts_with(|c: char| c.is_ascii_lowercase()) && !text.contains('\n'))
     else {
@@ -211,16 +211,16 @@ pub struct Seeds {
 
 /// Parses `A..B`, both included, or one seed.
 pub fn seeds(text: &str) -> Result<Seeds, String> {
-    range(text, "a seed")
+    parse_range(text, "a seed")
 }
 
 /// Parses the sizes of clusters, in the same form as [`seeds`].
 pub fn sizes(text: &str) -> Result<Seeds, String> {
-    range(text, "a number of nodes")
+    parse_range(text, "a number of nodes")
 }
 
 /// Parses a range of numbers. `what` describes one of them in errors.
-fn range(text: &str, what: &str) -> Result<Seeds, String> {
+fn parse_range(text: &str, what: &str) -> Result<Seeds, String> {
     let number = |digits: &str| {
         digits
             .parse::<u64>()
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn a_bare_number_is_seconds_unless_etcd_would_read_milliseconds() {
+    fn unitless_duration_is_seconds_unless_unit_is_required() {
         assert_eq!(duration("5"), Ok(Duration::from_secs(5)));
         assert_eq!(duration("0.25"), Ok(Duration::from_millis(250)));
         for wrong in ["", "-1", "NaN", "inf", "1e18", "1000y", "soon"] {

@@ -18,7 +18,7 @@ use tribunal_workload::drive::perform_once;
 use tribunal_workload::{Client, Op, Recorder as _, Settings};
 use tribunal_world::World;
 
-use super::{ClientState, POLL_INTERVAL, Phases};
+use super::{ClientState, POLL_INTERVAL, PhaseRunner};
 
 /// The operations of the races, as a share of the run's rate.
 const RACE_SHARE: f64 = 0.15;
@@ -45,7 +45,7 @@ struct WaitingClient<E, C> {
 impl<E: Env, C: Client> WaitingClient<E, C> {
     /// Sends a request on the existing connection. Connecting would move a routed client to the new leader.
     async fn perform(&mut self, op: Op) {
-        let (worker, generator) = self.state.work();
+        let (worker, generator) = self.state.worker_and_generator();
         self.is_connected = perform_once(worker, generator, &op).await;
         if !self.is_connected {
             // The operation may still be open.
@@ -64,16 +64,20 @@ impl<E: Env, C: Client> WaitingClient<E, C> {
         }
     }
 
-    async fn swap(&mut self, key: &str) {
+    async fn compare_and_swap(&mut self, key: &str) {
         let op = self.state.generator.conditional_write(key);
         self.perform(op).await;
     }
 }
 
-impl<W: World> Phases<'_, W> {
+impl<W: World> PhaseRunner<'_, W> {
     /// Runs the extra clients until `is_over` is set, and returns the keys that they may have written.
-    pub(super) async fn pile_up(&self, is_over: &AtomicBool) -> BTreeSet<String> {
-        let Some(load) = self.load.as_ref().filter(|_| self.spec.clients.pile_ups.clients() > 0) else {
+    pub(super) async fn run_pile_up_clients(&self, is_over: &AtomicBool) -> BTreeSet<String> {
+        let Some(load) = self
+            .load
+            .as_ref()
+            .filter(|_| self.spec.clients.pile_ups.client_count() > 0)
+        else {
             return BTreeSet::new();
         };
         let mut clients = self.waiting_clients();
@@ -91,7 +95,7 @@ impl<W: World> Phases<'_, W> {
         let mut races = 0;
 
         while !is_over.load(Ordering::SeqCst) && !self.has_workload_ended() {
-            let resuming = load.take_resuming();
+            let resuming = load.take_resuming_nodes();
             let waiting = clients
                 .iter_mut()
                 .filter(|one| one.is_connected && resuming.contains(&one.state.client.node()));
@@ -114,7 +118,7 @@ impl<W: World> Phases<'_, W> {
             } else if now >= next_race && !racers.is_empty() {
                 next_race = now.saturating_add(race_interval);
                 races += 1;
-                race(racers, &keys, races % 2 == 0).await;
+                race_conditional_writes(racers, &keys, races % 2 == 0).await;
             }
 
             let is_paused = faults.contains(&FaultKind::Pause);
@@ -131,9 +135,9 @@ impl<W: World> Phases<'_, W> {
         let shared = leader.filter(|node| nodes.contains(node)).or(nodes.first().copied());
 
         let homes = std::iter::repeat_n(shared.unwrap_or(NodeId(1)), counts.racers as usize).chain(nodes);
-        let numbers = self.spec.total_clients() - counts.clients()..self.spec.total_clients();
+        let numbers = self.spec.total_clients() - counts.client_count()..self.spec.total_clients();
         let clients = numbers.zip(homes).map(|(number, node)| WaitingClient {
-            state: self.client(node, number),
+            state: self.new_client_state(node, number),
             is_connected: false,
         });
         clients.collect()
@@ -141,7 +145,11 @@ impl<W: World> Phases<'_, W> {
 }
 
 /// Runs one race for the first key. A head start suits a slow disk, but a fast one would have finished by then.
-async fn race<E: Env, C: Client>(racers: &mut [WaitingClient<E, C>], keys: &[String], has_head_start: bool) {
+async fn race_conditional_writes<E: Env, C: Client>(
+    racers: &mut [WaitingClient<E, C>],
+    keys: &[String],
+    has_head_start: bool,
+) {
     let ([blocker, rivals @ ..], [contested, ..], [.., other]) = (racers, keys, keys) else {
         return;
     };
@@ -155,7 +163,7 @@ async fn race<E: Env, C: Client>(racers: &mut [WaitingClient<E, C>], keys: &[Str
         if has_head_start {
             E::Runtime::sleep(HEAD_START).await;
         }
-        join_all(rivals.iter_mut().map(|rival| rival.swap(contested))).await;
+        join_all(rivals.iter_mut().map(|rival| rival.compare_and_swap(contested))).await;
     };
-    join(blocker.swap(other), swaps).await;
+    join(blocker.compare_and_swap(other), swaps).await;
 }

@@ -10,14 +10,14 @@ use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target as _};
 use tribunal_workload::Workload;
 use tribunal_world::World;
 
-use super::Phases;
+use super::PhaseRunner;
 use crate::checks::observations::Observations;
 use crate::config::nemesis::trigger_set::KILL;
 
 /// The cause of the kill in the history.
 pub(crate) const FINAL_RESTART: &str = "the final restart";
 
-impl<W: World> Phases<'_, W> {
+impl<W: World> PhaseRunner<'_, W> {
     /// Reads and compares, restarts the nodes, and waits until they serve. A cluster that has already failed is left as it
     /// is, so that the restart does not get the blame.
     pub(super) async fn final_restart(&self, keys: &BTreeSet<String>, seen: &mut Observations) {
@@ -42,7 +42,7 @@ impl<W: World> Phases<'_, W> {
             .read_on_each_node(keys.iter().take(1).cloned().collect(), false, seen)
             .await;
         for (progress, reads) in seen.progress.iter_mut().flatten().zip(reads) {
-            if !reads.unread.is_empty() && !self.stopped() {
+            if !reads.unread.is_empty() && !self.is_stopped() {
                 progress.read_after = None;
             }
         }
@@ -55,7 +55,7 @@ impl<W: World> Phases<'_, W> {
         let kill = Fault::Kill {
             select: Select::Nodes { nodes: nodes.clone() },
         };
-        let step = self.recorder.unscheduled_step();
+        let step = self.recorder.next_unscheduled_step_number();
         let record = |action, detail: &str| self.recorder.nemesis(step, action, &kill, &nodes, detail);
 
         record(NemesisAction::Start, FINAL_RESTART);

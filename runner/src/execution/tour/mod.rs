@@ -27,7 +27,7 @@ pub(crate) const FAILOVER_MAX: Duration = Duration::from_secs(35);
 
 /// The reason why a step had no visible effect, with the remedy if there is one.
 #[derive(Clone, Debug)]
-pub(crate) struct Miss(pub String);
+pub(crate) struct NoEffectReason(pub String);
 
 /// The faults and the clients that a tour directs.
 pub(crate) trait TourHost {
@@ -40,7 +40,7 @@ pub(crate) trait TourHost {
     async fn restart(&self, nodes: &[NodeId]) -> Result<(), Self::Abort>;
 
     /// Starts an isolation or a maintenance command.
-    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss>;
+    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), NoEffectReason>;
 
     async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect;
 

@@ -9,7 +9,7 @@ use tokio::time::sleep;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{Effect, Target as _, fault_name};
 
-use super::{Miss, POLL_INTERVAL, Tour, TourHost};
+use super::{NoEffectReason, POLL_INTERVAL, Tour, TourHost};
 use crate::config::nemesis::trigger_set::KILL;
 use crate::config::spec::RunSpec;
 
@@ -75,7 +75,7 @@ pub(crate) struct ReplicaRoles {
 
 impl ReplicaRoles {
     /// Gives the part of the late node to `node`.
-    pub fn with_late(mut self, node: NodeId) -> Self {
+    pub fn with_lagging_node(mut self, node: NodeId) -> Self {
         if let Some(peer) = self.peers.iter_mut().find(|peer| **peer == node) {
             std::mem::swap(peer, &mut self.late);
         }
@@ -84,17 +84,19 @@ impl ReplicaRoles {
 }
 
 /// The result of a step that the store has survived.
-type StepResult<H> = Result<Result<(), Miss>, <H as TourHost>::Abort>;
+type StepResult<H> = Result<Result<(), NoEffectReason>, <H as TourHost>::Abort>;
 
-fn require(condition: bool, otherwise: &str) -> Result<(), Miss> {
-    condition.then_some(()).ok_or_else(|| Miss(otherwise.to_owned()))
+fn require_effect(condition: bool, otherwise: &str) -> Result<(), NoEffectReason> {
+    condition
+        .then_some(())
+        .ok_or_else(|| NoEffectReason(otherwise.to_owned()))
 }
 
 const NO_WRITES: &str = "the store acknowledged no write while a node was away";
 const NO_LEADER: &str = "no leader is known; if the store has one, add `leader` to the system file";
 
 /// Returns true unless the system file lists its faults, and neither they nor their sequences have this kind.
-fn is_listed(spec: &RunSpec, kind: FaultKind) -> bool {
+fn is_fault_kind_allowed(spec: &RunSpec, kind: FaultKind) -> bool {
     let tables = &spec.checks.extensions.nemesis;
     let names = tables.faults.as_deref().unwrap_or("all").split(',').map(str::trim);
     let sequences = names.clone().filter_map(|name| tables.sequences.get(name));
@@ -145,7 +147,7 @@ impl<H: TourHost> Tour<'_, H> {
             .collect()
     }
 
-    pub async fn cast(&mut self) -> ReplicaRoles {
+    pub async fn assign_roles(&mut self) -> ReplicaRoles {
         let leader = self.target.leader().await;
         let mut replicas = self.replicas.clone();
         replicas.shuffle(&mut self.rng);
@@ -159,7 +161,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Returns the node that a step is about.
-    pub fn subject(&self, step: &TourStep, cast: &ReplicaRoles) -> Option<NodeId> {
+    pub fn step_target_node(&self, step: &TourStep, cast: &ReplicaRoles) -> Option<NodeId> {
         match step {
             TourStep::Steady => None,
             TourStep::DeposedLeader => Some(cast.leader),
@@ -177,7 +179,7 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Returns true if the system promises to survive this fault on this node.
-    fn allows(&self, fault: &Fault, node: NodeId, cast: &ReplicaRoles) -> bool {
+    fn allows_fault(&self, fault: &Fault, node: NodeId, cast: &ReplicaRoles) -> bool {
         let spec = self.spec;
         let mut exclusions = spec
             .nemesis
@@ -186,36 +188,43 @@ impl<H: TourHost> Tour<'_, H> {
             .filter(|exclusion| exclusion.applies_to(fault));
         let is_excluded = exclusions.any(|one| one.node() == Some(node) || one.is_leader() && node == cast.leader);
         let is_possible = fault.kind() != FaultKind::Isolate
-            || is_listed(spec, FaultKind::Isolate) && self.target.abilities().contains(&FaultKind::Isolate);
+            || is_fault_kind_allowed(spec, FaultKind::Isolate) && self.target.abilities().contains(&FaultKind::Isolate);
         is_possible && !is_excluded && self.target.may_hit(fault, node)
     }
 
-    pub async fn perform(&mut self, step: &TourStep, cast: &ReplicaRoles) -> StepResult<H> {
-        let may_kill = self.replicas.iter().all(|node| self.allows(&KILL, *node, cast));
+    pub async fn perform_step(&mut self, step: &TourStep, cast: &ReplicaRoles) -> StepResult<H> {
+        let may_kill = self.replicas.iter().all(|node| self.allows_fault(&KILL, *node, cast));
         let is_allowed = match step {
             TourStep::Steady | TourStep::Maintenance { .. } => true,
-            TourStep::Lag { is_partition, .. } => may_kill && (!is_partition || self.allows(&ISOLATE, cast.late, cast)),
+            TourStep::Lag { is_partition, .. } => {
+                may_kill && (!is_partition || self.allows_fault(&ISOLATE, cast.late, cast))
+            }
             TourStep::LateQuorum | TourStep::LateLeader => may_kill,
-            TourStep::DeposedLeader => self.allows(&ISOLATE, cast.leader, cast),
+            TourStep::DeposedLeader => self.allows_fault(&ISOLATE, cast.leader, cast),
         };
         if !is_allowed {
-            return Ok(require(false, "skipped, because the system file rules out its faults"));
+            return Ok(require_effect(
+                false,
+                "skipped, because the system file rules out its faults",
+            ));
         }
 
         match step {
-            TourStep::Steady => Ok(require(
+            TourStep::Steady => Ok(require_effect(
                 self.host.write(2 * SHORT_LAG).await?,
                 "no write was acknowledged",
             )),
-            TourStep::Lag { is_long, is_partition } => self.lag(cast, *is_long, *is_partition).await,
-            TourStep::LateQuorum => self.depend_on_late_node(cast, false).await,
-            TourStep::LateLeader => self.depend_on_late_node(cast, true).await,
+            TourStep::Lag { is_long, is_partition } => self.make_replica_lag(cast, *is_long, *is_partition).await,
+            TourStep::LateQuorum => self.force_lagging_node_into_quorum(cast, false).await,
+            TourStep::LateLeader => self.force_lagging_node_into_quorum(cast, true).await,
             TourStep::DeposedLeader => self.depose_leader(cast).await,
-            TourStep::Maintenance { command, is_under_load } => self.maintain(cast, command, *is_under_load).await,
+            TourStep::Maintenance { command, is_under_load } => {
+                self.run_maintenance_step(cast, command, *is_under_load).await
+            }
         }
     }
 
-    async fn lag(&mut self, cast: &ReplicaRoles, is_long: bool, is_partition: bool) -> StepResult<H> {
+    async fn make_replica_lag(&mut self, cast: &ReplicaRoles, is_long: bool, is_partition: bool) -> StepResult<H> {
         self.host.avoid(cast.late);
         let left = match is_partition {
             true => self.host.start_fault(&ISOLATE, &[cast.late]).await,
@@ -243,15 +252,15 @@ impl<H: TourHost> Tour<'_, H> {
             true => self.host.stop_fault(&ISOLATE, &[cast.late]).await?,
             false => self.host.restart(&[cast.late]).await?,
         }
-        Ok(left.and(require(has_written, NO_WRITES)))
+        Ok(left.and(require_effect(has_written, NO_WRITES)))
     }
 
     /// Lets a node fall behind, and takes away so many others that nothing commits without it. If the rest of that quorum
     /// then leaves, it is the only node with the newest writes, and so has to lead.
-    async fn depend_on_late_node(&mut self, cast: &ReplicaRoles, makes_it_lead: bool) -> StepResult<H> {
+    async fn force_lagging_node_into_quorum(&mut self, cast: &ReplicaRoles, makes_it_lead: bool) -> StepResult<H> {
         let (leaving, staying) = cast.peers.split_at((self.replicas.len() - 1) / 2);
         self.host.kill(&[cast.late]).await?;
-        let mut effect = require(self.host.write_without_some(SHORT_LAG).await?, NO_WRITES);
+        let mut effect = require_effect(self.host.write_without_some(SHORT_LAG).await?, NO_WRITES);
         if effect.is_err() {
             self.host.restart(&[cast.late]).await?;
             return Ok(effect);
@@ -266,7 +275,7 @@ impl<H: TourHost> Tour<'_, H> {
             self.host.restart(staying).await?;
         }
         self.host.restart(&[cast.late]).await?;
-        effect = require(
+        effect = require_effect(
             self.host.write_without_some(SHORT_LAG).await?,
             "the quorum with the late node did not serve",
         );
@@ -280,7 +289,8 @@ impl<H: TourHost> Tour<'_, H> {
         self.host.restart(leaving).await?;
         let leads = self.host.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(cast.late);
         self.host.restart(replaced).await?;
-        Ok(require(cast.knows_leader, NO_LEADER).and(require(leads, "the late node did not become the leader")))
+        Ok(require_effect(cast.knows_leader, NO_LEADER)
+            .and(require_effect(leads, "the late node did not become the leader")))
     }
 
     /// Isolates the leader while its clients write, which leaves it with entries that its successor overwrites.
@@ -295,11 +305,16 @@ impl<H: TourHost> Tour<'_, H> {
         let is_deposed = has_written && self.target.leader().await != Some(cast.leader);
         self.host.stop_fault(&ISOLATE, &[cast.leader]).await?;
         Ok(isolated
-            .and(require(cast.knows_leader, NO_LEADER))
-            .and(require(is_deposed, "no other node took over")))
+            .and(require_effect(cast.knows_leader, NO_LEADER))
+            .and(require_effect(is_deposed, "no other node took over")))
     }
 
-    async fn maintain(&mut self, cast: &ReplicaRoles, command: &Fault, is_under_load: bool) -> StepResult<H> {
+    async fn run_maintenance_step(
+        &mut self,
+        cast: &ReplicaRoles,
+        command: &Fault,
+        is_under_load: bool,
+    ) -> StepResult<H> {
         self.host.write(SHORT_LAG).await?;
         if is_under_load {
             self.host.start_writing(10 * SHORT_LAG);
@@ -320,9 +335,9 @@ impl<H: TourHost> Tour<'_, H> {
             true => vec![cast.leader],
             false => nodes.to_vec(),
         };
-        nodes.retain(|node| self.allows(command, *node, cast));
+        nodes.retain(|node| self.allows_fault(command, *node, cast));
         if nodes.is_empty() {
-            return Ok(require(
+            return Ok(require_effect(
                 false,
                 "skipped, because the system file rules it out on this node",
             ));
@@ -333,7 +348,7 @@ impl<H: TourHost> Tour<'_, H> {
         while effect.is_ok()
             && let Effect::NotYet(reason) = self.host.effect(command, &nodes).await
         {
-            effect = require(began.elapsed() < self.spec.checks.liveness_bound / 3, &reason);
+            effect = require_effect(began.elapsed() < self.spec.checks.liveness_bound / 3, &reason);
             sleep((began.elapsed() / 10).max(POLL_INTERVAL)).await;
         }
         self.host.stop_fault(command, &nodes).await?;

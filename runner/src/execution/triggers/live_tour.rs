@@ -17,11 +17,11 @@ use tribunal_nemesis::Effect;
 use tribunal_nemesis::requests::{FaultRequests, RequestState, RequestedFault};
 
 use super::record::TriggerCount;
-use super::stalls::Stalls;
+use super::stalls::DiskStallInjector;
 use crate::config::nemesis::trigger_set::KILL;
 use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
-use crate::execution::tour::{Miss, POLL_INTERVAL, ReplicaRoles, Tour, TourHost, TourStep};
+use crate::execution::tour::{NoEffectReason, POLL_INTERVAL, ReplicaRoles, Tour, TourHost, TourStep};
 
 /// Time after which a step goes on with fewer writes than it has asked for.
 const WRITING_TIME_MAX: Duration = Duration::from_secs(3);
@@ -37,24 +37,24 @@ const SNAPSHOT_TO_RUNNING_NODE: TourStep = TourStep::Lag {
     is_partition: true,
 };
 
-pub(super) struct LiveHost<'a> {
+pub(super) struct LiveTourHost<'a> {
     requests: &'a FaultRequests,
     recorder: &'a Recorder,
     load: &'a LoadControl,
     /// Longest wait for a write or a restart.
     patience: Duration,
     active: RefCell<Vec<Arc<RequestedFault>>>,
-    stalls: Option<&'a Stalls>,
+    stalls: Option<&'a DiskStallInjector>,
     /// The node that may stall in the current step, until it has.
     subject: Cell<Option<NodeId>>,
 }
 
-impl<'a> LiveHost<'a> {
+impl<'a> LiveTourHost<'a> {
     pub fn new(
         requests: &'a FaultRequests,
         recorder: &'a Recorder,
         load: &'a LoadControl,
-        stalls: Option<&'a Stalls>,
+        stalls: Option<&'a DiskStallInjector>,
         patience: Duration,
     ) -> Self {
         Self {
@@ -88,21 +88,26 @@ impl<'a> LiveHost<'a> {
 
         for step in steps.iter().cycle() {
             self.await_recovery().await;
-            let cast = tour.cast().await;
-            self.subject.set(tour.subject(step, &cast));
+            let cast = tour.assign_roles().await;
+            self.subject.set(tour.step_target_node(step, &cast));
             let stalled = tokio::select! {
-                () = self.visit(&mut tour, step, &cast, count) => None,
+                () = self.run_step(&mut tour, step, &cast, count) => None,
                 node = self.await_stall() => Some(node),
             };
             self.subject.set(None);
 
             if let Some(node) = stalled {
                 self.active.take().iter().for_each(|fault| self.requests.stop(fault));
-                self.visit(&mut tour, &SNAPSHOT_TO_RUNNING_NODE, &cast.with_late(node), count)
-                    .await;
+                self.run_step(
+                    &mut tour,
+                    &SNAPSHOT_TO_RUNNING_NODE,
+                    &cast.with_lagging_node(node),
+                    count,
+                )
+                .await;
             }
             if let Some(stalls) = self.stalls {
-                stalls.aim_at(None);
+                stalls.set_target_node(None);
             }
             if stalled.is_some() {
                 sleep(CATCH_UP_TIME).await;
@@ -110,17 +115,17 @@ impl<'a> LiveHost<'a> {
         }
     }
 
-    async fn visit(
+    async fn run_step(
         &self,
         tour: &mut Tour<'_, Self>,
         step: &TourStep,
         cast: &ReplicaRoles,
         count: &RefCell<TriggerCount>,
     ) {
-        let Ok(effect) = tour.perform(step, cast).await;
+        let Ok(effect) = tour.perform_step(step, cast).await;
         match effect {
             Ok(()) => count.borrow_mut().fired += 1,
-            Err(Miss(reason)) => {
+            Err(NoEffectReason(reason)) => {
                 count.borrow_mut().skipped += 1;
                 let harness = tribunal_world_process::Harness::current();
                 harness.log(|| tracing::info!(step = step.name(), reason, "a step of the tour had no effect"));
@@ -145,20 +150,20 @@ impl<'a> LiveHost<'a> {
 
     /// Lets the subject stall from now on, unless nodes are away.
     fn arm_stalls(&self) {
-        let is_whole = !self.active.borrow().iter().any(|one| is_absence(&one.fault));
+        let is_whole = !self.active.borrow().iter().any(|one| is_kill_or_isolation(&one.fault));
         if let Some((stalls, subject)) = self.stalls.zip(self.subject.get()).filter(|_| is_whole) {
-            stalls.aim_at(Some(subject));
+            stalls.set_target_node(Some(subject));
         }
     }
 
     async fn await_recovery(&self) {
-        self.load.set_resting(false);
-        self.wait(|| !self.recorder.has_starting_node()).await;
+        self.load.set_clients_paused(false);
+        self.wait_until(|| !self.recorder.has_starting_node()).await;
         let Ok(_) = self.write(WRITES_MIN).await;
     }
 
     /// Waits for a condition, and returns false if the patience ends first.
-    async fn wait(&self, condition: impl Fn() -> bool) -> bool {
+    async fn wait_until(&self, condition: impl Fn() -> bool) -> bool {
         let began = Instant::now();
         while !condition() && began.elapsed() < self.patience {
             sleep(POLL_INTERVAL).await;
@@ -166,7 +171,7 @@ impl<'a> LiveHost<'a> {
         condition()
     }
 
-    fn find(&self, fault: &Fault, nodes: &[NodeId]) -> Option<Arc<RequestedFault>> {
+    fn find_active_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Option<Arc<RequestedFault>> {
         let active = self.active.borrow();
         active
             .iter()
@@ -175,11 +180,11 @@ impl<'a> LiveHost<'a> {
     }
 }
 
-fn is_absence(fault: &Fault) -> bool {
+fn is_kill_or_isolation(fault: &Fault) -> bool {
     matches!(fault.kind(), FaultKind::Kill | FaultKind::Isolate)
 }
 
-impl TourHost for LiveHost<'_> {
+impl TourHost for LiveTourHost<'_> {
     type Abort = Infallible;
 
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), Infallible> {
@@ -194,46 +199,47 @@ impl TourHost for LiveHost<'_> {
         self.stop_fault(&KILL, nodes).await
     }
 
-    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
-        if !is_absence(fault) {
+    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), NoEffectReason> {
+        if !is_kill_or_isolation(fault) {
             self.arm_stalls();
         }
         let requested = self.requests.start(fault.clone(), nodes.to_vec());
         self.active.borrow_mut().push(Arc::clone(&requested));
-        self.wait(|| requested.state() != RequestState::Waiting).await;
+        self.wait_until(|| requested.state() != RequestState::Waiting).await;
         match requested.state() {
-            RequestState::Ended(reason) => Err(Miss(reason)),
+            RequestState::Ended(reason) => Err(NoEffectReason(reason)),
             _ => Ok(()),
         }
     }
 
     async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        match self.find(fault, nodes).map(|requested| requested.state()) {
+        match self.find_active_fault(fault, nodes).map(|requested| requested.state()) {
             Some(RequestState::Active(effect)) => effect,
             _ => Effect::NotYet("it is not in effect".to_owned()),
         }
     }
 
     async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Infallible> {
-        if let Some(requested) = self.find(fault, nodes) {
+        if let Some(requested) = self.find_active_fault(fault, nodes) {
             self.active.borrow_mut().retain(|other| !Arc::ptr_eq(other, &requested));
             self.arm_stalls();
             self.requests.stop(&requested);
-            self.wait(|| matches!(requested.state(), RequestState::Ended(_))).await;
+            self.wait_until(|| matches!(requested.state(), RequestState::Ended(_)))
+                .await;
         }
         Ok(())
     }
 
     async fn write(&self, count: u64) -> Result<bool, Infallible> {
-        self.load.set_resting(false);
+        self.load.set_clients_paused(false);
         let before = self.recorder.acknowledged_writes();
         let written = || self.recorder.acknowledged_writes() - before;
-        if !self.wait(|| written() >= WRITES_MIN).await {
+        if !self.wait_until(|| written() >= WRITES_MIN).await {
             return Ok(false);
         }
 
         let began = Instant::now();
-        self.wait(|| written() >= count || began.elapsed() > WRITING_TIME_MAX)
+        self.wait_until(|| written() >= count || began.elapsed() > WRITING_TIME_MAX)
             .await;
         Ok(true)
     }
@@ -243,10 +249,10 @@ impl TourHost for LiveHost<'_> {
     }
 
     fn start_writing(&self, _count: u64) {
-        self.load.set_resting(false);
+        self.load.set_clients_paused(false);
     }
 
     async fn rest(&self) {
-        self.load.set_resting(true);
+        self.load.set_clients_paused(true);
     }
 }

@@ -24,11 +24,11 @@ use tribunal_nemesis::triggers::Triggers;
 use tribunal_world_process::{Cluster, Harness, ToolRuntime};
 
 use self::engine::{TriggerConfig, TriggerEngine};
-use self::live_tour::LiveHost;
+use self::live_tour::LiveTourHost;
 use self::record::TriggerCount;
 use self::scenario::ScenarioLimits;
-pub(crate) use self::search::PointHistory;
-use self::stalls::{StallConfig, Stalls, TOUR_STALL_MAX};
+pub(crate) use self::search::CrashPointHistory;
+use self::stalls::{DiskStallInjector, StallConfig, TOUR_STALL_MAX};
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{TOUR, Trigger, TriggerKind};
 use crate::config::nemesis::trigger_set::{KILL, may_target};
@@ -52,7 +52,7 @@ const STALL_INTERVAL: Duration = Duration::from_secs(1);
 /// The triggers of a running test. They stop when this is dropped.
 pub(crate) struct RunningTriggers {
     engine: Arc<TriggerEngine>,
-    stalls: Option<Arc<Stalls>>,
+    stalls: Option<Arc<DiskStallInjector>>,
     /// The steps of the tour, if the run has one.
     tour: Option<RefCell<TriggerCount>>,
     /// Dropping it ends the thread that polls.
@@ -82,7 +82,7 @@ impl RunningTriggers {
         let leaves_choice = |trigger: &Trigger| {
             trigger.fault.kind() == FaultKind::Kill && trigger.target.is_none() && trigger.duration.is_none()
         };
-        let mut searches = triggers.iter().filter(|trigger| trigger.is_search());
+        let mut searches = triggers.iter().filter(|trigger| trigger.is_crash_point_search());
         let scenarios = ScenarioLimits {
             is_replicated: nodes.len() > 1 && searches.all(leaves_choice),
             may_kill_all,
@@ -98,7 +98,7 @@ impl RunningTriggers {
             nodes,
             scenarios,
             history: run.crash_points.cloned().unwrap_or_default(),
-            is_volatile: spec.disk().loses_unsynced_writes(),
+            is_volatile: spec.disk_model().loses_unsynced_writes(),
             interval: spec.config.nemesis_interval,
             // An election takes up to two timeouts, and may have to be repeated after a split vote.
             failover: spec.cluster.election_timeout * 5,
@@ -125,14 +125,14 @@ impl RunningTriggers {
                 },
                 history: config.history.clone(),
             };
-            Arc::new(Stalls::new(config, cluster.observer(), run.recorder.clone()))
+            Arc::new(DiskStallInjector::new(config, cluster.observer(), run.recorder.clone()))
         });
 
         let engine = Arc::new(TriggerEngine::new(config, cluster.observer(), run.recorder.clone()));
         let reader = Arc::downgrade(&engine);
         run.logs.subscribe(move |line| match reader.upgrade() {
             Some(engine) => {
-                engine.line(line);
+                engine.handle_log_line(line);
                 ControlFlow::Continue(())
             }
             None => ControlFlow::Break(()),
@@ -145,7 +145,7 @@ impl RunningTriggers {
             while dropped.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 polled.poll();
                 if let Some(stalls) = &polled_stalls {
-                    stalls.poll(polled.is_open());
+                    stalls.poll(polled.is_in_fault_phase());
                 }
             }
         };
@@ -154,7 +154,7 @@ impl RunningTriggers {
         Some(Self {
             engine,
             stalls,
-            tour: has_tour.then(|| RefCell::new(TriggerCount::of(TOUR))),
+            tour: has_tour.then(|| RefCell::new(TriggerCount::new(TOUR))),
             _alive: alive,
         })
     }
@@ -163,13 +163,13 @@ impl RunningTriggers {
     pub async fn run_tour(&self, run: ActiveRun<'_>, cluster: &Cluster, load: &LoadControl) {
         let Some(count) = &self.tour else { return };
         let until_open_is = async |wanted: bool| {
-            while self.engine.is_open() != wanted {
+            while self.engine.is_in_fault_phase() != wanted {
                 ToolRuntime::sleep(tour::POLL_INTERVAL).await;
             }
         };
 
         let patience = run.spec.checks.liveness_bound.min(tour::FAILOVER_MAX);
-        let host = LiveHost::new(
+        let host = LiveTourHost::new(
             &self.engine.requests,
             run.recorder,
             load,
@@ -195,11 +195,11 @@ impl RunningTriggers {
             () = host.run(tour, count) => {}
             () = until_open_is(false) => {}
         }
-        load.set_resting(false);
+        load.set_clients_paused(false);
     }
 
     /// Returns the interface for the nemesis.
-    pub fn handle(&self) -> Arc<dyn Triggers> {
+    pub fn nemesis_handle(&self) -> Arc<dyn Triggers> {
         self.engine.clone()
     }
 
@@ -208,7 +208,7 @@ impl RunningTriggers {
         self.engine.close();
         let mut record = self.engine.finish();
         record.triggers.extend(self.tour.map(RefCell::into_inner));
-        if let Some(stalls) = self.stalls.map(|stalls| stalls.record()) {
+        if let Some(stalls) = self.stalls.map(|stalls| stalls.trigger_record()) {
             record.triggers.extend(stalls.triggers);
             record.firings.extend(stalls.firings);
             record.firings.sort_by_key(|firing| firing.time_ns);

@@ -50,7 +50,7 @@ impl PointCounts {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CrashPointCounts(pub BTreeMap<String, PointCounts>);
 
-pub(super) fn is_log(name: &str) -> bool {
+pub(super) fn is_log_point(name: &str) -> bool {
     name.starts_with(LOG_PREFIX)
 }
 
@@ -61,7 +61,7 @@ pub(super) fn is_destructive(name: &str) -> bool {
 
 impl CrashPointCounts {
     /// Counts a log line, and returns false if there are too many kinds already.
-    pub(super) fn see_line(&mut self, name: &str) -> bool {
+    pub(super) fn count_log_line(&mut self, name: &str) -> bool {
         if self.0.len() >= LOG_KINDS_MAX && !self.0.contains_key(name) {
             return false;
         }
@@ -72,7 +72,7 @@ impl CrashPointCounts {
     /// Returns the log lines or the file operations that are not armed once the cluster has been healthy for `waited`,
     /// or `None` if none is armed. Points that have not been seen yet are armed first. `elapsed` is the time over which
     /// the points were counted, and `earlier` has the points of earlier runs with their numbers of tries.
-    pub(super) fn unarmed(
+    pub(super) fn unarmed_points(
         &self,
         of_logs: bool,
         waited: Duration,
@@ -81,9 +81,9 @@ impl CrashPointCounts {
     ) -> Option<BTreeSet<String>> {
         let own = self.0.values().map(PointCounts::tried_when_healthy);
         let crashes: u64 = own.chain(earlier.values().copied()).sum();
-        let has_files = self.0.keys().any(|name| !is_log(name));
+        let has_files = self.0.keys().any(|name| !is_log_point(name));
         let has_turn = of_logs == (crashes % LOG_EVERY == LOG_EVERY - 1 || !has_files);
-        let class = self.0.iter().filter(|(name, _)| is_log(name) == of_logs);
+        let class = self.0.iter().filter(|(name, _)| is_log_point(name) == of_logs);
         let waited = match has_turn {
             true => waited,
             false => waited.checked_sub(if of_logs { PATIENCE } else { OUT_OF_TURN })?,
@@ -92,7 +92,7 @@ impl CrashPointCounts {
         let mut delay = Duration::ZERO;
         let unseen = earlier
             .iter()
-            .filter(|(name, tries)| **tries > 0 && is_log(name) == of_logs && !self.0.contains_key(*name));
+            .filter(|(name, tries)| **tries > 0 && is_log_point(name) == of_logs && !self.0.contains_key(*name));
         let class = class
             .map(|(name, point)| (name, *point))
             .chain(unseen.map(|(name, _)| (name, PointCounts::default())))
@@ -144,7 +144,8 @@ mod tests {
     }
 
     fn armed(points: &CrashPointCounts, waited: Duration) -> Vec<&str> {
-        let unarmed = |name: &str| points.unarmed(is_log(name), waited, Duration::from_secs(20), &BTreeMap::new());
+        let unarmed =
+            |name: &str| points.unarmed_points(is_log_point(name), waited, Duration::from_secs(20), &BTreeMap::new());
         let names = points.0.keys().map(String::as_str);
         names
             .filter(|name| unarmed(name).is_some_and(|unarmed| !unarmed.contains(*name)))
@@ -156,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn untried_points_come_first_and_the_rarest_of_them_at_once() {
+    fn rarest_untried_crash_point_is_armed_first() {
         let points = points(&[("frequent", 900, 0, 0), ("rare", 10, 0, 0), ("tried", 1, 1, 0)]);
         assert_eq!(armed(&points, after(900)), ["rare"]);
         assert_eq!(armed(&points, after(1_050)), ["frequent", "rare"]);
@@ -164,27 +165,27 @@ mod tests {
     }
 
     #[test]
-    fn points_that_earlier_runs_have_tried_come_later() {
+    fn crash_points_tried_in_earlier_runs_are_armed_later() {
         let points = points(&[("frequent", 900, 0, 0), ("rare", 10, 0, 0)]);
         let earlier = ["rare", "unseen"].map(|name| (name.to_owned(), 1)).into();
-        let unarmed = points.unarmed(false, Duration::ZERO, Duration::from_secs(20), &earlier);
+        let unarmed = points.unarmed_points(false, Duration::ZERO, Duration::from_secs(20), &earlier);
         assert_eq!(unarmed, Some(earlier.into_keys().collect()));
     }
 
     #[test]
-    fn a_point_that_hardly_ever_occurs_delays_no_other() {
+    fn very_rare_crash_point_does_not_delay_others() {
         let points = points(&[("frequent", 900, 0, 0), ("startup", 2, 0, 0)]);
         assert_eq!(armed(&points, after(100)), ["frequent", "startup"]);
     }
 
     #[test]
-    fn a_rename_comes_first_among_equals_even_if_it_was_tried_in_a_recovery() {
+    fn rename_crash_point_wins_ties_even_if_tried_during_recovery() {
         let points = points(&[("after create a", 8, 0, 0), ("after rename a", 9, 1, 1)]);
         assert_eq!(armed(&points, after(500)), ["after rename a"]);
     }
 
     #[test]
-    fn log_lines_and_file_operations_take_turns() {
+    fn arming_alternates_between_log_and_file_crash_points() {
         let mut points = points(&[("file", 9, 0, 0), ("on log-kind a", 1, 0, 0), ("tried", 9, 1, 0)]);
         assert_eq!(armed(&points, after(0)), ["file"]);
         points.0.entry("tried".to_owned()).or_default().tried = LOG_EVERY - 1;

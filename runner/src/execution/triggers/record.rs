@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 use tribunal_history::{NodeId, Property, Record, Report};
 use tribunal_reports::plural;
 
-use super::points::{CrashPointCounts, is_log};
+use super::points::{CrashPointCounts, is_log_point};
 use crate::config::nemesis::trigger::TOUR;
-use crate::verdict::{Assessment, BuiltIn};
+use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The name of the file in the run directory.
 pub(crate) const FILE: &str = "triggers.json";
@@ -38,7 +38,7 @@ pub(crate) struct TriggerCount {
 }
 
 impl TriggerCount {
-    pub(super) fn of(trigger: impl ToString) -> Self {
+    pub(super) fn new(trigger: impl ToString) -> Self {
         Self {
             trigger: trigger.to_string(),
             fired: 0,
@@ -74,23 +74,23 @@ pub(crate) fn properties(dir: &Path) -> Vec<Property> {
         .triggers
         .iter()
         .any(|count| count.trigger.ends_with(" at crash-points"));
-    let fired = (!record.triggers.is_empty()).then(|| record.fired());
+    let fired = (!record.triggers.is_empty()).then(|| record.triggers_fired_property());
     fired
         .into_iter()
-        .chain(has_points.then(|| record.crash_points()))
+        .chain(has_points.then(|| record.crash_points_property()))
         .collect()
 }
 
 impl TriggerRecord {
     /// Returns the kinds of file operation, each with whether a fault started at it.
     pub(crate) fn file_points(&self) -> impl Iterator<Item = (&String, bool)> {
-        let files = self.points.0.iter().filter(|(name, _)| !is_log(name));
+        let files = self.points.0.iter().filter(|(name, _)| !is_log_point(name));
         files.map(|(name, point)| (name, point.tried > 0))
     }
 
     /// Returns triggers that repeat the faults up to the first violation in `report`: those of the last scenario, and
     /// all of them.
-    pub(crate) fn repeating(&self, report: &Report) -> [Vec<&str>; 2] {
+    pub(crate) fn reproducing_triggers(&self, report: &Report) -> [Vec<&str>; 2] {
         let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
         let earlier = self.firings.iter().filter(|firing| firing.time_ns <= found_ns);
         let earlier = earlier.collect_vec();
@@ -106,7 +106,7 @@ impl TriggerRecord {
     }
 
     /// Every trigger was requested, so each must fire.
-    fn fired(&self) -> Property {
+    fn triggers_fired_property(&self) -> Property {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
         let fewest = self.triggers.iter().map(|count| count.fired).min().unwrap_or(0);
         let idle = idle.iter().map(|count| match count.skipped {
@@ -122,14 +122,15 @@ impl TriggerRecord {
         let fired = fired
             .iter()
             .map(|count| format!("`{}` fired {}", count.trigger, plural(count.fired, "time")));
-        BuiltIn::Triggers.property(Assessment::counted(fewest, idle.chain(fired).join("; ")).required())
+        BuiltInProperty::Triggers
+            .property(Assessment::from_observation_count(fewest, idle.chain(fired).join("; ")).fail_if_untested())
     }
 
     /// A search must try half of the file operations that it saw. It cannot try all: some occur only at the first
     /// start, and there is no end to the kinds of log lines.
-    fn crash_points(&self) -> Property {
+    fn crash_points_property(&self) -> Property {
         let share = |of_logs: bool| {
-            let class = self.points.0.iter().filter(|(name, _)| is_log(name) == of_logs);
+            let class = self.points.0.iter().filter(|(name, _)| is_log_point(name) == of_logs);
             let tried = class.clone().filter(|(_, point)| point.tried > 0);
             format!("{} of {}", tried.count(), class.count())
         };
@@ -146,7 +147,7 @@ impl TriggerRecord {
         };
         let untried = self.points.0.iter().filter(|(_, point)| point.tried == 0);
         let untried = untried
-            .sorted_by_key(|(name, point)| (is_log(name), point.seen))
+            .sorted_by_key(|(name, point)| (is_log_point(name), point.seen))
             .collect_vec();
         if !untried.is_empty() {
             let named = untried
@@ -159,17 +160,17 @@ impl TriggerRecord {
         if untried.len() > NAMED_MAX {
             detail += &format!(" and {} more in {FILE}", untried.len() - NAMED_MAX);
         }
-        let has_files = self.points.0.keys().any(|name| !is_log(name));
-        let decisive = self.points.0.iter().filter(|(name, _)| is_log(name) != has_files);
+        let has_files = self.points.0.keys().any(|name| !is_log_point(name));
+        let decisive = self.points.0.iter().filter(|(name, _)| is_log_point(name) != has_files);
         let tried = decisive.clone().filter(|(_, point)| point.tried > 0).count();
         let assessment = if !self.sees_files {
             Assessment::untested(detail)
         } else if tried == 0 || tried * 2 < decisive.count() {
             Assessment::untested(detail + "; raise --time-limit")
         } else {
-            Assessment::counted(tried, detail)
+            Assessment::from_observation_count(tried, detail)
         };
-        BuiltIn::CrashPoints.property(assessment.required())
+        BuiltInProperty::CrashPoints.property(assessment.fail_if_untested())
     }
 }
 
@@ -182,7 +183,7 @@ mod tests {
     use crate::config::nemesis::trigger::LOG_PREFIX;
 
     #[test]
-    fn a_crash_search_must_try_half_of_the_file_operations() {
+    fn crash_point_coverage_requires_half_of_file_operations() {
         let verdict = |tried_files: u64, sees_files| {
             let point = |tried| PointCounts {
                 seen: 1,
@@ -196,7 +197,7 @@ mod tests {
                 points: CrashPointCounts(files.chain(logs).collect()),
                 ..TriggerRecord::default()
             };
-            record.crash_points().verdict
+            record.crash_points_property().verdict
         };
         assert_eq!(
             [2, 5, 6].map(|tried| verdict(tried, true)),
@@ -207,7 +208,7 @@ mod tests {
 
     #[test]
     fn every_trigger_must_fire() {
-        BuiltIn::Triggers.assert_both_sides([[2, 1], [2, 0]].map(|counts| {
+        BuiltInProperty::Triggers.assert_expected_outcomes([[2, 1], [2, 0]].map(|counts| {
             let count = |fired| TriggerCount {
                 trigger: "kill on restart".to_owned(),
                 fired,
@@ -217,7 +218,7 @@ mod tests {
                 triggers: counts.map(count).into(),
                 ..TriggerRecord::default()
             };
-            record.fired()
+            record.triggers_fired_property()
         }));
     }
 }

@@ -18,7 +18,7 @@ const FAR_BEHIND: u32 = 3;
 
 /// The event that a step waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Cue {
+pub(super) enum AwaitedEvent {
     /// A crash point.
     Point,
     /// The restart of a node, before it has caught up.
@@ -32,7 +32,7 @@ pub(super) enum Cue {
 /// One fault of a scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct ScenarioStep {
-    pub cue: Cue,
+    pub cue: AwaitedEvent,
     pub target: Target,
     /// True if the fault lasts until the other nodes have moved on without its targets.
     pub is_long: bool,
@@ -42,7 +42,7 @@ pub(super) struct ScenarioStep {
 
 /// The way in which a scenario weakens the cluster first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Setup {
+pub(super) enum ScenarioSetup {
     /// One node crashes, and restarts at once.
     Crash,
     /// All nodes or a majority crash.
@@ -58,7 +58,7 @@ pub(super) enum Setup {
 /// A generated scenario.
 #[derive(Clone, Debug)]
 pub(super) struct Scenario {
-    pub setup: Setup,
+    pub setup: ScenarioSetup,
     pub steps: Vec<ScenarioStep>,
 }
 
@@ -75,81 +75,87 @@ pub(super) struct ScenarioLimits {
 }
 
 impl ScenarioLimits {
-    pub fn generate(&self, rng: &mut impl Rng) -> Scenario {
+    pub fn generate_scenario(&self, rng: &mut impl Rng) -> Scenario {
         let lag = if self.has_heavy_load { 18 } else { 5 };
         let setups = [
-            (Setup::Crash, 1),
-            (Setup::Outage, 3 * u32::from(self.may_spread())),
-            (Setup::Lag, lag * u32::from(self.is_replicated)),
-            (Setup::NeededLag, 6 * u32::from(self.may_spread())),
+            (ScenarioSetup::Crash, 1),
+            (ScenarioSetup::Outage, 3 * u32::from(self.may_hit_multiple_nodes())),
+            (ScenarioSetup::Lag, lag * u32::from(self.is_replicated)),
+            (ScenarioSetup::NeededLag, 6 * u32::from(self.may_hit_multiple_nodes())),
             (
-                Setup::Election,
+                ScenarioSetup::Election,
                 2 * u32::from(self.is_replicated && self.may_hit_leader),
             ),
         ];
-        let setup = weighted(rng, &setups).unwrap_or(Setup::Crash);
+        let setup = choose_weighted(rng, &setups).unwrap_or(ScenarioSetup::Crash);
         let mut steps = match setup {
-            Setup::Crash => vec![kill(Target::Node, false)],
-            Setup::Outage => vec![kill(draw_multi_node_target(rng), false)],
-            Setup::Lag => vec![kill(Target::Node, true)],
-            Setup::NeededLag => vec![kill(Target::Node, true), on_restart(Target::Other)],
-            Setup::Election => vec![kill(Target::Leader, false)],
+            ScenarioSetup::Crash => vec![crash_point_step(Target::Node, false)],
+            ScenarioSetup::Outage => vec![crash_point_step(draw_multi_node_target(rng), false)],
+            ScenarioSetup::Lag => vec![crash_point_step(Target::Node, true)],
+            ScenarioSetup::NeededLag => vec![
+                crash_point_step(Target::Node, true),
+                outage_on_restart_step(Target::Other),
+            ],
+            ScenarioSetup::Election => vec![crash_point_step(Target::Leader, false)],
         };
-        if setup == Setup::Lag && self.has_heavy_load && rng.random_bool(0.3) {
+        if setup == ScenarioSetup::Lag && self.has_heavy_load && rng.random_bool(0.3) {
             // The leader may then have discarded the entries that the node needs, and has to send a snapshot.
             steps[0].failovers = FAR_BEHIND;
         }
-        if setup == Setup::Outage && rng.random_bool(0.5) {
+        if setup == ScenarioSetup::Outage && rng.random_bool(0.5) {
             // The node of the crash point may have entries that no other has. The others go on without them.
             let first = if rng.random_bool(0.5) {
                 Target::Node
             } else {
                 Target::Other
             };
-            steps.push(on_restart(first));
-            hand_over(&mut steps, 1.0, rng);
+            steps.push(outage_on_restart_step(first));
+            add_rolling_outage_steps(&mut steps, 1.0, rng);
             return Scenario { setup, steps };
         }
-        let interruption = self.interruption(setup, rng);
+        let interruption = self.draw_recovery_interruption(setup, rng);
         steps.push(interruption);
         // Only a node that has lagged catches up, and only the loss of a leader is followed by an election.
         let can_repeat = match interruption.cue {
-            Cue::CatchUp => interruption.is_long,
-            Cue::LeaderChange => !interruption.is_long,
-            Cue::Point | Cue::Restart => !self.is_replicated || !interruption.is_long,
+            AwaitedEvent::CatchUp => interruption.is_long,
+            AwaitedEvent::LeaderChange => !interruption.is_long,
+            AwaitedEvent::Point | AwaitedEvent::Restart => !self.is_replicated || !interruption.is_long,
         };
-        if interruption.cue == Cue::Point && self.may_spread() && rng.random_bool(0.85) {
-            hand_over(&mut steps, 0.5, rng);
+        if interruption.cue == AwaitedEvent::Point && self.may_hit_multiple_nodes() && rng.random_bool(0.85) {
+            add_rolling_outage_steps(&mut steps, 0.5, rng);
         } else if can_repeat && rng.random_bool(if self.is_replicated { 0.85 } else { 0.2 }) {
             steps.resize(FAULTS_IN_A_ROW, interruption);
         }
         Scenario { setup, steps }
     }
 
-    fn may_spread(&self) -> bool {
+    fn may_hit_multiple_nodes(&self) -> bool {
         self.is_replicated && self.may_kill_all
     }
 
     /// Draws the fault that interrupts the recovery from a setup.
-    fn interruption(&self, setup: Setup, rng: &mut impl Rng) -> ScenarioStep {
+    fn draw_recovery_interruption(&self, setup: ScenarioSetup, rng: &mut impl Rng) -> ScenarioStep {
         let cues: &[_] = match setup {
-            Setup::Crash | Setup::NeededLag => &[(Cue::Point, 1)],
-            Setup::Outage => &[(Cue::Point, 2), (Cue::LeaderChange, u32::from(self.may_hit_leader))],
-            Setup::Lag if self.has_heavy_load => &[(Cue::Point, 1), (Cue::CatchUp, 2)],
-            Setup::Lag => &[(Cue::Point, 4), (Cue::CatchUp, 1)],
-            Setup::Election => &[(Cue::Point, 1), (Cue::LeaderChange, 3)],
+            ScenarioSetup::Crash | ScenarioSetup::NeededLag => &[(AwaitedEvent::Point, 1)],
+            ScenarioSetup::Outage => &[
+                (AwaitedEvent::Point, 2),
+                (AwaitedEvent::LeaderChange, u32::from(self.may_hit_leader)),
+            ],
+            ScenarioSetup::Lag if self.has_heavy_load => &[(AwaitedEvent::Point, 1), (AwaitedEvent::CatchUp, 2)],
+            ScenarioSetup::Lag => &[(AwaitedEvent::Point, 4), (AwaitedEvent::CatchUp, 1)],
+            ScenarioSetup::Election => &[(AwaitedEvent::Point, 1), (AwaitedEvent::LeaderChange, 3)],
         };
-        let cue = weighted(rng, cues).unwrap_or(Cue::Point);
-        let spread = u32::from(self.may_spread());
+        let cue = choose_weighted(rng, cues).unwrap_or(AwaitedEvent::Point);
+        let spread = u32::from(self.may_hit_multiple_nodes());
         // The node of the event is the receiver of a catch-up or the new leader. The sender is the leader, if one is known.
         let sender = match self.may_hit_leader && rng.random_bool(0.5) {
             true => Target::Leader,
             false => Target::Other,
         };
         let [of_node, of_sender, of_many] = match (cue, setup) {
-            (Cue::CatchUp, _) => [4, 2, 1],
-            (Cue::LeaderChange, _) => [3, 0, 1],
-            (_, Setup::Lag) => [1, 3, 1],
+            (AwaitedEvent::CatchUp, _) => [4, 2, 1],
+            (AwaitedEvent::LeaderChange, _) => [3, 0, 1],
+            (_, ScenarioSetup::Lag) => [1, 3, 1],
             _ => [1, 1, 4],
         };
         let targets = [
@@ -157,16 +163,16 @@ impl ScenarioLimits {
             (sender, of_sender * spread),
             (draw_multi_node_target(rng), of_many * spread),
         ];
-        match weighted(rng, &targets).unwrap_or(Target::Node) {
+        match choose_weighted(rng, &targets).unwrap_or(Target::Node) {
             target @ (Target::Majority | Target::All) => ScenarioStep {
                 cue,
-                ..kill(target, false)
+                ..crash_point_step(target, false)
             },
             target => {
-                let is_long = setup == Setup::Lag && rng.random_bool(0.8);
+                let is_long = setup == ScenarioSetup::Lag && rng.random_bool(0.8);
                 ScenarioStep {
                     cue,
-                    ..kill(target, is_long)
+                    ..crash_point_step(target, is_long)
                 }
             }
         }
@@ -175,17 +181,17 @@ impl ScenarioLimits {
 
 /// Takes another node away as soon as the last victim restarts, so that the quorum needs the victim. While the scenario
 /// has room, that repeats with the given chance.
-fn hand_over(steps: &mut Vec<ScenarioStep>, chance: f64, rng: &mut impl Rng) {
-    steps.push(on_restart(Target::Other));
+fn add_rolling_outage_steps(steps: &mut Vec<ScenarioStep>, chance: f64, rng: &mut impl Rng) {
+    steps.push(outage_on_restart_step(Target::Other));
     while steps.len() < FAULTS_IN_A_ROW && rng.random_bool(chance) {
-        steps.push(on_restart(Target::Other));
+        steps.push(outage_on_restart_step(Target::Other));
     }
 }
 
 /// Returns a step with the trigger's own fault, at a crash point.
-const fn kill(target: Target, is_long: bool) -> ScenarioStep {
+const fn crash_point_step(target: Target, is_long: bool) -> ScenarioStep {
     ScenarioStep {
-        cue: Cue::Point,
+        cue: AwaitedEvent::Point,
         target,
         is_long,
         failovers: 1,
@@ -193,10 +199,10 @@ const fn kill(target: Target, is_long: bool) -> ScenarioStep {
 }
 
 /// Returns a step that keeps a node down from the moment at which the last victim restarts.
-const fn on_restart(target: Target) -> ScenarioStep {
+const fn outage_on_restart_step(target: Target) -> ScenarioStep {
     ScenarioStep {
-        cue: Cue::Restart,
-        ..kill(target, true)
+        cue: AwaitedEvent::Restart,
+        ..crash_point_step(target, true)
     }
 }
 
@@ -207,7 +213,7 @@ fn draw_multi_node_target(rng: &mut impl Rng) -> Target {
     }
 }
 
-fn weighted<T: Copy>(rng: &mut impl Rng, choices: &[(T, u32)]) -> Option<T> {
+fn choose_weighted<T: Copy>(rng: &mut impl Rng, choices: &[(T, u32)]) -> Option<T> {
     let chosen = choices.choose_weighted(rng, |(_, weight)| *weight);
     chosen.ok().map(|(choice, _)| *choice)
 }
@@ -227,31 +233,31 @@ mod tests {
             has_heavy_load: true,
         };
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        (0..2_000).map(|_| limits.generate(&mut rng).steps).collect()
+        (0..2_000).map(|_| limits.generate_scenario(&mut rng).steps).collect()
     }
 
     #[test]
     fn exclusions_limit_the_targets() {
         let steps = scenarios(false, false).concat();
         assert!(steps.iter().all(|step| step.target == Target::Node));
-        assert!(steps.iter().all(|step| step.cue != Cue::LeaderChange));
+        assert!(steps.iter().all(|step| step.cue != AwaitedEvent::LeaderChange));
     }
 
     #[test]
-    fn a_single_node_only_crashes_at_its_points() {
+    fn single_node_scenarios_only_kill_at_crash_points() {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
-        let mut steps = (0..100).flat_map(|_| ScenarioLimits::default().generate(&mut rng).steps);
-        assert!(steps.all(|step| step == kill(Target::Node, false)));
+        let mut steps = (0..100).flat_map(|_| ScenarioLimits::default().generate_scenario(&mut rng).steps);
+        assert!(steps.all(|step| step == crash_point_step(Target::Node, false)));
     }
 
     #[test]
-    fn scenarios_target_both_nodes_of_catch_up() {
+    fn catch_up_scenarios_target_leader_and_lagging_node() {
         let steps = scenarios(true, true).concat();
         for target in [Target::Node, Target::Leader] {
             assert!(
                 steps
                     .iter()
-                    .any(|step| step.cue == Cue::CatchUp && step.target == target)
+                    .any(|step| step.cue == AwaitedEvent::CatchUp && step.target == target)
             );
         }
     }
@@ -259,7 +265,7 @@ mod tests {
     #[test]
     fn scenario_starts_at_a_crash_point_and_has_two_to_four_steps() {
         for scenario in scenarios(true, true) {
-            assert_eq!(scenario[0].cue, Cue::Point);
+            assert_eq!(scenario[0].cue, AwaitedEvent::Point);
             assert!((2..=FAULTS_IN_A_ROW).contains(&scenario.len()), "{scenario:?}");
         }
     }

@@ -7,8 +7,8 @@ use itertools::Itertools as _;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
 
-use super::points::{CrashPointCounts, is_destructive, is_log};
-use super::scenario::{Scenario, ScenarioLimits, ScenarioStep, Setup};
+use super::points::{CrashPointCounts, is_destructive, is_log_point};
+use super::scenario::{Scenario, ScenarioLimits, ScenarioSetup, ScenarioStep};
 
 /// Number of log lines that are armed in a recovery. With more, only the banner of a starting node would be hit.
 const LOGS_ARMED: usize = 3;
@@ -35,9 +35,9 @@ enum PointClass {
 }
 
 impl PointClass {
-    fn of((is_restarted, name): &RecoveryPoint) -> Self {
+    fn from_point((is_restarted, name): &RecoveryPoint) -> Self {
         match name {
-            name if is_log(name) => Self::Log,
+            name if is_log_point(name) => Self::Log,
             name if *is_restarted && name.starts_with("after ") && is_destructive(name) => Self::Destructive,
             _ => Self::File,
         }
@@ -47,31 +47,31 @@ impl PointClass {
 /// The crash points that have been tried. A short run reaches only a few, so the runs of `tribunal search` share one
 /// history, and each continues where the others have stopped.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct PointHistory(Arc<Mutex<Tries>>);
+pub(crate) struct CrashPointHistory(Arc<Mutex<CrashPointTries>>);
 
 #[derive(Debug, Default)]
-struct Tries {
+struct CrashPointTries {
     /// For each known point, the number of times that it was tried on a healthy cluster.
     when_healthy: BTreeMap<String, u64>,
     /// Number of recoveries from each setup in which a point was awaited.
-    recoveries: BTreeMap<Setup, usize>,
+    recoveries: BTreeMap<ScenarioSetup, usize>,
     /// How much each point has been used in the recoveries from each setup. The least used ones are armed.
-    turns: BTreeMap<(Setup, RecoveryPoint), u64>,
+    turns: BTreeMap<(ScenarioSetup, RecoveryPoint), u64>,
     /// The number of stalls at each point.
     stalls: BTreeMap<String, u64>,
 }
 
-impl PointHistory {
-    fn lock(&self) -> MutexGuard<'_, Tries> {
+impl CrashPointHistory {
+    fn lock(&self) -> MutexGuard<'_, CrashPointTries> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the known points, with the number of times that each was tried on a healthy cluster.
-    pub(super) fn when_healthy(&self) -> BTreeMap<String, u64> {
+    pub(super) fn tries_when_healthy(&self) -> BTreeMap<String, u64> {
         self.lock().when_healthy.clone()
     }
 
-    pub(super) fn stalls(&self) -> BTreeMap<String, u64> {
+    pub(super) fn stall_counts(&self) -> BTreeMap<String, u64> {
         self.lock().stalls.clone()
     }
 
@@ -95,7 +95,7 @@ impl PointHistory {
 pub(super) struct CrashPointSearch {
     limits: ScenarioLimits,
     scenario: Scenario,
-    history: PointHistory,
+    history: CrashPointHistory,
     awaited: Option<AwaitedPoints>,
 }
 
@@ -108,9 +108,9 @@ struct AwaitedPoints {
 }
 
 impl CrashPointSearch {
-    pub fn new(limits: ScenarioLimits, history: PointHistory, rng: &mut impl Rng) -> Self {
+    pub fn new(limits: ScenarioLimits, history: CrashPointHistory, rng: &mut impl Rng) -> Self {
         Self {
-            scenario: limits.generate(rng),
+            scenario: limits.generate_scenario(rng),
             limits,
             history,
             awaited: None,
@@ -118,23 +118,23 @@ impl CrashPointSearch {
     }
 
     /// Returns the step that follows `count` earlier ones in the current scenario.
-    pub fn step(&self, count: usize) -> Option<ScenarioStep> {
+    pub fn scenario_step(&self, count: usize) -> Option<ScenarioStep> {
         self.scenario.steps.get(count).copied()
     }
 
     /// Moves on to the next scenario.
-    pub fn advance(&mut self, rng: &mut impl Rng) {
+    pub fn start_next_scenario(&mut self, rng: &mut impl Rng) {
         // Waiting for points that do not occur wastes a scenario, so each such wait doubles the time until the next one.
         for place in self.awaited.take().into_iter().flat_map(|awaited| awaited.armed) {
-            self.count_turn(place, |turns| turns.saturating_mul(2).saturating_add(2));
+            self.update_turn_count(place, |turns| turns.saturating_mul(2).saturating_add(2));
         }
-        self.scenario = self.limits.generate(rng);
+        self.scenario = self.limits.generate_scenario(rng);
     }
 
     /// Chooses the points at which to interrupt a recovery, unless they have been chosen. On nodes that have not
     /// restarted, only points that this run has seen at most `rare` times count: the others occur before the recovery
     /// has begun.
-    pub fn await_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
+    pub fn choose_recovery_points(&mut self, points: &CrashPointCounts, rare: u64, rng: &mut impl Rng) {
         if self.awaited.is_some() {
             return;
         }
@@ -148,23 +148,25 @@ impl CrashPointSearch {
 
         let recoveries = history.recoveries.entry(setup).or_default();
         let upcoming = ROUND.into_iter().cycle().skip(*recoveries % ROUND.len());
-        let exists = |class: &PointClass| places.iter().any(|place| PointClass::of(place) == *class);
+        let exists = |class: &PointClass| places.iter().any(|place| PointClass::from_point(place) == *class);
         let class = upcoming.take(ROUND.len()).find(exists).unwrap_or(PointClass::Log);
         *recoveries += 1;
 
-        let places = places.into_iter().filter(|place| PointClass::of(place) == class);
+        let places = places
+            .into_iter()
+            .filter(|place| PointClass::from_point(place) == class);
         let least_used = places.min_set_by_key(|place| history.turns.get(&(setup, place.clone())).copied());
         let of_logs = class == PointClass::Log;
         let count = if of_logs { LOGS_ARMED } else { least_used.len() };
         self.awaited = Some(AwaitedPoints {
             of_logs,
             armed: least_used.into_iter().sample(rng, count).into_iter().collect(),
-            known: known.into_iter().filter(|name| is_log(name) == of_logs).collect(),
+            known: known.into_iter().filter(|name| is_log_point(name) == of_logs).collect(),
         });
     }
 
     /// Returns the log lines or the file operations that are not armed on a node, or `None` if none is armed.
-    pub fn unarmed(&self, of_logs: bool, is_restarted: bool) -> Option<BTreeSet<String>> {
+    pub fn unarmed_points(&self, of_logs: bool, is_restarted: bool) -> Option<BTreeSet<String>> {
         let awaited = self.awaited.as_ref().filter(|awaited| awaited.of_logs == of_logs)?;
         let places = awaited.known.iter().map(|name| (is_restarted, name.clone()));
         let unarmed = places.filter(|place| !awaited.armed.contains(place));
@@ -172,12 +174,12 @@ impl CrashPointSearch {
     }
 
     /// Notes that a crash at this place has interrupted the recovery.
-    pub fn tried(&mut self, place: RecoveryPoint) {
+    pub fn mark_tried(&mut self, place: RecoveryPoint) {
         self.awaited = None;
-        self.count_turn(place, |turns| turns.saturating_add(1));
+        self.update_turn_count(place, |turns| turns.saturating_add(1));
     }
 
-    fn count_turn(&self, place: RecoveryPoint, change: impl Fn(u64) -> u64) {
+    fn update_turn_count(&self, place: RecoveryPoint, change: impl Fn(u64) -> u64) {
         let mut history = self.history.lock();
         let turns = history.turns.entry((self.scenario.setup, place)).or_default();
         *turns = change(*turns);
@@ -204,22 +206,22 @@ mod tests {
     }
 
     /// Runs one scenario in a run that has seen these points, and returns the point that interrupts its recovery.
-    fn recover(history: &PointHistory, seen: &CrashPointCounts) -> Option<&'static str> {
+    fn recover(history: &CrashPointHistory, seen: &CrashPointCounts) -> Option<&'static str> {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let mut search = CrashPointSearch::new(ScenarioLimits::default(), history.clone(), &mut rng);
-        search.await_points(seen, 0, &mut rng);
-        let unarmed = search.unarmed(false, true);
+        search.choose_recovery_points(seen, 0, &mut rng);
+        let unarmed = search.unarmed_points(false, true);
         let hit = unarmed.and_then(|unarmed| PASSED.into_iter().find(|name| !unarmed.contains(*name)));
         if let Some(name) = hit {
-            search.tried((true, name.to_owned()));
+            search.mark_tried((true, name.to_owned()));
         }
-        search.advance(&mut rng);
+        search.start_next_scenario(&mut rng);
         hit
     }
 
     #[test]
-    fn a_run_continues_with_the_points_that_earlier_runs_have_seen_and_not_tried() {
-        let history = PointHistory::default();
+    fn search_resumes_with_untried_crash_points_of_earlier_runs() {
+        let history = CrashPointHistory::default();
         history.add(&points(&PASSED));
         let hits = [(); 4].map(|()| recover(&history, &points(&[])).expect("a hit"));
         assert_eq!(
@@ -230,7 +232,7 @@ mod tests {
 
     #[test]
     fn backs_off_from_crash_point_that_no_recovery_reaches() {
-        let history = PointHistory::default();
+        let history = CrashPointHistory::default();
         let seen = points(&[&PASSED[..], &["after delete never"]].concat());
         let misses = |count: usize| (0..count).filter(|_| recover(&history, &seen).is_none()).count();
         assert_eq!([misses(60), misses(60)], [4, 1]);

@@ -20,7 +20,7 @@ const LAGS_FOR: Duration = Duration::from_secs(15);
 
 /// An event that was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Observation {
+pub(super) enum ObservedEvent {
     Restart,
     LeaderChange,
     /// A lagging node received so many bytes at once.
@@ -61,7 +61,7 @@ impl EventDetector {
         nodes: &[NodeId],
         leader: Option<(NodeId, Term)>,
         now: Duration,
-    ) -> Vec<(NodeId, Observation)> {
+    ) -> Vec<(NodeId, ObservedEvent)> {
         let mut events = Vec::new();
         for &node in nodes {
             if let Some(running) = observer.running(node)
@@ -70,16 +70,16 @@ impl EventDetector {
                     .insert(node, running.incarnation)
                     .is_some_and(|old| old != running.incarnation)
             {
-                events.push((node, Observation::Restart));
+                events.push((node, ObservedEvent::Restart));
             }
         }
         let previous = std::mem::replace(&mut self.leader, leader);
         if let Some((node, _)) = leader.filter(|_| previous.is_some() && previous != leader) {
-            events.push((node, Observation::LeaderChange));
+            events.push((node, ObservedEvent::LeaderChange));
         }
         self.lagging.retain(|&node, lag| {
-            let burst = lag.burst(observer.received_bytes(node), now);
-            events.extend(burst.map(|bytes| (node, Observation::Burst(bytes))));
+            let burst = lag.detect_catch_up_burst(observer.received_bytes(node), now);
+            events.extend(burst.map(|bytes| (node, ObservedEvent::Burst(bytes))));
             burst.is_none() && now < lag.until
         });
         events
@@ -88,7 +88,7 @@ impl EventDetector {
 
 impl LaggingNode {
     /// Returns the size of the burst, if the node is receiving one.
-    fn burst(&mut self, received: u64, now: Duration) -> Option<u64> {
+    fn detect_catch_up_burst(&mut self, received: u64, now: Duration) -> Option<u64> {
         let (began, before) = self.window;
         let bytes = received.saturating_sub(before);
         let length = now.saturating_sub(began);
@@ -105,15 +105,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_is_far_more_than_the_usual_traffic() {
+    fn burst_is_detected_only_far_above_average_traffic() {
         let at = Duration::from_millis;
         // The node has received 100 kB a second, which is 5 kB a window.
         let mut lag = LaggingNode {
             until: at(60_000),
             window: (at(10_000), 1_000_000),
         };
-        assert_eq!(lag.burst(1_006_000, at(10_050)), None);
-        assert_eq!(lag.burst(1_106_000, at(11_050)), None, "a late poll sees more bytes");
-        assert_eq!(lag.burst(1_136_000, at(11_060)), Some(30_000));
+        assert_eq!(lag.detect_catch_up_burst(1_006_000, at(10_050)), None);
+        assert_eq!(
+            lag.detect_catch_up_burst(1_106_000, at(11_050)),
+            None,
+            "a late poll sees more bytes"
+        );
+        assert_eq!(lag.detect_catch_up_burst(1_136_000, at(11_060)), Some(30_000));
     }
 }

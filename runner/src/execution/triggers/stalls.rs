@@ -11,7 +11,7 @@ use tribunal_nemesis::NemesisRecorder as _;
 use tribunal_world_process::Harness;
 use tribunal_world_process::cluster::observer::{Control, Held, Matcher, Observer, Trap};
 
-use super::PointHistory;
+use super::CrashPointHistory;
 use super::record::{FiringRecord, TriggerCount, TriggerRecord};
 use crate::config::nemesis::trigger::{Event, Trigger};
 use crate::execution::recorder::Recorder;
@@ -39,10 +39,10 @@ pub(super) struct StallConfig {
     pub duration: Duration,
     /// Time before the first stall, and between two.
     pub interval: Duration,
-    pub history: PointHistory,
+    pub history: CrashPointHistory,
 }
 
-pub(super) struct Stalls(Mutex<StallState>);
+pub(super) struct DiskStallInjector(Mutex<StallState>);
 
 struct StallState {
     config: StallConfig,
@@ -71,7 +71,7 @@ struct ArmedNode {
     stall: Option<(u32, Fault)>,
 }
 
-impl Stalls {
+impl DiskStallInjector {
     pub fn new(config: StallConfig, observer: Observer, recorder: Recorder) -> Self {
         // A disk counts its operations only once it has a list of traps.
         for disk in config.nodes.iter().filter_map(|node| observer.disk(*node)) {
@@ -79,7 +79,7 @@ impl Stalls {
         }
         Self(Mutex::new(StallState {
             record: TriggerRecord {
-                triggers: config.triggers.iter().map(TriggerCount::of).collect(),
+                triggers: config.triggers.iter().map(TriggerCount::new).collect(),
                 ..TriggerRecord::default()
             },
             config,
@@ -102,7 +102,7 @@ impl Stalls {
     }
 
     /// Lets only this node stall. `None` also ends a stall.
-    pub fn aim_at(&self, node: Option<NodeId>) {
+    pub fn set_target_node(&self, node: Option<NodeId>) {
         let mut state = lock(&self.0);
         state.aimed_at = node;
         state.update();
@@ -117,7 +117,7 @@ impl Stalls {
             .map(|armed| armed.node)
     }
 
-    pub fn record(&self) -> TriggerRecord {
+    pub fn trigger_record(&self) -> TriggerRecord {
         lock(&self.0).record.clone()
     }
 }
@@ -129,7 +129,7 @@ impl StallState {
             self.rests_until = now + self.config.interval;
         }
         let Some(mut armed) = self.armed.take() else {
-            return self.arm(now);
+            return self.arm_next_node(now);
         };
 
         if armed.stall.is_none()
@@ -164,7 +164,7 @@ impl StallState {
     }
 
     /// Sets traps on the next node that can stall. A node that is starting has no other threads to race with.
-    fn arm(&mut self, now: Duration) {
+    fn arm_next_node(&mut self, now: Duration) {
         let nodes = &self.config.nodes;
         let mut in_turn = nodes
             .iter()
@@ -220,7 +220,7 @@ impl StallState {
             },
             _ => Matcher::AnyExcept(skipped_points(
                 disk.stall_points(),
-                self.config.history.stalls(),
+                self.config.history.stall_counts(),
                 self.recorder.acknowledged_writes(),
                 self.tolerance,
             )),
@@ -232,7 +232,7 @@ impl StallState {
         let Some(trigger) = self.config.triggers.get(index) else {
             return;
         };
-        let step = self.recorder.unscheduled_step();
+        let step = self.recorder.next_unscheduled_step_number();
         let event = format!("{} on {}", held.operation, armed.node);
         let proof = format!("{event}: the call waits while the node's other threads go on");
         self.recorder
@@ -249,7 +249,7 @@ impl StallState {
             time_ns: nanos(now),
             node: armed.node,
             event,
-            trigger: Some(match trigger.is_search() {
+            trigger: Some(match trigger.is_crash_point_search() {
                 true => format!("{trigger} {}", held.point),
                 false => trigger.to_string(),
             }),

@@ -7,8 +7,8 @@ use tribunal_world_process::system::shipped::Shipped;
 
 use super::commands::{adapt_faults, redis_cli};
 use super::login::{self, Login};
-use super::products::Product;
-use super::roles::Group;
+use super::products::KnownServer;
+use super::roles::ServiceGroup;
 use super::service::Service;
 
 const ETCD: &str = r#"leader = "@client"
@@ -39,7 +39,7 @@ const SETUP_MARKERS: [&str; 7] = [
 
 /// The part of a system file that describes the client.
 #[derive(Debug)]
-pub(super) struct Client {
+pub(super) struct ClientConfig {
     /// Keys, followed by tables.
     pub(super) text: String,
     pub(super) files: Vec<(&'static str, String)>,
@@ -47,18 +47,27 @@ pub(super) struct Client {
     pub(super) notes: Vec<String>,
 }
 
-impl Client {
+impl ClientConfig {
     /// Returns the client of `requested`, or else the one that fits the nodes. `all` are the services of the project.
-    pub(super) fn choose(nodes: &Group<'_>, all: &[Service], requested: Option<Shipped>) -> anyhow::Result<Self> {
-        let setting = |key| nodes.services.iter().find_map(|service| service.settings(key).next());
+    pub(super) fn choose(
+        nodes: &ServiceGroup<'_>,
+        all: &[Service],
+        requested: Option<Shipped>,
+    ) -> anyhow::Result<Self> {
+        let setting = |key| {
+            nodes
+                .services
+                .iter()
+                .find_map(|service| service.setting_values(key).next())
+        };
         let name = match nodes.product.map_or("", |product| product.name) {
             "redis" if setting("cluster-enabled") == Some("yes") || nodes.has_image("-cluster") => "redis-cluster",
             name => name,
         };
         let shipped = requested.or(Shipped::named(name).copied());
-        let login = Login::find(shipped.map_or(name, family), nodes);
+        let login = Login::find(shipped.map_or(name, product_family), nodes);
         let mut client = match shipped {
-            Some(shipped) => Self::adapt(shipped, nodes, all, login.as_ref())?,
+            Some(shipped) => Self::from_shipped_system(shipped, nodes, all, login.as_ref())?,
             None if name == "etcd" => Self {
                 text: ETCD.to_owned(),
                 files: Vec::new(),
@@ -80,8 +89,8 @@ impl Client {
                 ],
             },
         };
-        let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
-        client.notes.extend(login::warning(nodes, login.as_ref()));
+        let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions_any(&[word]));
+        client.notes.extend(login::credentials_warning(nodes, login.as_ref()));
         let has_jetstream = [
             "-js",
             "--js",
@@ -100,14 +109,20 @@ impl Client {
     }
 
     /// Takes the file of a shipped system, without the keys that start its nodes or that assume their ports.
-    fn adapt(shipped: Shipped, nodes: &Group<'_>, all: &[Service], login: Option<&Login<'_>>) -> anyhow::Result<Self> {
+    fn from_shipped_system(
+        shipped: Shipped,
+        nodes: &ServiceGroup<'_>,
+        all: &[Service],
+        login: Option<&Login<'_>>,
+    ) -> anyhow::Result<Self> {
         let mut table: Table = shipped.text().parse()?;
         table.retain(|key, _| !["node", "role", "network", "path", "build"].contains(&key));
         if let Some(requires) = table.get_mut("requires").and_then(Value::as_table_mut) {
             requires.remove("programs");
         }
-        let is_sentinel = |service: &Service| Product::of(service).is_some_and(|product| product.name == "sentinel");
-        if family(shipped) == "redis" && shipped.name != "redis-cluster" && !all.iter().any(is_sentinel) {
+        let is_sentinel =
+            |service: &Service| KnownServer::detect(service).is_some_and(|product| product.name == "sentinel");
+        if product_family(shipped) == "redis" && shipped.name != "redis-cluster" && !all.iter().any(is_sentinel) {
             table.insert("name".to_owned(), "Redis".into());
         }
         let mut notes = vec![format!("client: that of the shipped system {}", shipped.name)];
@@ -124,7 +139,7 @@ impl Client {
         notes.extend(setup_service.map(|service| format!("setup: the service {} forms the cluster", service.name)));
         let own_setup = table.get("setup").and_then(Value::as_str).map(str::to_owned);
         let command = |text: String| Some(("command", text));
-        let (key, setup) = match (family(shipped), login) {
+        let (key, setup) = match (product_family(shipped), login) {
             ("redis", _) => {
                 let is_cluster = shipped.name == "redis-cluster";
                 let (text, setup) = redis_commands(is_cluster, nodes, setup_service, login.is_some());
@@ -164,7 +179,7 @@ impl Client {
             options.insert("password".to_owned(), login.password.into());
         }
         // The shipped system is one server. Standbys accept no writes, and their reads are stale by design.
-        let has_standbys = shipped.name == "postgres" && nodes.size() > 1;
+        let has_standbys = shipped.name == "postgres" && nodes.replica_count() > 1;
         if has_standbys {
             table.insert("leader".to_owned(), "@client".into());
             let vacuum = table.get_mut("fault").and_then(|faults| faults.get_mut("vacuum"));
@@ -207,7 +222,7 @@ impl Client {
 }
 
 /// Returns `redis` for `redis-cluster`.
-fn family(shipped: Shipped) -> &'static str {
+fn product_family(shipped: Shipped) -> &'static str {
     shipped.name.split('-').next().unwrap_or_default()
 }
 
@@ -222,11 +237,11 @@ fn remove_empty_search_keys(table: &mut Table) {
 }
 
 /// Returns the monitoring port of NATS, if all nodes have the same one and the client can reach it.
-fn nats_monitoring_port(nodes: &Group<'_>) -> Option<u16> {
+fn nats_monitoring_port(nodes: &ServiceGroup<'_>) -> Option<u16> {
     let mut ports = nodes.services.iter().map(|service| {
         let (port, key) = service.configured_port(&["m", "http_port", "monitor_port", "http"])?;
         let is_loopback = |address: &str| address.starts_with("localhost:") || address.starts_with("127.");
-        (!service.settings(key).any(is_loopback)).then_some(port)
+        (!service.setting_values(key).any(is_loopback)).then_some(port)
     });
     ports.all_equal_value().ok().flatten()
 }
@@ -246,7 +261,7 @@ fn nats_command(has_login: bool, monitoring_port: Option<u16>) -> String {
 /// Returns the client's command and the setup for Redis.
 fn redis_commands(
     is_cluster: bool,
-    nodes: &Group<'_>,
+    nodes: &ServiceGroup<'_>,
     setup_service: Option<&Service>,
     has_password: bool,
 ) -> (String, Option<String>) {
@@ -254,8 +269,8 @@ fn redis_commands(
     let cli = redis_cli(nodes, has_password);
 
     // A cluster has at least three primaries.
-    let given = setup_service.and_then(|service| service.settings("cluster-replicas").next());
-    let has_replicas = nodes.size() >= if is_cluster { 6 } else { 2 } && given != Some("0");
+    let given = setup_service.and_then(|service| service.setting_values("cluster-replicas").next());
+    let has_replicas = nodes.replica_count() >= if is_cluster { 6 } else { 2 } && given != Some("0");
     let create = (is_cluster && setup_service.is_none()).then(|| {
         let replicas = u8::from(has_replicas);
         format!("{cli} --cluster create {{all|{{client}}}}... --cluster-replicas {replicas} --cluster-yes")

@@ -6,10 +6,10 @@
 use toml::{Table, Value};
 
 use super::login::Login;
-use super::roles::Group;
+use super::roles::ServiceGroup;
 
 /// Replaces the command of each fault, or removes the fault. Returns a note about those that it removed.
-pub(super) fn adapt_faults(system: &mut Table, nodes: &Group<'_>, login: Option<&Login<'_>>) -> Option<String> {
+pub(super) fn adapt_faults(system: &mut Table, nodes: &ServiceGroup<'_>, login: Option<&Login<'_>>) -> Option<String> {
     let faults = system.get_mut("fault")?.as_table_mut()?;
     let mut removed = Vec::new();
     faults.retain(|name, fault| match fault_command(name, nodes, login) {
@@ -40,7 +40,7 @@ pub(super) fn adapt_faults(system: &mut Table, nodes: &Group<'_>, login: Option<
 
 /// Returns the command that starts a fault inside a container. The product of the nodes decides, not `--from`, because
 /// a compatible server has other tools.
-fn fault_command(fault: &str, nodes: &Group<'_>, login: Option<&Login<'_>>) -> Option<String> {
+fn fault_command(fault: &str, nodes: &ServiceGroup<'_>, login: Option<&Login<'_>>) -> Option<String> {
     let psql = |statement: &str| {
         let server = login.map_or("postgres://postgres@{client}".to_owned(), |login| login.url("postgres"));
         format!("psql -X -d {server}/postgres -c '{statement}'")
@@ -60,7 +60,7 @@ fn fault_command(fault: &str, nodes: &Group<'_>, login: Option<&Login<'_>>) -> O
                 "mysqladmin"
             };
             let password = match login {
-                Some(login) if login.fits_command() => format!(" '--password={}'", login.password),
+                Some(login) if login.is_safe_in_command() => format!(" '--password={}'", login.password),
                 Some(_) => return None,
                 None => String::new(),
             };
@@ -73,7 +73,7 @@ fn fault_command(fault: &str, nodes: &Group<'_>, login: Option<&Login<'_>>) -> O
 }
 
 /// Returns the command-line client in the image of Redis or Valkey, with the password.
-pub(super) fn redis_cli(nodes: &Group<'_>, has_password: bool) -> String {
+pub(super) fn redis_cli(nodes: &ServiceGroup<'_>, has_password: bool) -> String {
     let program = if nodes.has_image("valkey") {
         "valkey-cli"
     } else {

@@ -2,7 +2,7 @@
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 
-use super::roles::Group;
+use super::roles::ServiceGroup;
 
 /// Settings with which the nodes demand credentials.
 const PASSWORD_SETTINGS: [&str; 12] = [
@@ -38,7 +38,7 @@ pub(super) struct Login<'a> {
 
 impl<'a> Login<'a> {
     /// Returns the credentials for a family of shipped systems, if the settings of the nodes spell out a password.
-    pub(super) fn find(family: &str, nodes: &Group<'a>) -> Option<Self> {
+    pub(super) fn find(family: &str, nodes: &ServiceGroup<'a>) -> Option<Self> {
         let (default_user, users, passwords): (_, &[&str], &[&str]) = match family {
             "redis" => ("default", &[], &["requirepass", "REDIS_PASSWORD"]),
             "nats" => ("nats", &["user", "NATS_USERNAME"], &["pass", "NATS_PASSWORD"]),
@@ -66,7 +66,7 @@ impl<'a> Login<'a> {
         };
         let first = |keys: &[&str]| {
             keys.iter().find_map(|key| {
-                let mut values = nodes.services.iter().flat_map(|service| service.settings(key));
+                let mut values = nodes.services.iter().flat_map(|service| service.setting_values(key));
                 // Anything else is a variable of the container's shell, or the next flag.
                 values.find(|value| !value.starts_with(['$', '-']))
             })
@@ -78,12 +78,12 @@ impl<'a> Login<'a> {
 
         // The other clients take a URL, which can encode any character.
         let is_argument = ["redis", "nats"].contains(&family);
-        (!is_argument || login.fits_command()).then_some(login)
+        (!is_argument || login.is_safe_in_command()).then_some(login)
     }
 
     /// Returns true if a system file can have the credentials in a command or an option, as they are. Options reject
     /// backslashes, and a word in braces is a placeholder.
-    pub(super) fn fits_command(&self) -> bool {
+    pub(super) fn is_safe_in_command(&self) -> bool {
         [self.user, self.password].iter().all(|text| {
             let has_braces = text.split_once('{').is_some_and(|(_, rest)| rest.contains('}'));
             !has_braces && !text.contains('\\')
@@ -92,23 +92,23 @@ impl<'a> Login<'a> {
 
     /// Returns the URL of each node, without a path.
     pub(super) fn url(&self, scheme: &str) -> String {
-        format!("{scheme}://{}@{{client}}", self.encoded())
+        format!("{scheme}://{}@{{client}}", self.url_userinfo())
     }
 
     /// Returns the URL of a bucket on each node.
     pub(super) fn bucket_url(&self) -> String {
-        format!("s3://{}@tribunal?endpoint=http://{{client}}", self.encoded())
+        format!("s3://{}@tribunal?endpoint=http://{{client}}", self.url_userinfo())
     }
 
-    fn encoded(&self) -> String {
+    fn url_userinfo(&self) -> String {
         let [user, password] = [self.user, self.password].map(|text| utf8_percent_encode(text, NON_ALPHANUMERIC));
         format!("{user}:{password}")
     }
 }
 
 /// Returns a warning about the password in the system file, or about access that the client lacks.
-pub(super) fn warning(nodes: &Group<'_>, login: Option<&Login<'_>>) -> Option<String> {
-    let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions(&[word]));
+pub(super) fn credentials_warning(nodes: &ServiceGroup<'_>, login: Option<&Login<'_>>) -> Option<String> {
+    let is_used = |word: &&str| nodes.services.iter().any(|service| service.mentions_any(&[word]));
     let tls = TLS_SETTINGS.into_iter().find(is_used).map(|word| (word, "TLS"));
     // An indented block of this name protects the routes between NATS servers, not their clients.
     let has_block = |line: &str| line.starts_with("authorization") || line.trim() == "authorization: enabled";

@@ -4,7 +4,7 @@ use super::service::Service;
 
 /// A well-known server.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Product {
+pub(super) struct KnownServer {
     /// Its name, which is also that of its role.
     pub(super) name: &'static str,
     /// The names of its images.
@@ -18,14 +18,14 @@ pub(super) struct Product {
     pub(super) is_coordinator: bool,
 }
 
-const fn product(
+const fn known_server(
     name: &'static str,
     images: &'static [&'static str],
     programs: &'static [&'static str],
     default_port: u16,
     port_settings: &'static [&'static str],
-) -> Product {
-    Product {
+) -> KnownServer {
+    KnownServer {
         name,
         images,
         programs,
@@ -35,14 +35,14 @@ const fn product(
     }
 }
 
-const fn coordinator(product: Product) -> Product {
-    Product {
+const fn mark_as_coordinator(product: KnownServer) -> KnownServer {
+    KnownServer {
         is_coordinator: true,
         ..product
     }
 }
 
-const SENTINEL: Product = coordinator(product(
+const SENTINEL: KnownServer = mark_as_coordinator(known_server(
     "sentinel",
     &["redis-sentinel", "valkey-sentinel"],
     &["redis-sentinel", "valkey-sentinel", "redis-server", "valkey-server"],
@@ -50,7 +50,7 @@ const SENTINEL: Product = coordinator(product(
     &["port", "REDIS_SENTINEL_PORT_NUMBER"],
 ));
 
-const REDIS: Product = product(
+const REDIS: KnownServer = known_server(
     "redis",
     &[
         "redis",
@@ -65,60 +65,60 @@ const REDIS: Product = product(
     &["port", "REDIS_PORT_NUMBER", "VALKEY_PORT_NUMBER", "REDIS_PORT"],
 );
 
-const PRODUCTS: [Product; 11] = [
+const PRODUCTS: [KnownServer; 11] = [
     REDIS,
     SENTINEL,
-    coordinator(product(
+    mark_as_coordinator(known_server(
         "etcd",
         &["etcd"],
         &["etcd"],
         2379,
         &["listen-client-urls", "ETCD_LISTEN_CLIENT_URLS"],
     )),
-    coordinator(product(
+    mark_as_coordinator(known_server(
         "zookeeper",
         &["zookeeper", "cp-zookeeper"],
         &["zkServer.sh", "zookeeper-server-start.sh"],
         2181,
         &["clientPort", "ZOOKEEPER_CLIENT_PORT", "ZOO_PORT_NUMBER", "ZOO_PORT"],
     )),
-    product(
+    known_server(
         "nats",
         &["nats", "nats-server"],
         &["nats-server"],
         4222,
         &["port", "p", "listen", "NATS_CLIENT_PORT_NUMBER"],
     ),
-    product(
+    known_server(
         "mongodb",
         &["mongo", "mongodb", "mongodb-community-server", "percona-server-mongodb"],
         &["mongod"],
         27017,
         &["port", "MONGODB_PORT_NUMBER"],
     ),
-    product(
+    known_server(
         "patroni",
         &["patroni", "spilo"],
         &["patroni"],
         5432,
         &["PATRONI_POSTGRESQL_LISTEN"],
     ),
-    product(
+    known_server(
         "postgres",
         &["postgres", "postgresql", "postgresql-repmgr"],
         &["postgres"],
         5432,
         &["port", "PGPORT", "POSTGRESQL_PORT_NUMBER"],
     ),
-    product(
+    known_server(
         "mariadb",
         &["mariadb", "mariadb-galera", "mysql"],
         &["mariadbd", "mysqld"],
         3306,
         &["port"],
     ),
-    product("minio", &["minio"], &["minio"], 9000, &["address"]),
-    product(
+    known_server("minio", &["minio"], &["minio"], 9000, &["address"]),
+    known_server(
         "kafka",
         &["kafka", "cp-kafka", "cp-server"],
         &["kafka-server-start.sh"],
@@ -176,22 +176,31 @@ const HELPER_WORDS: [&str; 14] = [
     "loadgen",
 ];
 
-impl Product {
+impl KnownServer {
     /// Returns the product whose program, image or configuration a service has.
-    pub(super) fn of(service: &Service) -> Option<&'static Self> {
+    pub(super) fn detect(service: &Service) -> Option<&'static Self> {
         let program = service.program().unwrap_or_default();
         let by_program = PRODUCTS.iter().find(|product| product.programs.contains(&program));
         let by_image = |name: &String| PRODUCTS.iter().find(|product| product.images.contains(&name.as_str()));
         let product = by_program
             .or_else(|| service.image_names.iter().find_map(by_image))
-            .or_else(|| PRODUCTS.iter().find(|product| service.runs(product.programs)))
-            .or_else(|| service.settings("log.dirs").next().and(by_image(&"kafka".to_owned())))?;
-        let is_sentinel = service.mentions(&["--sentinel"])
+            .or_else(|| {
+                PRODUCTS
+                    .iter()
+                    .find(|product| service.runs_any_program(product.programs))
+            })
+            .or_else(|| {
+                service
+                    .setting_values("log.dirs")
+                    .next()
+                    .and(by_image(&"kafka".to_owned()))
+            })?;
+        let is_sentinel = service.mentions_any(&["--sentinel"])
             || service
                 .command
                 .iter()
                 .any(|word| word.contains("redis-sentinel ") || word.contains("valkey-sentinel "))
-            || service.settings("sentinel").any(|value| value == "monitor");
+            || service.setting_values("sentinel").any(|value| value == "monitor");
         Some(if *product == REDIS && is_sentinel {
             &SENTINEL
         } else {
@@ -201,23 +210,23 @@ impl Product {
 }
 
 /// Returns true if a service only prepares or uses the cluster, although it may have the image of the nodes.
-pub(super) fn is_helper(service: &Service, product: Option<&Product>) -> bool {
+pub(super) fn is_helper_service(service: &Service, product: Option<&KnownServer>) -> bool {
     let has_helper_name = service
         .name
         .split(['-', '_', '.'])
         .any(|word| HELPER_WORDS.contains(&word));
     let is_script = |program: &str| program.ends_with("sh");
-    let starts = |product: &Product| {
+    let starts = |product: &KnownServer| {
         let mut programs = service.command.iter().filter_map(|word| word.rsplit('/').next());
         programs.any(|program| product.programs.contains(&program))
     };
-    match (product, service.program().or(service.built_script())) {
+    match (product, service.program().or(service.dockerfile_script())) {
         (Some(_), Some(program)) if TOOLS.contains(&program) => true,
         // The entry point of MinIO's image takes a subcommand.
         (Some(_), Some("server")) => false,
         (Some(product), Some(program)) if !is_script(program) => !starts(product),
-        (Some(product), Some(_)) if service.mentions(product.programs) => false,
-        (Some(_), Some(_)) if service.mentions(&TOOLS) => true,
+        (Some(product), Some(_)) if service.mentions_any(product.programs) => false,
+        (Some(_), Some(_)) if service.mentions_any(&TOOLS) => true,
         // A script that is inside the image could be anything.
         (Some(_), Some(_)) if service.ports.is_empty() && service.dependency_count > 1 => true,
         _ => has_helper_name && service.ports.is_empty(),

@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 
-use super::products::{CLIENT_PORT_SETTINGS, PORT_SETTINGS, Product, is_helper};
+use super::products::{CLIENT_PORT_SETTINGS, KnownServer, PORT_SETTINGS, is_helper_service};
 use super::service::{SSH_PORT, Service};
 
 /// Maximum number of nodes in a system file.
@@ -10,7 +10,7 @@ const NODES_MAX: usize = 9;
 
 /// The user's own choices.
 #[derive(Debug, Default)]
-pub(super) struct Choices<'a> {
+pub(super) struct UserChoices<'a> {
     pub(super) services: &'a [String],
     pub(super) port: Option<u16>,
 }
@@ -40,25 +40,25 @@ pub(super) enum PlanError {
 
 /// Services that run the same server.
 #[derive(Debug)]
-pub(super) struct Group<'a> {
-    pub(super) product: Option<&'static Product>,
+pub(super) struct ServiceGroup<'a> {
+    pub(super) product: Option<&'static KnownServer>,
     pub(super) services: Vec<&'a Service>,
 }
 
 /// A group whose services are nodes.
 #[derive(Debug)]
-pub(super) struct Role<'a> {
-    pub(super) group: Group<'a>,
+pub(super) struct NodeRole<'a> {
+    pub(super) group: ServiceGroup<'a>,
     /// The client port of each service, and where it was found.
     pub(super) ports: Vec<(u16, String)>,
 }
 
-impl Group<'_> {
-    pub(super) fn size(&self) -> usize {
+impl ServiceGroup<'_> {
+    pub(super) fn replica_count(&self) -> usize {
         self.services.iter().map(|service| service.replicas).sum()
     }
 
-    pub(super) fn names(&self, separator: &str) -> String {
+    pub(super) fn join_service_names(&self, separator: &str) -> String {
         self.services.iter().map(|service| &service.name).join(separator)
     }
 
@@ -88,69 +88,69 @@ impl Group<'_> {
     }
 
     /// Returns true if the settings of one of its services name one of `other`.
-    fn uses(&self, other: &Self) -> bool {
+    fn refers_to(&self, other: &Self) -> bool {
         let names = other.services.iter().map(|service| service.name.as_str()).collect_vec();
-        self.services.iter().any(|service| service.mentions(&names))
+        self.services.iter().any(|service| service.mentions_any(&names))
     }
 }
 
 /// Returns the roles. The first one serves the clients, and the others coordinate it. `exposed` returns the ports of an
 /// image.
-pub(super) fn choose<'a>(
+pub(super) fn choose_roles<'a>(
     all: &'a [Service],
-    choices: &Choices<'_>,
+    choices: &UserChoices<'_>,
     exposed: &dyn Fn(&str) -> Vec<u16>,
-) -> Result<Vec<Role<'a>>, PlanError> {
-    let mut groups = groups(all);
+) -> Result<Vec<NodeRole<'a>>, PlanError> {
+    let mut groups = group_services(all);
     let main = match choices.services {
-        [] if all.len() == 1 => Group {
-            product: Product::of(&all[0]),
+        [] if all.len() == 1 => ServiceGroup {
+            product: KnownServer::detect(&all[0]),
             services: vec![&all[0]],
         },
         [] => groups.remove(main_group(&groups, all)?),
-        names => chosen_group(names, all)?,
+        names => group_from_names(names, all)?,
     };
     if choices.services.is_empty() && main.product.is_none() && !main.is_uniform() {
-        return Err(PlanError::MixedGroup(main.names(", ")));
+        return Err(PlanError::MixedGroup(main.join_service_names(", ")));
     }
 
-    let mut count = main.size();
+    let mut count = main.replica_count();
     if count > NODES_MAX {
-        return Err(PlanError::TooManyNodes(main.names(", ")));
+        return Err(PlanError::TooManyNodes(main.join_service_names(", ")));
     }
-    let is_separate = |group: &Group<'_>| !group.services.iter().any(|it| choices.services.contains(&it.name));
+    let is_separate = |group: &ServiceGroup<'_>| !group.services.iter().any(|it| choices.services.contains(&it.name));
     groups.retain(|group| group.is_coordinator() && is_separate(group) && group.product != main.product);
-    let mut roles = vec![with_ports(main, choices.port, exposed)?];
+    let mut roles = vec![role_with_client_ports(main, choices.port, exposed)?];
     for group in groups
         .into_iter()
         .unique_by(|group| group.product.map(|product| product.name))
     {
-        if count + group.size() <= NODES_MAX {
-            count += group.size();
-            roles.push(with_ports(group, None, exposed)?);
+        if count + group.replica_count() <= NODES_MAX {
+            count += group.replica_count();
+            roles.push(role_with_client_ports(group, None, exposed)?);
         }
     }
     Ok(roles)
 }
 
 /// Groups the servers by product, or else by image.
-fn groups(all: &[Service]) -> Vec<Group<'_>> {
-    let mut groups: Vec<(_, Group<'_>)> = Vec::new();
+fn group_services(all: &[Service]) -> Vec<ServiceGroup<'_>> {
+    let mut groups: Vec<(_, ServiceGroup<'_>)> = Vec::new();
     for service in all.iter().filter(|service| service.replicas > 0) {
-        let product = Product::of(service);
-        if is_helper(service, product) {
+        let product = KnownServer::detect(service);
+        if is_helper_service(service, product) {
             continue;
         }
         // Each replica set of a sharded MongoDB is a cluster of its own.
         let key = match product {
-            Some(product) => (product.name, service.settings("replSet").next()),
+            Some(product) => (product.name, service.setting_values("replSet").next()),
             None => (service.origin.as_str(), None),
         };
         match groups.iter_mut().find(|(other, _)| *other == key) {
             Some((_, group)) => group.services.push(service),
             None => groups.push((
                 key,
-                Group {
+                ServiceGroup {
                     product,
                     services: vec![service],
                 },
@@ -161,7 +161,7 @@ fn groups(all: &[Service]) -> Vec<Group<'_>> {
 }
 
 /// Returns the index of the cluster that the project is about.
-fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError> {
+fn main_group(groups: &[ServiceGroup<'_>], all: &[Service]) -> Result<usize, PlanError> {
     // Sentinels hold no data, so even a single server beside them is the store.
     let position = |name| {
         groups
@@ -172,9 +172,9 @@ fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError>
     let clusters = groups
         .iter()
         .enumerate()
-        .filter(|(index, group)| group.size() > 1 || Some(*index) == watched)
+        .filter(|(index, group)| group.replica_count() > 1 || Some(*index) == watched)
         .collect_vec();
-    let with = |is_wanted: &dyn Fn(&Group<'_>) -> bool| {
+    let with = |is_wanted: &dyn Fn(&ServiceGroup<'_>) -> bool| {
         clusters
             .iter()
             .copied()
@@ -184,7 +184,7 @@ fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError>
     let stores = with(&|group| group.product.is_some() && !group.is_coordinator());
     let unknown = with(&|group| group.product.is_none());
     // An unknown cluster that uses a coordinator may be a store, or merely an application.
-    let is_used = |group: &Group<'_>| unknown.iter().any(|(_, other)| other.uses(group));
+    let is_used = |group: &ServiceGroup<'_>| unknown.iter().any(|(_, other)| other.refers_to(group));
     let coordinators = with(&|group| group.is_coordinator());
     let candidates = match (stores.is_empty(), coordinators.is_empty()) {
         (false, _) => stores,
@@ -193,50 +193,53 @@ fn main_group(groups: &[Group<'_>], all: &[Service]) -> Result<usize, PlanError>
     };
     match candidates[..] {
         [(index, _)] => Ok(index),
-        [] => Err(PlanError::NoCluster(all_names(all))),
+        [] => Err(PlanError::NoCluster(join_service_names(all))),
         _ => {
             let mut flags = candidates
                 .iter()
-                .map(|(_, group)| format!("--services {}", group.names(",")));
+                .map(|(_, group)| format!("--services {}", group.join_service_names(",")));
             Err(PlanError::SeveralClusters(flags.join(" or ")))
         }
     }
 }
 
-fn chosen_group<'a>(names: &[String], all: &'a [Service]) -> Result<Group<'a>, PlanError> {
+fn group_from_names<'a>(names: &[String], all: &'a [Service]) -> Result<ServiceGroup<'a>, PlanError> {
     let services = names.iter().unique().map(|name| {
         let service = all.iter().find(|service| service.name == *name && service.replicas > 0);
-        service.ok_or_else(|| PlanError::UnknownService(name.clone(), all_names(all)))
+        service.ok_or_else(|| PlanError::UnknownService(name.clone(), join_service_names(all)))
     });
     let services: Vec<&Service> = services.try_collect()?;
-    let product = services.iter().map(|service| Product::of(service)).all_equal_value();
-    Ok(Group {
+    let product = services
+        .iter()
+        .map(|service| KnownServer::detect(service))
+        .all_equal_value();
+    Ok(ServiceGroup {
         product: product.ok().flatten(),
         services,
     })
 }
 
-fn all_names(all: &[Service]) -> String {
+fn join_service_names(all: &[Service]) -> String {
     all.iter().map(|service| &service.name).join(", ")
 }
 
-fn with_ports<'a>(
-    group: Group<'a>,
+fn role_with_client_ports<'a>(
+    group: ServiceGroup<'a>,
     given: Option<u16>,
     exposed: &dyn Fn(&str) -> Vec<u16>,
-) -> Result<Role<'a>, PlanError> {
+) -> Result<NodeRole<'a>, PlanError> {
     let ports = group
         .services
         .iter()
         .map(|service| client_port(service, &group, given, exposed))
         .try_collect()?;
-    Ok(Role { group, ports })
+    Ok(NodeRole { group, ports })
 }
 
 /// Returns the port at which a node serves clients, and where it was found.
 fn client_port(
     service: &Service,
-    group: &Group<'_>,
+    group: &ServiceGroup<'_>,
     given: Option<u16>,
     exposed: &dyn Fn(&str) -> Vec<u16>,
 ) -> Result<(u16, String), PlanError> {

@@ -48,7 +48,11 @@ pub(super) struct Service {
 impl Service {
     /// Reads a service. Relative paths start at `directory`.
     pub(super) fn read(name: &str, settings: &Value, directory: &Path) -> Self {
-        let command = [words(&settings["entrypoint"]), words(&settings["command"])].concat();
+        let command = [
+            command_words(&settings["entrypoint"]),
+            command_words(&settings["command"]),
+        ]
+        .concat();
         let build = &settings["build"];
         let context = build.as_str().or(build["context"].as_str());
         let context = context
@@ -58,7 +62,10 @@ impl Service {
             .iter()
             .map(|path| path.join(build["dockerfile"].as_str().unwrap_or("Dockerfile")))
             .next_back();
-        let recipe = dockerfile.as_deref().and_then(read).unwrap_or_default();
+        let recipe = dockerfile
+            .as_deref()
+            .and_then(read_without_comments)
+            .unwrap_or_default();
         let instructions = |keyword: &'static str| {
             let lines = recipe.lines().map(str::split_whitespace);
             lines.filter_map(move |mut words| words.next()?.eq_ignore_ascii_case(keyword).then_some(words))
@@ -77,14 +84,16 @@ impl Service {
         let variables = match &settings["environment"] {
             Value::Object(all) => all
                 .iter()
-                .map(|(name, value)| format!("{name}={}", text(value)))
+                .map(|(name, value)| format!("{name}={}", value_to_string(value)))
                 .collect(),
-            other => list(other).iter().map(text).collect_vec(),
+            other => array_or_empty(other).iter().map(value_to_string).collect_vec(),
         };
         let files = mounted_files(settings, &command, directory).into_iter().chain(copied);
-        let files = files.filter_map(|path| read(&path)).take(FILES_MAX);
-        let listed = [&settings["expose"], &settings["ports"]].into_iter().flat_map(list);
-        let listed = listed.map(|entry| text(entry.get("target").unwrap_or(entry)));
+        let files = files.filter_map(|path| read_without_comments(&path)).take(FILES_MAX);
+        let listed = [&settings["expose"], &settings["ports"]]
+            .into_iter()
+            .flat_map(array_or_empty);
+        let listed = listed.map(|entry| value_to_string(entry.get("target").unwrap_or(entry)));
         let listed = listed.chain(instructions("EXPOSE").flatten().map(str::to_owned));
         let replicas = settings["deploy"]["replicas"].as_u64().or(settings["scale"].as_u64());
         let dependencies = &settings["depends_on"];
@@ -95,23 +104,26 @@ impl Service {
                 .map(str::to_owned)
                 .or(dockerfile.map(|path| path.display().to_string()))
                 .unwrap_or_default(),
-            image_names: image.into_iter().chain(base).map(short_name).collect(),
+            image_names: image.into_iter().chain(base).map(image_base_name).collect(),
             ports: listed
                 .filter_map(|port| port.rsplit(':').next()?.split(['/', '-']).next()?.parse().ok())
                 .filter(|port| *port != SSH_PORT)
                 .unique()
                 .collect(),
-            published: list(&settings["ports"]).iter().filter_map(published_port).collect(),
+            published: array_or_empty(&settings["ports"])
+                .iter()
+                .filter_map(published_port)
+                .collect(),
             dependency_count: dependencies
                 .as_object()
-                .map_or(list(dependencies).len(), |all| all.len()),
+                .map_or(array_or_empty(dependencies).len(), |all| all.len()),
             built_command: starts.clone(),
             text: [command.join(" "), starts]
                 .into_iter()
                 .chain(variables)
                 .chain(files)
                 .join("\n"),
-            health_check: words(&settings["healthcheck"]["test"]).join(" "),
+            health_check: command_words(&settings["healthcheck"]["test"]).join(" "),
             command,
         }
     }
@@ -126,7 +138,7 @@ impl Service {
     }
 
     /// Returns the script that its Dockerfile starts, if the Compose file sets no command.
-    pub(super) fn built_script(&self) -> Option<&str> {
+    pub(super) fn dockerfile_script(&self) -> Option<&str> {
         let first = self
             .built_command
             .split([' ', '"', '[', ']', ','])
@@ -136,7 +148,7 @@ impl Service {
 
     /// Returns true if its command, its Dockerfile or one of its scripts runs one of these programs with a flag or a
     /// configuration file. Elsewhere in a line, such a word is more likely a host name.
-    pub(super) fn runs(&self, programs: &[&str]) -> bool {
+    pub(super) fn runs_any_program(&self, programs: &[&str]) -> bool {
         self.text.lines().any(|line| {
             let words = line
                 .split([' ', '\t', '"', '\'', '[', ']', ','])
@@ -154,14 +166,14 @@ impl Service {
     }
 
     /// Returns true if its command, scripts or variables have one of these words.
-    pub(super) fn mentions(&self, words: &[&str]) -> bool {
+    pub(super) fn mentions_any(&self, words: &[&str]) -> bool {
         let is_separator = |c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c);
         self.text.split(is_separator).any(|word| words.contains(&word))
     }
 
     /// Returns the values of a flag, variable or configuration key, whatever its case, dashes and underscores. Blocks
     /// in braces that have a name, such as `cluster { port: 6222 }`, configure something else, and are skipped.
-    pub(super) fn settings<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
+    pub(super) fn setting_values<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
         let letters = |word: &str| word.replace(['-', '_'], "").to_ascii_lowercase();
         let key = letters(key);
         let mut depth = 0_usize;
@@ -182,7 +194,9 @@ impl Service {
         let port = |value: &str| {
             // A shell in the container expands its variables.
             let variable = value.strip_prefix('$').map(|name| name.trim_matches(['$', '{', '}']));
-            let value = variable.and_then(|name| self.settings(name).next()).unwrap_or(value);
+            let value = variable
+                .and_then(|name| self.setting_values(name).next())
+                .unwrap_or(value);
             let address = value.split(',').next()?.trim_end_matches(['/', ';']);
             address
                 .rsplit([':', ';'])
@@ -192,7 +206,7 @@ impl Service {
                 .filter(|port| *port != 0)
         };
         keys.iter()
-            .find_map(|key| Some((self.settings(key).find_map(port)?, *key)))
+            .find_map(|key| Some((self.setting_values(key).find_map(port)?, *key)))
     }
 }
 
@@ -200,14 +214,15 @@ fn published_port(entry: &Value) -> Option<(u16, u16)> {
     let short = entry
         .as_str()
         .and_then(|text| text.rsplit(':').map(str::to_owned).next_tuple());
-    let (target, published) = short.unwrap_or_else(|| (text(&entry["target"]), text(&entry["published"])));
+    let (target, published) =
+        short.unwrap_or_else(|| (value_to_string(&entry["target"]), value_to_string(&entry["published"])));
     published.parse().ok().zip(target.parse().ok())
 }
 
 /// Returns the files that a service mounts. Of a mounted directory, those are the ones that its command names.
 fn mounted_files(settings: &Value, command: &[String], directory: &Path) -> Vec<PathBuf> {
     let mut files = Vec::new();
-    for mount in list(&settings["volumes"]) {
+    for mount in array_or_empty(&settings["volumes"]) {
         let short = mount.as_str().and_then(|mount| mount.split(':').next_tuple());
         let Some((source, target)) = short.or(mount["source"].as_str().zip(mount["target"].as_str())) else {
             continue;
@@ -223,7 +238,7 @@ fn mounted_files(settings: &Value, command: &[String], directory: &Path) -> Vec<
 }
 
 /// Returns the start of a text file, without its comment lines.
-fn read(path: &Path) -> Option<String> {
+fn read_without_comments(path: &Path) -> Option<String> {
     let mut text = String::new();
     // Opening a pipe or a device could block.
     let file = File::open(Some(path).filter(|path| path.is_file())?).ok()?;
@@ -236,22 +251,22 @@ fn read(path: &Path) -> Option<String> {
 }
 
 /// Returns `etcd` for `quay.io/coreos/etcd:v3.5`.
-fn short_name(image: &str) -> String {
+fn image_base_name(image: &str) -> String {
     let last = image.rsplit('/').next().unwrap_or_default();
     last.split([':', '@']).next().unwrap_or_default().to_ascii_lowercase()
 }
 
-fn list(value: &Value) -> &[Value] {
+fn array_or_empty(value: &Value) -> &[Value] {
     value.as_array().map_or(&[], Vec::as_slice)
 }
 
-fn text(value: &Value) -> String {
+fn value_to_string(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
-fn words(command: &Value) -> Vec<String> {
+fn command_words(command: &Value) -> Vec<String> {
     match command.as_str() {
         Some(line) => line.split_whitespace().map(str::to_owned).collect(),
-        None => list(command).iter().map(text).collect(),
+        None => array_or_empty(command).iter().map(value_to_string).collect(),
     }
 }

@@ -8,7 +8,7 @@ use super::*;
 mod shipped;
 
 /// Returns `ROLE SERVICE:PORT…` for each role, and the system file, which must be valid.
-fn init(services: &str, files: &[(&str, &str)], choices: &Choices<'_>) -> Result<(String, String), String> {
+fn init(services: &str, files: &[(&str, &str)], choices: &UserChoices<'_>) -> Result<(String, String), String> {
     let (roles, text, notes) = init_project(&format!("services:{services}"), files, choices, None)?;
     Ok((roles, text + &notes))
 }
@@ -17,7 +17,7 @@ fn init(services: &str, files: &[(&str, &str)], choices: &Choices<'_>) -> Result
 fn init_project(
     project: &str,
     files: &[(&str, &str)],
-    choices: &Choices<'_>,
+    choices: &UserChoices<'_>,
     from: Option<Shipped>,
 ) -> Result<(String, String, String), String> {
     let directory = tempfile::tempdir().expect("a directory");
@@ -30,13 +30,13 @@ fn init_project(
         .map(|(name, settings)| Service::read(name, settings, directory.path()))
         .collect_vec();
     let exposed = |image: &str| Vec::from_iter((image == "exposing").then_some(8000));
-    let roles = roles::choose(&all, choices, &exposed).map_err(|error| error.to_string())?;
-    let client = Client::choose(&roles[0].group, &all, from).expect("a client");
+    let roles = roles::choose_roles(&all, choices, &exposed).map_err(|error| error.to_string())?;
+    let client = ClientConfig::choose(&roles[0].group, &all, from).expect("a client");
     let path = directory.path().join("store.toml");
-    let text = system_file("compose.yaml", &roles, &client);
+    let text = generate_system_file("compose.yaml", &roles, &client);
     fs::write(&path, &text).expect("written");
     validate_system(&path).map_err(|error| format!("{error}\n{text}"))?;
-    let mut roles = roles.iter().map(|Role { group, ports }| {
+    let mut roles = roles.iter().map(|NodeRole { group, ports }| {
         let mut nodes = group
             .services
             .iter()
@@ -63,7 +63,7 @@ const SENTINEL_FILES: [(&str, &str); 2] = [
 ];
 
 #[test]
-fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
+fn infers_nodes_roles_and_ports_from_compose_project() {
     let files = [
         ("nats.conf", "cluster {\n  port: 6222\n}\nlisten: 0.0.0.0:4333\n"),
         SENTINEL_FILES[0],
@@ -121,14 +121,14 @@ fn nodes_roles_and_ports_come_from_images_commands_and_mounted_files() {
             "s3://key:a%2Fb@",
         ),
     ] {
-        let (nodes, text) = init(services, &files, &Choices::default()).expect(expected);
+        let (nodes, text) = init(services, &files, &UserChoices::default()).expect(expected);
         assert_eq!(nodes, expected);
         assert!(text.contains(in_file) && !text.contains("options.sync"), "{text}");
     }
 }
 
 #[test]
-fn only_the_servers_with_data_get_clients() {
+fn clients_connect_only_to_data_nodes() {
     let files = [
         ("Dockerfile", "FROM redis:7\nCOPY form.sh /\nENTRYPOINT [\"/form.sh\"]"),
         ("form.sh", "redis-cli --cluster create r:6379"),
@@ -144,12 +144,15 @@ fn only_the_servers_with_data_get_clients() {
             "redis r:6379; sentinel s:26379",
         ),
     ] {
-        assert_eq!(init(services, &files, &Choices::default()).expect(services).0, expected);
+        assert_eq!(
+            init(services, &files, &UserChoices::default()).expect(services).0,
+            expected
+        );
     }
 }
 
 #[test]
-fn asks_if_the_nodes_or_the_port_are_unclear() {
+fn ambiguous_nodes_or_port_are_reported() {
     let own_ports = " {n1: {image: x, expose: [7001, 8001]}, n2: {image: x, expose: [7002, 8002]}}";
     for (services, question) in [
         (
@@ -162,11 +165,11 @@ fn asks_if_the_nodes_or_the_port_are_unclear() {
         ),
         (own_ports, "the ports 7001, 8001"),
     ] {
-        let error = init(services, &[], &Choices::default()).expect_err(services);
+        let error = init(services, &[], &UserChoices::default()).expect_err(services);
         assert!(error.contains(question), "{error}");
     }
 
-    let choices = Choices {
+    let choices = UserChoices {
         services: &[],
         port: Some(8001),
     };
@@ -177,16 +180,16 @@ fn asks_if_the_nodes_or_the_port_are_unclear() {
 }
 
 #[test]
-fn the_name_mentions_sentinels_only_if_there_are_some() {
+fn system_name_mentions_sentinel_only_if_present() {
     let (without, _) = SENTINELS.split_once("\n  watcher").expect("a sentinel");
     for (services, name) in [(SENTINELS, "Redis with Sentinel"), (without, "Redis")] {
-        let (_, text) = init(services, &SENTINEL_FILES, &Choices::default()).expect("a system file");
+        let (_, text) = init(services, &SENTINEL_FILES, &UserChoices::default()).expect("a system file");
         assert!(text.contains(&format!("name = {name:?}\n")), "{text}");
     }
 }
 
 #[test]
-fn a_setup_is_added_only_if_the_project_has_none() {
+fn adds_cluster_setup_only_if_project_has_none() {
     let redis = "\n  r: {image: redis, command: --cluster-enabled yes, deploy: {replicas: 6}}";
     let mongo = "\n  m: {image: mongo, command: mongod --replSet rs --port 30001, deploy: {replicas: 3}}";
     for (nodes, helper, step) in [
@@ -202,9 +205,9 @@ fn a_setup_is_added_only_if_the_project_has_none() {
         ),
     ] {
         let files = [("join.sh", "redis-cli --cluster \\\n create $NODES")];
-        let (alone, text) = init(nodes, &files, &Choices::default()).expect("valid");
+        let (alone, text) = init(nodes, &files, &UserChoices::default()).expect("valid");
         assert!(text.contains(step), "{text}");
-        let (with_helper, text) = init(&format!("{nodes}{helper}"), &files, &Choices::default()).expect("valid");
+        let (with_helper, text) = init(&format!("{nodes}{helper}"), &files, &UserChoices::default()).expect("valid");
         assert!(
             !text.contains(step) && text.contains("join forms the cluster"),
             "{text}"
@@ -246,13 +249,18 @@ fn the_client_gets_the_credentials_of_the_nodes() {
         ),
         ("image: redis, command: --requirepass x --tls-port 1", "has no TLS"),
     ] {
-        let (_, text) = init(&format!("\n  db: {{scale: 3, {settings}}}"), &[], &Choices::default()).expect(settings);
+        let (_, text) = init(
+            &format!("\n  db: {{scale: 3, {settings}}}"),
+            &[],
+            &UserChoices::default(),
+        )
+        .expect(settings);
         assert!(text.contains(expected), "{text}");
     }
 }
 
 #[test]
-fn an_unclear_project_needs_a_flag() {
+fn ambiguous_project_requires_services_or_port_flag() {
     for (services, flag, chosen, port, expected) in [
         (
             "\n  a: {image: x, expose: [1]}\n  b: {image: y}",
@@ -283,13 +291,13 @@ fn an_unclear_project_needs_a_flag() {
             "etcd a:2379",
         ),
     ] {
-        let error = init(services, &[], &Choices::default()).expect_err(flag);
+        let error = init(services, &[], &UserChoices::default()).expect_err(flag);
         assert!(error.contains(flag), "{error}");
         let chosen = chosen.split_terminator(',').map(str::to_owned).collect_vec();
         let (nodes, _) = init(
             services,
             &[],
-            &Choices {
+            &UserChoices {
                 services: &chosen,
                 port,
             },
@@ -306,6 +314,10 @@ fn a_damaged_project_causes_no_panic() {
         let mut bytes = SENTINELS.as_bytes().to_vec();
         bytes[rng.random_range(0..SENTINELS.len())] = b"{}[]:/=-' \n0"[rng.random_range(0..12)];
         // Either result is fine.
-        let _ = init(&String::from_utf8_lossy(&bytes), &SENTINEL_FILES, &Choices::default());
+        let _ = init(
+            &String::from_utf8_lossy(&bytes),
+            &SENTINEL_FILES,
+            &UserChoices::default(),
+        );
     }
 }

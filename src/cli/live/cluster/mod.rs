@@ -16,9 +16,9 @@ use tribunal_nemesis::{NemesisRecorder, parse_kinds};
 use tribunal_store::defect::Defect;
 
 use self::control::ClusterCommand;
-use crate::cli::exit::{Exit, usage};
+use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
-use crate::cli::run::{draw_seed, interrupted};
+use crate::cli::run::{draw_seed, wait_for_interrupt};
 use crate::cli::values::{duration_with_unit, nodes, positive_duration};
 use tribunal_runner::control::{ActiveFaults, ControlSocket};
 use tribunal_runner::run_dir::{RunDir, STAMP};
@@ -70,12 +70,12 @@ pub struct ClusterArgs {
 }
 
 /// Runs `tribunal cluster`.
-pub fn run(args: ClusterArgs) -> Exit {
+pub fn run(args: ClusterArgs) -> CommandResult {
     if let Some(act) = &args.act {
-        control::send(act).map_err(usage)?;
+        control::send(act).map_err(usage_error)?;
         return Ok(0);
     }
-    let (system, kinds) = selected_faults(&args).map_err(usage)?;
+    let (system, kinds) = selected_faults(&args).map_err(usage_error)?;
     run_until_interrupted(args, system, kinds)?;
     Ok(0)
 }
@@ -96,19 +96,19 @@ fn selected_faults(args: &ClusterArgs) -> anyhow::Result<(System, BTreeSet<Fault
     possible.retain(|kind| *kind != FaultKind::Upgrade && !["membership", "client"].contains(&kind.group()));
     let names = args.nemesis.as_deref().unwrap_or("none");
     let mut kinds = parse_kinds(names, &possible)?;
-    if kinds.iter().any(needs_disk)
+    if kinds.iter().any(needs_volatile_disk)
         && let Err(reason) = try_own_disks(&own_executable())
     {
         if names != "all" {
             bail!("this machine does not support disk faults: {reason}");
         }
-        kinds.retain(|kind| !needs_disk(kind));
+        kinds.retain(|kind| !needs_volatile_disk(kind));
     }
     Ok((system, kinds))
 }
 
 /// Returns true if a fault needs nodes with disks of their own.
-fn needs_disk(kind: &FaultKind) -> bool {
+fn needs_volatile_disk(kind: &FaultKind) -> bool {
     kind.group() == "disk" && *kind != FaultKind::BitRot
 }
 
@@ -119,7 +119,7 @@ fn run_until_interrupted(args: ClusterArgs, system: System, kinds: BTreeSet<Faul
     let config = ClusterConfig {
         heartbeat: args.heartbeat_interval,
         election: args.election_timeout,
-        own_disks: kinds.iter().any(needs_disk),
+        own_disks: kinds.iter().any(needs_volatile_disk),
         base_port: args.base_port,
         keep_data: true,
         ..ClusterConfig::new(system, nodes, dir.path())
@@ -161,7 +161,7 @@ fn run_until_interrupted(args: ClusterArgs, system: System, kinds: BTreeSet<Faul
         };
         let ends = async {
             tokio::select! {
-                () = interrupted() => {}
+                () = wait_for_interrupt() => {}
                 () = commands => {}
             }
             stop.store(true, Ordering::SeqCst);

@@ -18,8 +18,8 @@ use tribunal_store::real::{DiskKind, NodeConfig, NodeOptions, Retention, ServerS
 use tribunal_store::service::ETCD_VERSION;
 
 use crate::cli::console::output::OutputArgs;
-use crate::cli::exit::{Exit, usage};
-use crate::cli::run::interrupted;
+use crate::cli::exit::{CommandResult, usage_error};
+use crate::cli::run::wait_for_interrupt;
 
 /// Flags of `tribunal node`. Those that etcd has too keep their names and meaning.
 #[derive(Clone, Debug, Args)]
@@ -105,9 +105,9 @@ pub struct NodeArgs {
     #[command(flatten)]
     clients: clients::ClientFlags,
     #[command(flatten)]
-    security: security::Security,
+    security: security::SecurityFlags,
     #[command(flatten)]
-    monitoring: monitoring::Monitoring,
+    monitoring: monitoring::MonitoringFlags,
     /// Whether killing the process loses its unsynced writes: `volatile` (lost) or `real` (kept)
     #[arg(long, default_value = "real", value_name = "KIND")]
     disk: String,
@@ -132,7 +132,7 @@ pub struct NodeArgs {
 }
 
 /// Runs `tribunal node`.
-pub fn run(args: NodeArgs) -> Exit {
+pub fn run(args: NodeArgs) -> CommandResult {
     if args.version {
         answer!(
             "tribunal Version: {}\nAPI Version: etcd {ETCD_VERSION}",
@@ -142,22 +142,22 @@ pub fn run(args: NodeArgs) -> Exit {
     }
     let threads = args.threads.get();
     let logging = args.monitoring.logging();
-    let config = config(args.clone()).map_err(usage)?;
-    logging.install().map_err(usage)?;
-    let options = options(&args).map_err(usage)?;
+    let config = node_config(args.clone()).map_err(usage_error)?;
+    logging.install().map_err(usage_error)?;
+    let options = node_options(&args).map_err(usage_error)?;
     let mut builder = match threads {
         1 => tokio::runtime::Builder::new_current_thread(),
         _ => tokio::runtime::Builder::new_multi_thread(),
     };
     let runtime = builder.worker_threads(threads).enable_all().build();
     let runtime = runtime.context("cannot start the async runtime")?;
-    let ended = runtime.block_on(run_with_options(config, options, interrupted()));
+    let ended = runtime.block_on(run_with_options(config, options, wait_for_interrupt()));
     ended.inspect_err(|error| logging.report(error))?;
     Ok(0)
 }
 
 /// Returns the translator from etcd's command lines to these flags.
-pub(in crate::cli) fn translator() -> Translator {
+pub(in crate::cli) fn etcd_flag_translator() -> Translator {
     let kind = |flag: &Arg| match (flag.get_action().takes_values(), flag.is_require_equals_set()) {
         (false, _) => FlagKind::Switch,
         (true, true) => FlagKind::Boolean,
@@ -168,7 +168,7 @@ pub(in crate::cli) fn translator() -> Translator {
     Translator::new(flags.filter_map(|flag| Some((flag.get_long()?.to_owned(), kind(flag)))))
 }
 
-fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
+fn node_options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
     let options = NodeOptions::from(server_settings(args)?)
         .listen_client_http_urls(args.listen_client_http_urls.clone())
         .notify_systemd(true)
@@ -179,8 +179,8 @@ fn options(args: &NodeArgs) -> anyhow::Result<NodeOptions> {
 }
 
 fn server_settings(args: &NodeArgs) -> anyhow::Result<ServerSettings> {
-    let [client_tls, peer_tls] = args.security.files();
-    let (token_ttl, bcrypt_cost) = args.security.of_users();
+    let [client_tls, peer_tls] = args.security.tls_files();
+    let (token_ttl, bcrypt_cost) = args.security.token_ttl_and_bcrypt_cost();
     Ok(ServerSettings {
         client_tls,
         peer_tls,
@@ -189,12 +189,12 @@ fn server_settings(args: &NodeArgs) -> anyhow::Result<ServerSettings> {
         metrics_urls: args.listen_metrics_urls.clone(),
         // As in etcd, 0 selects the default.
         progress_period: Some(args.watch_progress_notify_interval).filter(|period| !period.is_zero()),
-        retention: retention(&args.auto_compaction_mode, &args.auto_compaction_retention)?,
+        retention: parse_retention(&args.auto_compaction_mode, &args.auto_compaction_retention)?,
     })
 }
 
 /// Parses the history to keep. A plain number is a number of hours or of revisions.
-fn retention(mode: &str, length: &str) -> anyhow::Result<Option<Retention>> {
+fn parse_retention(mode: &str, length: &str) -> anyhow::Result<Option<Retention>> {
     let number = length.parse::<u32>().ok();
     if number == Some(0) {
         return Ok(None);
@@ -211,7 +211,7 @@ fn retention(mode: &str, length: &str) -> anyhow::Result<Option<Retention>> {
     Ok(Some(retention))
 }
 
-fn config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
+fn node_config(args: NodeArgs) -> anyhow::Result<NodeConfig> {
     let or = |given: Vec<String>, default: &[String]| if given.is_empty() { default.to_vec() } else { given };
     let advertise_client_urls = or(args.advertise_client_urls, &args.listen_client_urls);
     let advertise_peer_urls = or(args.initial_advertise_peer_urls, &args.listen_peer_urls);

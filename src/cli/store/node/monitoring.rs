@@ -4,7 +4,7 @@ use clap::Args;
 use tribunal_store::real::{LogFormat, LogLevel, Logging, NodeOptions};
 
 #[derive(Clone, Debug, Args)]
-pub(super) struct Monitoring {
+pub(super) struct MonitoringFlags {
     /// Minimum level to log: trace, debug, info, warn or error
     #[arg(long, default_value = "info", value_name = "LEVEL")]
     log_level: LogLevel,
@@ -22,7 +22,7 @@ pub(super) struct Monitoring {
     metrics: String,
 }
 
-impl Monitoring {
+impl MonitoringFlags {
     pub fn logging(&self) -> Logging {
         let implied = match self.logger.as_deref() {
             Some("zap") => LogFormat::Json,

@@ -11,7 +11,7 @@ use tribunal_store::real::{BCRYPT_COST, NodeOptions, TlsFiles, TlsLimits, TokenK
 /// Certificates for clients and members, and users, with the names of etcd's flags.
 #[derive(Clone, Debug, Args)]
 #[command(next_help_heading = "Certificates and users")]
-pub(super) struct Security {
+pub(super) struct SecurityFlags {
     /// PEM certificate for https client URLs; reloaded when it changes
     #[arg(long, value_name = "FILE")]
     cert_file: Option<PathBuf>,
@@ -89,8 +89,8 @@ pub(super) struct Security {
     bcrypt_cost: u32,
 }
 
-impl Security {
-    /// Adds the settings that are not part of [`Security::files`] and [`Security::of_users`].
+impl SecurityFlags {
+    /// Adds the settings that are not part of [`SecurityFlags::tls_files`] and [`SecurityFlags::token_ttl_and_bcrypt_cost`].
     pub fn add_to(&self, mut options: NodeOptions) -> anyhow::Result<NodeOptions> {
         ensure!(
             self.tls_min_version <= self.tls_max_version,
@@ -110,12 +110,12 @@ impl Security {
     }
 
     /// Returns the lifetime of a token and the cost of a hash.
-    pub fn of_users(&self) -> (Duration, u32) {
+    pub fn token_ttl_and_bcrypt_cost(&self) -> (Duration, u32) {
         (Duration::from_secs(self.auth_token_ttl), self.bcrypt_cost)
     }
 
     /// Returns the certificates for clients, then those for members.
-    pub fn files(&self) -> [TlsFiles; 2] {
+    pub fn tls_files(&self) -> [TlsFiles; 2] {
         let clients = TlsFiles {
             cert_file: self.cert_file.clone(),
             key_file: self.key_file.clone(),
@@ -123,7 +123,7 @@ impl Security {
             crl_file: self.client_crl_file.clone(),
             client_cert_auth: self.client_cert_auth,
             auto: self.auto_tls,
-            limits: self.limits(&self.client_cert_allowed_cn, &self.client_cert_allowed_hostname),
+            limits: self.tls_limits(&self.client_cert_allowed_cn, &self.client_cert_allowed_hostname),
         };
         let peers = TlsFiles {
             cert_file: self.peer_cert_file.clone(),
@@ -132,12 +132,12 @@ impl Security {
             crl_file: self.peer_crl_file.clone(),
             client_cert_auth: self.peer_client_cert_auth,
             auto: self.peer_auto_tls,
-            limits: self.limits(&self.peer_cert_allowed_cn, &self.peer_cert_allowed_hostname),
+            limits: self.tls_limits(&self.peer_cert_allowed_cn, &self.peer_cert_allowed_hostname),
         };
         [clients, peers]
     }
 
-    fn limits(&self, names: &[String], hosts: &[String]) -> TlsLimits {
+    fn tls_limits(&self, names: &[String], hosts: &[String]) -> TlsLimits {
         TlsLimits {
             cipher_suites: self.cipher_suites.clone(),
             only_tls13: self.tls_min_version == "TLS1.3",

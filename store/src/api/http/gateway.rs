@@ -24,7 +24,7 @@ use prost_reflect::{
 use serde::Serialize;
 use tower::ServiceExt as _;
 
-use super::page;
+use super::http_response;
 use crate::api::CertificateName;
 use crate::service::{Code, Consensus};
 
@@ -120,10 +120,10 @@ pub(in crate::api) fn router(
             if method != "Authenticate" && relies_on_certificate(&request) && uses_certificate_names() {
                 let text =
                     "CommonName of client sending a request against gateway will be ignored and not used as expected\n";
-                return page(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text);
+                return http_response(StatusCode::BAD_REQUEST, "text/plain; charset=utf-8", text);
             }
-            let called = call(consensus, grpc, service, method, request).await;
-            called.unwrap_or_else(|error| error.into_page())
+            let called = forward_to_grpc(consensus, grpc, service, method, request).await;
+            called.unwrap_or_else(|error| error.into_http_response())
         });
         for prefix in PREFIXES {
             router = router.route(&format!("/{prefix}/{path}"), handler.clone());
@@ -135,11 +135,11 @@ pub(in crate::api) fn router(
 /// Returns true if a request has no token, but a name in its certificate. As in etcd, that name is not a user here.
 fn relies_on_certificate(request: &Request<Body>) -> bool {
     let name = request.extensions().get::<CertificateName>();
-    let has_token = [AUTHORIZATION.as_str(), "token"].map(|key| metadata(request.headers(), key).is_some());
+    let has_token = [AUTHORIZATION.as_str(), "token"].map(|key| metadata_header(request.headers(), key).is_some());
     name.is_some_and(|name| name.0.is_some()) && !has_token.contains(&true)
 }
 
-fn metadata<'a>(headers: &'a HeaderMap, key: &str) -> Option<&'a HeaderValue> {
+fn metadata_header<'a>(headers: &'a HeaderMap, key: &str) -> Option<&'a HeaderValue> {
     headers.get(key).or_else(|| headers.get(format!("grpc-metadata-{key}")))
 }
 
@@ -161,7 +161,7 @@ impl GatewayError {
         }
     }
 
-    fn invalid(why: impl ToString) -> Self {
+    fn invalid_argument(why: impl ToString) -> Self {
         Self::new(Code::InvalidArgument as u32, why.to_string())
     }
 
@@ -170,7 +170,7 @@ impl GatewayError {
     }
 
     /// Returns the error in a call's headers or trailers, if there is one.
-    fn of(trailers: &HeaderMap) -> Option<Self> {
+    fn from_trailers(trailers: &HeaderMap) -> Option<Self> {
         let text = |name: &str| {
             trailers
                 .get(name)
@@ -197,12 +197,12 @@ impl GatewayError {
         }
     }
 
-    fn into_page(self) -> Response<Body> {
-        page(self.http_status(), "application/json", json(&self))
+    fn into_http_response(self) -> Response<Body> {
+        http_response(self.http_status(), "application/json", to_json_string(&self))
     }
 
     /// Returns the last line of a stream. etcd 3.5 calls the code `grpc_code` there, and later versions `code`.
-    fn to_line(&self) -> String {
+    fn to_stream_error_line(&self) -> String {
         let status = self.http_status();
         let error = serde_json::json!({ "error": {
             "grpc_code": self.code,
@@ -228,11 +228,11 @@ fn percent_decode(text: &str) -> String {
     String::from_utf8_lossy(&bytes).into_owned()
 }
 
-fn json(value: &impl Serialize) -> String {
+fn to_json_string(value: &impl Serialize) -> String {
     serde_json::to_string(value).unwrap_or_default()
 }
 
-async fn call(
+async fn forward_to_grpc(
     consensus: impl Consensus,
     grpc: Router,
     service: &str,
@@ -245,21 +245,21 @@ async fn call(
 
     let (parts, body) = request.into_parts();
     // Base64 makes a request a third larger.
-    let bytes_max = consensus.request_limits().message_bytes() / 3 * 4 + 1024;
+    let bytes_max = consensus.request_limits().max_message_bytes() / 3 * 4 + 1024;
     let body = Limited::new(body, bytes_max).collect().await;
-    let body = body.map_err(|_| GatewayError::invalid("the request is too large or was broken off"))?;
-    let frames = frames(&found.input(), &body.to_bytes())?;
+    let body = body.map_err(|_| GatewayError::invalid_argument("the request is too large or was broken off"))?;
+    let frames = json_to_grpc_frames(&found.input(), &body.to_bytes())?;
     let mut request = Request::post(format!("/{service}/{method}"))
         .header(CONTENT_TYPE, "application/grpc")
         .header(TE, "trailers");
     for key in METADATA {
-        if let Some(value) = metadata(&parts.headers, key) {
+        if let Some(value) = metadata_header(&parts.headers, key) {
             request = request.header(key, value);
         }
     }
     let request = request.body(Body::from(frames)).map_err(GatewayError::internal)?;
     let answer = grpc.oneshot(request).await.unwrap_or_else(|never| match never {});
-    if let Some(error) = GatewayError::of(answer.headers()) {
+    if let Some(error) = GatewayError::from_trailers(answer.headers()) {
         return Err(error);
     }
     if found.is_server_streaming() {
@@ -267,12 +267,12 @@ async fn call(
     }
     let collected = answer.into_body().collect().await;
     let collected = collected.map_err(GatewayError::internal)?;
-    if let Some(error) = collected.trailers().and_then(GatewayError::of) {
+    if let Some(error) = collected.trailers().and_then(GatewayError::from_trailers) {
         return Err(error);
     }
     let mut bytes = collected.to_bytes();
-    let message = next(&mut bytes).unwrap_or_default();
-    Ok(page(
+    let message = take_grpc_message(&mut bytes).unwrap_or_default();
+    Ok(http_response(
         StatusCode::OK,
         "application/json",
         to_json(&consensus, found.output(), message).await?,
@@ -280,7 +280,7 @@ async fn call(
 }
 
 /// Converts every JSON value in a request's body to a gRPC message; an empty body is an empty message.
-fn frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
+fn json_to_grpc_frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
     let mut frames = Vec::new();
     let mut add = |message: DynamicMessage| {
         let length = u32::try_from(message.encoded_len()).unwrap_or(u32::MAX);
@@ -291,9 +291,9 @@ fn frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
     let options = DeserializeOptions::new().deny_unknown_fields(false);
     let mut is_empty = true;
     for value in serde_json::Deserializer::from_slice(body).into_iter::<serde_json::Value>() {
-        let value = value.map_err(GatewayError::invalid)?;
+        let value = value.map_err(GatewayError::invalid_argument)?;
         let message = DynamicMessage::deserialize_with_options(of.clone(), value, &options);
-        add(message.map_err(GatewayError::invalid)?);
+        add(message.map_err(GatewayError::invalid_argument)?);
         is_empty = false;
     }
     if is_empty {
@@ -303,7 +303,7 @@ fn frames(of: &MessageDescriptor, body: &[u8]) -> Result<Bytes, GatewayError> {
 }
 
 /// Takes the next complete gRPC message from the received bytes.
-fn next(bytes: &mut Bytes) -> Option<Bytes> {
+fn take_grpc_message(bytes: &mut Bytes) -> Option<Bytes> {
     let length = u32::from_be_bytes(bytes.get(1..5)?.try_into().ok()?) as usize;
     if bytes.len() - 5 < length {
         return None;
@@ -339,7 +339,7 @@ async fn stream_json_lines(consensus: impl Consensus, of: MessageDescriptor, bod
         async move {
             let (mut body, mut arrived) = state?;
             loop {
-                if let Some(message) = next(&mut arrived) {
+                if let Some(message) = take_grpc_message(&mut arrived) {
                     return Some(match to_json(&consensus, of, message).await {
                         Ok(text) => (Ok(format!("{{\"result\":{text}}}\n")), Some((body, arrived))),
                         Err(error) => (Err(error), None),
@@ -352,7 +352,7 @@ async fn stream_json_lines(consensus: impl Consensus, of: MessageDescriptor, bod
                 match frame.into_data() {
                     Ok(data) => arrived = [arrived, data].concat().into(),
                     Err(frame) => {
-                        let error = frame.trailers_ref().and_then(GatewayError::of)?;
+                        let error = frame.trailers_ref().and_then(GatewayError::from_trailers)?;
                         return Some((Err(error), None));
                     }
                 }
@@ -366,8 +366,9 @@ async fn stream_json_lines(consensus: impl Consensus, of: MessageDescriptor, bod
         _ => StatusCode::OK,
     };
     let lines = stream::iter(first).chain(lines);
-    let lines = lines.map(|line| Ok::<_, std::convert::Infallible>(line.unwrap_or_else(|error| error.to_line())));
-    page(status, "application/json", Body::from_stream(lines))
+    let lines =
+        lines.map(|line| Ok::<_, std::convert::Infallible>(line.unwrap_or_else(|error| error.to_stream_error_line())));
+    http_response(status, "application/json", Body::from_stream(lines))
 }
 
 #[cfg(test)]
@@ -390,8 +391,8 @@ mod tests {
     #[test]
     fn splits_messages_regardless_of_chunking() {
         let mut bytes = Bytes::from_static(b"\0\0\0\0\x01a\0\0\0\0\x02b");
-        assert_eq!(next(&mut bytes).as_deref(), Some(&b"a"[..]));
-        assert_eq!(next(&mut bytes), None, "a part is missing");
+        assert_eq!(take_grpc_message(&mut bytes).as_deref(), Some(&b"a"[..]));
+        assert_eq!(take_grpc_message(&mut bytes), None, "a part is missing");
         assert_eq!(bytes.len(), 6);
     }
 }

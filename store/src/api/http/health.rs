@@ -9,13 +9,13 @@ use axum::routing::get;
 use futures_util::TryFutureExt as _;
 use tribunal_proto::etcdserverpb::{AlarmType, RangeRequest};
 
-use super::page;
+use super::http_response;
 use crate::auth::Caller;
 use crate::service::{ApiError, Consensus, Context, KvService, MaintenanceService};
 
 /// A condition for a healthy member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Check {
+enum HealthCheck {
     /// The member's state equals that of the others.
     DataCorruption,
     /// The member can read its own state.
@@ -24,7 +24,7 @@ enum Check {
     LinearizableRead,
 }
 
-impl Check {
+impl HealthCheck {
     fn name(self) -> &'static str {
         match self {
             Self::DataCorruption => "data_corruption",
@@ -34,7 +34,7 @@ impl Check {
     }
 
     /// Returns the reason if the check fails.
-    async fn fails(self, consensus: &impl Consensus) -> Option<String> {
+    async fn failure_reason(self, consensus: &impl Consensus) -> Option<String> {
         match self {
             Self::DataCorruption => {
                 let alarms = alarms(consensus);
@@ -51,7 +51,7 @@ impl Check {
 }
 
 pub(super) fn router<C: Consensus>(consensus: C) -> Router {
-    let checks = |path: &'static str, checks: &'static [Check]| {
+    let checks = |path: &'static str, checks: &'static [HealthCheck]| {
         let consensus = consensus.clone();
         (
             path,
@@ -59,17 +59,21 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
         )
     };
     let pages = [
-        checks("/livez", &[Check::SerializableRead]),
+        checks("/livez", &[HealthCheck::SerializableRead]),
         checks(
             "/readyz",
-            &[Check::DataCorruption, Check::SerializableRead, Check::LinearizableRead],
+            &[
+                HealthCheck::DataCorruption,
+                HealthCheck::SerializableRead,
+                HealthCheck::LinearizableRead,
+            ],
         ),
-        checks("/livez/serializable_read", &[Check::SerializableRead]),
-        checks("/readyz/data_corruption", &[Check::DataCorruption]),
-        checks("/readyz/serializable_read", &[Check::SerializableRead]),
-        checks("/readyz/linearizable_read", &[Check::LinearizableRead]),
+        checks("/livez/serializable_read", &[HealthCheck::SerializableRead]),
+        checks("/readyz/data_corruption", &[HealthCheck::DataCorruption]),
+        checks("/readyz/serializable_read", &[HealthCheck::SerializableRead]),
+        checks("/readyz/linearizable_read", &[HealthCheck::LinearizableRead]),
     ];
-    let health = get(move |uri: Uri| async move { health(&consensus, &uri).await });
+    let health = get(move |uri: Uri| async move { legacy_health_response(&consensus, &uri).await });
     pages
         .into_iter()
         .fold(Router::new().route("/health", health), |router, (path, page)| {
@@ -78,12 +82,12 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
 }
 
 /// Answers `ok` or the failed checks; with `?verbose`, lists every check. `?exclude=NAME` omits one.
-async fn run_checks(consensus: &impl Consensus, path: &str, checks: &[Check], uri: &Uri) -> Response<Body> {
+async fn run_checks(consensus: &impl Consensus, path: &str, checks: &[HealthCheck], uri: &Uri) -> Response<Body> {
     let excluded = query_values(uri, "exclude");
     let mut text = String::new();
     let mut fails = false;
     for check in checks.iter().filter(|check| !excluded.contains(&check.name())) {
-        match check.fails(consensus).await {
+        match check.failure_reason(consensus).await {
             None => text.push_str(&format!("[+]{} ok\n", check.name())),
             Some(why) => {
                 fails = true;
@@ -93,17 +97,17 @@ async fn run_checks(consensus: &impl Consensus, path: &str, checks: &[Check], ur
     }
     if fails {
         let text = format!("{text}{} check failed\n", path.trim_start_matches('/'));
-        return page(StatusCode::SERVICE_UNAVAILABLE, "text/plain; charset=utf-8", text);
+        return http_response(StatusCode::SERVICE_UNAVAILABLE, "text/plain; charset=utf-8", text);
     }
     let is_verbose = uri
         .query()
         .is_some_and(|query| query.split('&').any(|part| part.starts_with("verbose")));
     let text = if is_verbose { text + "ok\n" } else { "ok\n".to_owned() };
-    page(StatusCode::OK, "text/plain; charset=utf-8", text)
+    http_response(StatusCode::OK, "text/plain; charset=utf-8", text)
 }
 
 /// The older form: alarms, a leader, a read, and the progress of writes.
-async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
+async fn legacy_health_response(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
     let excluded = query_values(uri, "exclude");
     let alarms = alarms(consensus);
     let alarm = alarms
@@ -129,7 +133,7 @@ async fn health(consensus: &impl Consensus, uri: &Uri) -> Response<Body> {
     };
     // The reasons are this store's own texts, which contain nothing that JSON would have to escape.
     let text = format!(r#"{{"health":"{health}","reason":"{reason}"}}"#);
-    page(status, "application/json", text)
+    http_response(status, "application/json", text)
 }
 
 /// Returns all values of a query parameter.

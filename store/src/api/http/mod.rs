@@ -15,36 +15,41 @@ use axum::routing::get;
 use crate::service::{Consensus, ETCD_VERSION};
 
 /// Returns the pages of a client URL, except for the gateway.
-pub(super) fn client_pages<C: Consensus>(consensus: C) -> Router {
-    monitoring(consensus).route("/version", get(version))
+pub(super) fn client_routes<C: Consensus>(consensus: C) -> Router {
+    monitoring_routes(consensus).route("/version", get(version_response))
 }
 
 /// Adds the page for all other paths.
-pub(super) fn finish(pages: Router) -> Router {
-    pages.fallback(|| std::future::ready(no_page())).with_state(())
+pub(super) fn with_not_found_fallback(pages: Router) -> Router {
+    pages
+        .fallback(|| std::future::ready(not_found_response()))
+        .with_state(())
 }
 
 /// Returns the health checks and `/metrics`. These pages expose no keys and change nothing.
-pub(super) fn monitoring<C: Consensus>(consensus: C) -> Router {
-    health::router(consensus.clone()).route("/metrics", get(move || std::future::ready(metrics::page(&consensus))))
+pub(super) fn monitoring_routes<C: Consensus>(consensus: C) -> Router {
+    health::router(consensus.clone()).route(
+        "/metrics",
+        get(move || std::future::ready(metrics::metrics_response(&consensus))),
+    )
 }
 
 /// Answers that a page does not exist.
-pub(super) fn no_page() -> Response<Body> {
-    page(
+pub(super) fn not_found_response() -> Response<Body> {
+    http_response(
         StatusCode::NOT_FOUND,
         "text/plain; charset=utf-8",
         "404 page not found\n",
     )
 }
 
-async fn version() -> Response<Body> {
+async fn version_response() -> Response<Body> {
     let (minor, _) = ETCD_VERSION.rsplit_once('.').unwrap_or((ETCD_VERSION, ""));
     let text = format!(r#"{{"etcdserver":"{ETCD_VERSION}","etcdcluster":"{minor}.0"}}"#);
-    page(StatusCode::OK, "application/json", text)
+    http_response(StatusCode::OK, "application/json", text)
 }
 
-pub(super) fn page(status: StatusCode, content_type: &str, text: impl Into<Body>) -> Response<Body> {
+pub(super) fn http_response(status: StatusCode, content_type: &str, text: impl Into<Body>) -> Response<Body> {
     let answer = Response::builder().status(status).header(CONTENT_TYPE, content_type);
     answer
         .body(text.into())

@@ -29,8 +29,8 @@ use tribunal_history::{MemberId, Term};
 
 use super::membership::match_index;
 use crate::consensus::node::Node;
-use crate::consensus::peer::handler::unknown_method;
-use crate::consensus::progress::Progress;
+use crate::consensus::peer::handler::unknown_method_message;
+use crate::consensus::progress::WatchedCounter;
 use crate::consensus::wire::{self, HandshakeRequest, HandshakeResponse};
 use crate::folder::Folder;
 use crate::wal::WalError;
@@ -42,7 +42,7 @@ const FOUNDER_WAIT_ELECTIONS: u32 = 2;
 pub(in crate::consensus) struct AdmissionGate<E: Env> {
     state: Mutex<AdmissionState>,
     /// [`DECIDED`], [`REFUSED`], or 0 before a decision.
-    decided: Progress<E>,
+    decided: WatchedCounter<E>,
 }
 
 /// The member takes part, or refuses to.
@@ -62,7 +62,7 @@ impl<E: Env> AdmissionGate<E> {
             state: Mutex::new(AdmissionState::Waits(
                 "its first contact with the other members".to_owned(),
             )),
-            decided: Progress::new(0),
+            decided: WatchedCounter::new(0),
         }
     }
 
@@ -76,7 +76,7 @@ impl<E: Env> AdmissionGate<E> {
     }
 
     /// Makes the member refuse to take part from now on; the first reason is kept.
-    pub(in crate::consensus) fn refuse(&self, why: String) {
+    pub(in crate::consensus) fn refuse_participation(&self, why: String) {
         let mut state = self.lock();
         if !matches!(*state, AdmissionState::Refused(_)) {
             *state = AdmissionState::Refused(why);
@@ -85,7 +85,7 @@ impl<E: Env> AdmissionGate<E> {
         self.decided.set(REFUSED);
     }
 
-    fn wait(&self, what: String) {
+    fn set_waiting_reason(&self, what: String) {
         *self.lock() = AdmissionState::Waits(what);
     }
 }
@@ -106,13 +106,13 @@ struct HandshakeResults {
 
 /// The decision that follows from the responses.
 #[derive(Debug, PartialEq, Eq)]
-enum Decision {
+enum AdmissionDecision {
     Begin,
     Wait,
 }
 
 impl HandshakeResults {
-    fn decide(&self, others: &BTreeSet<u64>, founds: bool, in_grace_period: bool) -> Decision {
+    fn decide(&self, others: &BTreeSet<u64>, founds: bool, in_grace_period: bool) -> AdmissionDecision {
         let confirmed_by = self.confirmed_by.intersection(others).count();
         // Two majorities of the other members overlap, so at most one directory per member ever passes this test.
         let is_known = 2 * confirmed_by > others.len();
@@ -120,9 +120,9 @@ impl HandshakeResults {
         let is_majority = 2 * (present + 1) > others.len() + 1;
         // In a new cluster nothing can have been lost yet, so a quorum that includes this member is enough.
         if is_known || founds && (others.is_empty() || is_majority && !self.has_data && !in_grace_period) {
-            Decision::Begin
+            AdmissionDecision::Begin
         } else {
-            Decision::Wait
+            AdmissionDecision::Wait
         }
     }
 }
@@ -141,7 +141,7 @@ impl<E: Env> Node<E> {
     /// Waits until the member takes part; never returns if it refuses to.
     pub async fn begun(&self) {
         // An error means that this member is gone.
-        let _ = self.inner.gate.decided.reaches(DECIDED).await;
+        let _ = self.inner.gate.decided.wait_until_at_least(DECIDED).await;
         if !self.has_begun() {
             std::future::pending::<()>().await;
         }
@@ -157,7 +157,7 @@ impl<E: Env> Node<E> {
 
     /// Waits until the member refuses to take part; never returns if it does not.
     pub(in crate::consensus) async fn wait_until_refused(&self) -> String {
-        let _ = self.inner.gate.decided.reaches(REFUSED).await;
+        let _ = self.inner.gate.decided.wait_until_at_least(REFUSED).await;
         let refused = match &*self.inner.gate.lock() {
             AdmissionState::Refused(why) => Some(why.clone()),
             AdmissionState::Waits(_) | AdmissionState::Begun => None,
@@ -191,7 +191,7 @@ impl<E: Env> Node<E> {
             results.present.clear();
             for (other, answer) in answers {
                 match answer {
-                    Ok(answer) if self.was_refounded_by(folder, &answer.own).await => return,
+                    Ok(answer) if self.was_cluster_recreated_by(folder, &answer.own).await => return,
                     Ok(answer) if answer.known == introduction.instance => {
                         results.has_data |= answer.has_data;
                         results.members = std::mem::take(&mut results.members).max(answer.members);
@@ -217,12 +217,12 @@ impl<E: Env> Node<E> {
                         let why = format!(
                             "its folder is empty, and member {own:x} has been there before: {other:x} remembers another \
                              folder of it. {}",
-                            self.inner.settings.remedy(Some(self.inner.own))
+                            self.inner.settings.unusable_data_advice(Some(self.inner.own))
                         );
-                        return self.inner.gate.refuse(why);
+                        return self.inner.gate.refuse_participation(why);
                     }
                     Ok(_) => {}
-                    Err(CallError::Refused(why)) if why == unknown_method(wire::INTRODUCE) => {
+                    Err(CallError::Refused(why)) if why == unknown_method_message(wire::INTRODUCE) => {
                         results.confirmed_by.insert(other);
                     }
                     Err(error) => {
@@ -233,17 +233,20 @@ impl<E: Env> Node<E> {
             let others = self.other_members(&results);
             let (_, members) = &results.members;
             if !self.has_begun() && founds && !members.is_empty() && !members.contains(&own) {
-                let remedy = self.inner.settings.remedy(Some(self.inner.own));
-                return self.inner.gate.refuse(format!("member {own:x} was removed. {remedy}"));
+                let remedy = self.inner.settings.unusable_data_advice(Some(self.inner.own));
+                return self
+                    .inner
+                    .gate
+                    .refuse_participation(format!("member {own:x} was removed. {remedy}"));
             }
             if !self.has_begun() {
                 match results.decide(&others, founds, self.now() < grace_period_end) {
-                    Decision::Begin => {
-                        if let Err(error) = self.begin().await {
-                            return self.inner.gate.refuse(error.to_string());
+                    AdmissionDecision::Begin => {
+                        if let Err(error) = self.begin_participation().await {
+                            return self.inner.gate.refuse_participation(error.to_string());
                         }
                     }
-                    Decision::Wait => self.inner.gate.wait(results.describe_missing(&others)),
+                    AdmissionDecision::Wait => self.inner.gate.set_waiting_reason(results.describe_missing(&others)),
                 }
             }
             let is_done = others.is_subset(&results.confirmed_by);
@@ -273,10 +276,14 @@ impl<E: Env> Node<E> {
 
     /// Returns true if another member has begun with a new directory while this one was away. No member does so alone:
     /// a majority has lost its data and founded the cluster again. This member then stops taking part.
-    pub(in crate::consensus) async fn was_refounded_by(&self, folder: &Folder<E>, other: &HandshakeRequest) -> bool {
+    pub(in crate::consensus) async fn was_cluster_recreated_by(
+        &self,
+        folder: &Folder<E>,
+        other: &HandshakeRequest,
+    ) -> bool {
         let is_lost = other.has_begun && folder.is_replaced(other.member, other.instance).await;
         if is_lost {
-            self.stop_as_diverged(&refounded_message(other.member));
+            self.stop_as_diverged(&cluster_recreated_message(other.member));
         }
         is_lost
     }
@@ -315,8 +322,8 @@ impl<E: Env> Node<E> {
         let Some(folder) = &self.inner.folder else {
             return Ok(None);
         };
-        if self.was_refounded_by(folder, &other).await {
-            return Err(WalError::Stopped(refounded_message(other.member)));
+        if self.was_cluster_recreated_by(folder, &other).await {
+            return Err(WalError::Stopped(cluster_recreated_message(other.member)));
         }
         let known = folder.meet(other.member, other.instance, other.has_begun).await?;
         let own = HandshakeRequest {
@@ -358,7 +365,7 @@ impl HandshakeResults {
 }
 
 /// Returns the refusal of a member that was away while a majority began anew.
-pub(in crate::consensus) fn refounded_message(other: u64) -> String {
+pub(in crate::consensus) fn cluster_recreated_message(other: u64) -> String {
     format!("member {other:x} has lost its data and founded the cluster anew with others while this member was away")
 }
 
@@ -423,17 +430,23 @@ mod tests {
         let decide = |confirmed_by: &[u64], founds, in_grace_period| {
             results(confirmed_by, true).decide(&others, founds, in_grace_period)
         };
-        assert_eq!(decide(&[1, 2], true, true), Decision::Begin);
-        assert_eq!(decide(&[1, 2], false, false), Decision::Begin);
+        assert_eq!(decide(&[1, 2], true, true), AdmissionDecision::Begin);
+        assert_eq!(decide(&[1, 2], false, false), AdmissionDecision::Begin);
         assert_eq!(
             decide(&[1], true, false),
-            Decision::Wait,
+            AdmissionDecision::Wait,
             "the other one may know better"
         );
-        assert_eq!(decide(&[1, 9], true, false), Decision::Wait, "9 is no member");
+        assert_eq!(decide(&[1, 9], true, false), AdmissionDecision::Wait, "9 is no member");
         let four = BTreeSet::from([1, 2, 3, 4]);
-        assert_eq!(results(&[1, 2], true).decide(&four, true, false), Decision::Wait);
-        assert_eq!(results(&[1, 2, 4], true).decide(&four, true, false), Decision::Begin);
+        assert_eq!(
+            results(&[1, 2], true).decide(&four, true, false),
+            AdmissionDecision::Wait
+        );
+        assert_eq!(
+            results(&[1, 2, 4], true).decide(&four, true, false),
+            AdmissionDecision::Begin
+        );
     }
 
     #[test]
@@ -441,23 +454,29 @@ mod tests {
         let others = BTreeSet::from([1, 2]);
         assert_eq!(
             results(&[1], false).decide(&others, true, true),
-            Decision::Wait,
+            AdmissionDecision::Wait,
             "for a moment"
         );
-        assert_eq!(results(&[1], false).decide(&others, true, false), Decision::Begin);
-        assert_eq!(results(&[], false).decide(&others, true, false), Decision::Wait);
+        assert_eq!(
+            results(&[1], false).decide(&others, true, false),
+            AdmissionDecision::Begin
+        );
+        assert_eq!(
+            results(&[], false).decide(&others, true, false),
+            AdmissionDecision::Wait
+        );
         assert_eq!(
             results(&[1], false).decide(&others, false, false),
-            Decision::Wait,
+            AdmissionDecision::Wait,
             "it joins a cluster"
         );
         assert_eq!(
             results(&[], false).decide(&BTreeSet::new(), true, true),
-            Decision::Begin
+            AdmissionDecision::Begin
         );
         assert_eq!(
             results(&[], false).decide(&BTreeSet::new(), false, false),
-            Decision::Wait
+            AdmissionDecision::Wait
         );
     }
 }

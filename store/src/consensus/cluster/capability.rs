@@ -40,8 +40,8 @@ pub(in crate::consensus) const LARGE_ENTRIES: Feature = Feature {
 
 impl<E: Env> Node<E> {
     /// Returns true if every member is known to support a feature.
-    pub(in crate::consensus) fn all_support(&self, feature: &Feature) -> bool {
-        self.least_capable(feature.level).is_none()
+    pub(in crate::consensus) fn all_members_support(&self, feature: &Feature) -> bool {
+        self.member_below_capability_level(feature.level).is_none()
     }
 
     /// Waits until every member is known to support a feature. A member that does not answer may run any version, and
@@ -51,7 +51,7 @@ impl<E: Env> Node<E> {
         // Before the client's deadline, so that it learns the reason.
         let latest = now + self.deadline(context).saturating_sub(now) * 3 / 4;
         loop {
-            let Some((name, level)) = self.least_capable(feature.level) else {
+            let Some((name, level)) = self.member_below_capability_level(feature.level) else {
                 return Ok(());
             };
             if self.pause_before_retry(latest).await {
@@ -68,7 +68,7 @@ impl<E: Env> Node<E> {
 
     /// Returns another member below a level, with its own level if it has reported one. Members that have reported one
     /// come first.
-    fn least_capable(&self, wanted: u32) -> Option<(String, Option<u32>)> {
+    fn member_below_capability_level(&self, wanted: u32) -> Option<(String, Option<u32>)> {
         let members = self.members().into_iter().filter(|member| member.id != self.id());
         let known_details = self.known_details();
         let levels = members.map(|member| {

@@ -30,7 +30,7 @@ pub(in crate::consensus) async fn force_new_cluster<E: Env>(
         let last = log.get_log_state().await?.last_log_id;
         if last.is_none_or(|last| last.index < end.index.0) {
             log.note_snapshot(end);
-            log.purge(crate::consensus::storage::log::log_id(end.term, end.index))
+            log.purge(crate::consensus::storage::log::to_log_id(end.term, end.index))
                 .await?;
         }
     }

@@ -44,7 +44,12 @@ pub fn member_id(peer: &Peer, token: &str) -> MemberId {
 
 /// Returns the id of a member that joins: a hash of its peer URLs, the cluster's token, and the term and index of the
 /// entry whose membership it was added to. `attempt` gives another id if one is taken.
-pub(in crate::consensus) fn joined_id(peer_urls: &[String], token: &str, entry: (u64, u64), attempt: u64) -> MemberId {
+pub(in crate::consensus) fn joining_member_id(
+    peer_urls: &[String],
+    token: &str,
+    entry: (u64, u64),
+    attempt: u64,
+) -> MemberId {
     let mut urls = peer_urls.to_vec();
     urls.sort();
     let position = format!("{}-{}-{attempt}", entry.0, entry.1);
@@ -75,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn ids_depend_on_the_configuration_and_not_on_its_order() {
+    fn member_and_cluster_ids_ignore_configuration_order() {
         let mut turned = peer("a");
         turned.peer_urls.reverse();
         assert_eq!(member_id(&peer("a"), "t"), member_id(&turned, "t"));
@@ -90,12 +95,12 @@ mod tests {
     #[test]
     fn rejoining_member_gets_new_id() {
         let urls = peer("a").peer_urls;
-        let first = joined_id(&urls, "t", (1, 7), 0);
-        assert_eq!(first, joined_id(&urls, "t", (1, 7), 0));
+        let first = joining_member_id(&urls, "t", (1, 7), 0);
+        assert_eq!(first, joining_member_id(&urls, "t", (1, 7), 0));
         for other in [
-            joined_id(&urls, "t", (1, 8), 0),
-            joined_id(&urls, "t", (2, 7), 0),
-            joined_id(&urls, "t", (1, 7), 1),
+            joining_member_id(&urls, "t", (1, 8), 0),
+            joining_member_id(&urls, "t", (2, 7), 0),
+            joining_member_id(&urls, "t", (1, 7), 1),
         ] {
             assert_ne!(first, other);
         }

@@ -30,7 +30,7 @@ use openraft_rt::{AsyncRuntime, Instant as _, Select2, WatchReceiver as _};
 use tribunal_env::{CallError, Env, Transport as _};
 use tribunal_history::MemberId;
 
-use super::identity::joined_id;
+use super::identity::joining_member_id;
 use crate::consensus::node::Node;
 use crate::consensus::types::{Member, Membership, Payload, StoredMembership, Types};
 use crate::consensus::wire::{self, ChangeResponse, ForwardedChange, MemberDetails, MemberStatus};
@@ -40,7 +40,7 @@ use crate::service::{ApiError, ChangedMembers, Code, Consensus as _, Context, Me
 const LAG_MAX: u64 = 64;
 
 /// The outcome of one attempt to change the membership.
-enum Attempt {
+enum ChangeAttemptOutcome {
     Changed(ChangedMembers),
     /// Nothing was appended, so the change may be tried again.
     NotAppended,
@@ -67,42 +67,47 @@ impl<E: Env> Node<E> {
             let attempt = match self.leader() {
                 Some(leader) if leader == self.id() => self.change_as_leader(&change, deadline).await,
                 Some(leader) if !context.forwarded => self.forward_change(leader, &change, deadline).await,
-                _ => Attempt::NotAppended,
+                _ => ChangeAttemptOutcome::NotAppended,
             };
             match attempt {
-                Attempt::Changed(changed) => {
-                    self.settle().await?;
+                ChangeAttemptOutcome::Changed(changed) => {
+                    self.flush_evidence().await?;
                     return Ok(changed);
                 }
-                Attempt::Failed(error) => return Err(error),
-                Attempt::NotAppended if self.pause_before_retry(deadline).await => {}
-                Attempt::NotAppended => return Err(ApiError::no_leader()),
+                ChangeAttemptOutcome::Failed(error) => return Err(error),
+                ChangeAttemptOutcome::NotAppended if self.pause_before_retry(deadline).await => {}
+                ChangeAttemptOutcome::NotAppended => return Err(ApiError::no_leader()),
             }
         }
     }
 
     /// Answers a follower that forwarded a change, which is not forwarded again.
-    pub(in crate::consensus) async fn change_for_peer(&self, forwarded: ForwardedChange) -> ChangeResponse {
+    pub(in crate::consensus) async fn handle_forwarded_change(&self, forwarded: ForwardedChange) -> ChangeResponse {
         let deadline = self.now() + Duration::from_millis(forwarded.within_ms);
         let began = self.now();
         let attempt = loop {
             match self.change_as_leader(&forwarded.change, deadline).await {
-                Attempt::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
+                ChangeAttemptOutcome::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
                 attempt => break attempt,
             }
         };
 
         match attempt {
-            Attempt::Changed(changed) => ChangeResponse::Changed(changed),
-            Attempt::NotAppended => ChangeResponse::NotAppended,
-            Attempt::Failed(error) => ChangeResponse::Failed {
+            ChangeAttemptOutcome::Changed(changed) => ChangeResponse::Changed(changed),
+            ChangeAttemptOutcome::NotAppended => ChangeResponse::NotAppended,
+            ChangeAttemptOutcome::Failed(error) => ChangeResponse::Failed {
                 code: error.code as u32,
                 text: error.text,
             },
         }
     }
 
-    async fn forward_change(&self, leader: MemberId, change: &MemberChange, deadline: Duration) -> Attempt {
+    async fn forward_change(
+        &self,
+        leader: MemberId,
+        change: &MemberChange,
+        deadline: Duration,
+    ) -> ChangeAttemptOutcome {
         let left = deadline.saturating_sub(self.now());
         let forwarded = wire::encode(&ForwardedChange {
             within_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
@@ -112,31 +117,33 @@ impl<E: Env> Node<E> {
         let answer = match answer {
             Ok(bytes) => wire::decode(wire::CHANGE, &bytes),
             // The change was not executed, so it may be sent again.
-            Err(CallError::Refused(_)) => return Attempt::NotAppended,
-            Err(CallError::TimedOut(_)) => return Attempt::Failed(ApiError::timed_out()),
+            Err(CallError::Refused(_)) => return ChangeAttemptOutcome::NotAppended,
+            Err(CallError::TimedOut(_)) => return ChangeAttemptOutcome::Failed(ApiError::timed_out()),
         };
         match answer {
-            Ok(ChangeResponse::Changed(changed)) => Attempt::Changed(changed),
-            Ok(ChangeResponse::NotAppended) => Attempt::NotAppended,
-            Ok(ChangeResponse::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
-            Err(error) => Attempt::Failed(ApiError::new(Code::Unknown, error.to_string())),
+            Ok(ChangeResponse::Changed(changed)) => ChangeAttemptOutcome::Changed(changed),
+            Ok(ChangeResponse::NotAppended) => ChangeAttemptOutcome::NotAppended,
+            Ok(ChangeResponse::Failed { code, text }) => {
+                ChangeAttemptOutcome::Failed(ApiError::new(Code::from_number(code), text))
+            }
+            Err(error) => ChangeAttemptOutcome::Failed(ApiError::new(Code::Unknown, error.to_string())),
         }
     }
 
-    async fn change_as_leader(&self, change: &MemberChange, deadline: Duration) -> Attempt {
+    async fn change_as_leader(&self, change: &MemberChange, deadline: Duration) -> ChangeAttemptOutcome {
         let left = deadline.saturating_sub(self.now());
         if left.is_zero() {
-            return Attempt::Failed(ApiError::timed_out());
+            return ChangeAttemptOutcome::Failed(ApiError::timed_out());
         }
         let (next, before) = {
             let metrics = self.raft().metrics();
             let metrics = metrics.borrow_watched();
             if metrics.state != ServerState::Leader {
-                return Attempt::NotAppended;
+                return ChangeAttemptOutcome::NotAppended;
             }
             match self.next_membership(change, &metrics) {
                 Ok(next) => (next, *metrics.membership_config.log_id()),
-                Err(error) => return Attempt::Failed(error),
+                Err(error) => return ChangeAttemptOutcome::Failed(error),
             }
         };
         // Two single-voter changes computed from the same membership could have disjoint quorums.
@@ -156,12 +163,12 @@ impl<E: Env> Node<E> {
             }
         };
         match written {
-            Ok(Ok(_)) => Attempt::Changed(ChangedMembers {
+            Ok(Ok(_)) => ChangeAttemptOutcome::Changed(ChangedMembers {
                 added,
                 members: self.members(),
             }),
             Ok(Err(error)) => classify_raft_error(error),
-            Err(_) => Attempt::Failed(ApiError::timed_out()),
+            Err(_) => ChangeAttemptOutcome::Failed(ApiError::timed_out()),
         }
     }
 
@@ -197,10 +204,10 @@ impl<E: Env> Node<E> {
                         return Err(ApiError::not_enough_started());
                     }
                 }
-                if is_strict && self.count_active(metrics, &voters) < voters.len() {
+                if is_strict && self.count_active_members(metrics, &voters) < voters.len() {
                     return Err(ApiError::unhealthy());
                 }
-                let id = self.new_id(peer_urls, stored);
+                let id = self.unused_member_id(peer_urls, stored);
                 let member = Member {
                     name: Arc::default(),
                     peer_urls: peer_urls.as_slice().into(),
@@ -217,8 +224,8 @@ impl<E: Env> Node<E> {
                     }
                     let left: BTreeSet<u64> = voters.iter().copied().filter(|id| id != member).collect();
                     // A member that cannot be reached is not part of the active quorum.
-                    let is_active = self.count_active(metrics, &BTreeSet::from([*member])) > 0;
-                    if is_strict && is_active && self.count_active(metrics, &left) < left.len() / 2 + 1 {
+                    let is_active = self.count_active_members(metrics, &BTreeSet::from([*member])) > 0;
+                    if is_strict && is_active && self.count_active_members(metrics, &left) < left.len() / 2 + 1 {
                         return Err(ApiError::unhealthy());
                     }
                     voters = left;
@@ -257,18 +264,18 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns an id that no member has or had.
-    fn new_id(&self, peer_urls: &[String], stored: &StoredMembership) -> u64 {
+    fn unused_member_id(&self, peer_urls: &[String], stored: &StoredMembership) -> u64 {
         let token = &self.inner.settings.token;
         let entry = stored.log_id().map_or((0, 0), |last| (last.leader_id.term, last.index));
         let is_known = |id: u64| stored.membership().get_node(&id).is_some() || self.inner.machine.is_removed(id);
         (0_u64..)
-            .map(|attempt| joined_id(peer_urls, token, entry, attempt).0)
+            .map(|attempt| joining_member_id(peer_urls, token, entry, attempt).0)
             .find(|id| !is_known(*id))
             .unwrap_or_else(|| unreachable!("2^64 ids are not all taken"))
     }
 
     /// Counts those members that the leader has heard from within two election timeouts, including itself.
-    fn count_active(&self, metrics: &RaftMetrics<Types<E>>, members: &BTreeSet<u64>) -> usize {
+    fn count_active_members(&self, metrics: &RaftMetrics<Types<E>>, members: &BTreeSet<u64>) -> usize {
         let recent = 2 * self.inner.settings.election;
         let heard = |id: u64| {
             let acknowledged = metrics.heartbeat.as_ref()?.get(&id)?.as_ref()?;
@@ -279,13 +286,13 @@ impl<E: Env> Node<E> {
     }
 
     /// Promotes learners that were promised a vote and have caught up, as long as this member leads.
-    pub(in crate::consensus) async fn promote_pending(self) {
+    pub(in crate::consensus) async fn promote_caught_up_learners(self) {
         loop {
             E::Runtime::sleep(self.inner.settings.election / 2).await;
             let ready = {
                 let metrics = self.raft().metrics();
                 let metrics = metrics.borrow_watched();
-                ready_for_promotion(&metrics)
+                learner_ready_for_promotion(&metrics)
             };
             if let Some(member) = ready {
                 let deadline = self.deadline(Context::default());
@@ -296,7 +303,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Follows the membership: tells the transport the members' URLs, and exchanges member info.
-    pub(in crate::consensus) async fn follow_membership(self) {
+    pub(in crate::consensus) async fn watch_membership_changes(self) {
         let mut metrics = self.raft().server_metrics();
         let mut known = BTreeMap::<u64, Vec<String>>::new();
         loop {
@@ -319,7 +326,7 @@ impl<E: Env> Node<E> {
             // Members that have not answered are asked again; the others send their changes on their own.
             let pause = self.inner.settings.election;
             let changed = async { metrics.changed().await.is_ok() };
-            let goes_on = if self.has_met(known.keys()) {
+            let goes_on = if self.has_details_of_all(known.keys()) {
                 changed.await
             } else {
                 match E::Runtime::select2(changed, E::Runtime::sleep(pause)).await {
@@ -335,15 +342,15 @@ impl<E: Env> Node<E> {
 
     /// Sends this member's info to members whose info is missing, and receives theirs.
     async fn exchange_member_details(&self, members: impl Iterator<Item = &u64>) {
-        let own = wire::encode(&(self.details(), self.inner.capability));
-        for id in members.filter(|id| !self.has_met(std::iter::once(*id))) {
+        let own = wire::encode(&(self.own_details(), self.inner.capability));
+        for id in members.filter(|id| !self.has_details_of_all(std::iter::once(*id))) {
             let within = self.inner.settings.election;
             let transport = self.env().transport();
             let answer = transport.call(MemberId(*id), wire::MEET, own.clone(), within).await;
             if let Ok(Ok((details, level))) =
                 answer.map(|bytes| wire::decode_with_trailer::<MemberDetails, u32>(wire::MEET, &bytes))
             {
-                self.keep(details, level);
+                self.store_member_details(details, level);
             }
         }
     }
@@ -445,9 +452,9 @@ impl<E: Env> Node<E> {
     }
 
     /// Saves a snapshot of the applied state and removes the part of the log that it covers.
-    pub(in crate::consensus) async fn shorten_log(&self, context: Context) -> Result<(), ApiError> {
+    pub(in crate::consensus) async fn snapshot_and_purge_log(&self, context: Context) -> Result<(), ApiError> {
         let deadline = self.deadline(context);
-        let applied = self.inner.machine.applied().get();
+        let applied = self.inner.machine.applied_progress().get();
         let (errors_before, _) = self.inner.machine.snapshot_errors();
         let trigger = || async {
             let triggered = self.raft().trigger().snapshot().await;
@@ -466,7 +473,7 @@ impl<E: Env> Node<E> {
                 };
                 return Err(ApiError::new(
                     code,
-                    format!("cannot defragment: {}", error.with_advice()),
+                    format!("cannot defragment: {}", error.message_with_advice()),
                 ));
             }
 
@@ -501,7 +508,7 @@ pub(in crate::consensus) fn match_index<E: Env>(metrics: &RaftMetrics<Types<E>>,
 }
 
 /// Returns a learner that was promised a vote and has caught up.
-fn ready_for_promotion<E: Env>(metrics: &RaftMetrics<Types<E>>) -> Option<u64> {
+fn learner_ready_for_promotion<E: Env>(metrics: &RaftMetrics<Types<E>>) -> Option<u64> {
     let membership = metrics.membership_config.membership();
     let last = metrics.last_log_index?;
     let promised = |id: &u64| membership.get_node(id).is_some_and(|member| !member.stays_learner);
@@ -510,7 +517,7 @@ fn ready_for_promotion<E: Env>(metrics: &RaftMetrics<Types<E>>) -> Option<u64> {
 }
 
 /// Translates an error of openraft, which tells whether the change was appended.
-fn classify_raft_error<E: Env>(error: RaftError<Types<E>, ClientWriteError<Types<E>>>) -> Attempt {
+fn classify_raft_error<E: Env>(error: RaftError<Types<E>, ClientWriteError<Types<E>>>) -> ChangeAttemptOutcome {
     match error {
         RaftError::APIError(
             // Another change came first or is not committed yet, or the leader has committed nothing in its term yet.
@@ -519,9 +526,11 @@ fn classify_raft_error<E: Env>(error: RaftError<Types<E>, ClientWriteError<Types
             | ClientWriteError::ChangeMembershipError(
                 ChangeMembershipError::InProgress(_) | ChangeMembershipError::UncommittedLeaderLog(_),
             ),
-        ) => Attempt::NotAppended,
-        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Attempt::Failed(ApiError::leader_changed()),
-        RaftError::APIError(error) => Attempt::Failed(ApiError::new(Code::Internal, error.to_string())),
-        RaftError::Fatal(_) => Attempt::Failed(ApiError::stopped()),
+        ) => ChangeAttemptOutcome::NotAppended,
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
+            ChangeAttemptOutcome::Failed(ApiError::leader_changed())
+        }
+        RaftError::APIError(error) => ChangeAttemptOutcome::Failed(ApiError::new(Code::Internal, error.to_string())),
+        RaftError::Fatal(_) => ChangeAttemptOutcome::Failed(ApiError::stopped()),
     }
 }

@@ -88,20 +88,20 @@ impl<E: Env> Node<E> {
     pub(in crate::consensus) fn stop_as_diverged(&self, reason: &str) -> LogDiverged {
         let error = LogDiverged {
             reason: reason.to_owned(),
-            remedy: self.inner.settings.divergence_remedy(self.inner.own),
+            remedy: self.inner.settings.divergence_advice(self.inner.own),
         };
-        self.inner.gate.refuse(error.to_string());
+        self.inner.gate.refuse_participation(error.to_string());
         error
     }
 
     /// Members whose state is known to differ from the others'.
-    pub(in crate::consensus) fn corrupt(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+    pub(in crate::consensus) fn corrupt_members(&self) -> MutexGuard<'_, BTreeSet<u64>> {
         self.inner.corrupt.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Regularly compares the others with this member while it leads. Does nothing with planted defects, which may make
     /// states differ and should be found from outside.
-    pub(in crate::consensus) async fn compare_members(self) {
+    pub(in crate::consensus) async fn compare_members_periodically(self) {
         while self.inner.settings.defects.is_empty() && !self.has_refused() {
             E::Runtime::sleep(self.inner.settings.election).await;
             let members = {
@@ -123,23 +123,23 @@ impl<E: Env> Node<E> {
             };
             let newest = self.inner.machine.with_digests(super::digests::RecentDigests::newest);
             if let (Some(members), Some(newest)) = (members, newest) {
-                self.compare(&members, newest).await;
+                self.compare_state_digests(&members, newest).await;
             }
         }
     }
 
     /// Compares all members' state after an entry, and tells those that differ. `members` says who votes.
-    async fn compare(&self, members: &[(u64, bool)], own: StateDigest) {
+    async fn compare_state_digests(&self, members: &[(u64, bool)], own: StateDigest) {
         let others = members.iter().filter(|(id, _)| *id != self.inner.own.0);
         let requests = others.map(|(id, votes)| async move {
-            let corrupt = self.corrupt().iter().copied().collect();
+            let corrupt = self.corrupt_members().iter().copied().collect();
             let digests = vec![own];
             let comparison = CompareRequest {
                 digests,
                 is_authoritative: false,
                 corrupt,
             };
-            (*id, *votes, self.ask_to_compare(*id, &comparison).await)
+            (*id, *votes, self.request_state_digest(*id, &comparison).await)
         });
         let answers: Vec<(u64, bool, StateDigest)> = join_all(requests)
             .await
@@ -163,51 +163,58 @@ impl<E: Env> Node<E> {
                 is_authoritative: false,
                 corrupt: vec![self.inner.own.0],
             };
-            let tell = answers.iter().map(|(id, ..)| self.ask_to_compare(*id, &comparison));
+            let tell = answers
+                .iter()
+                .map(|(id, ..)| self.request_state_digest(*id, &comparison));
             join_all(tell).await;
             return self.stop_as_corrupt(own, false);
         }
         // Removing a corrupt member from the cluster ends its alarm.
-        self.corrupt().retain(|known| members.iter().any(|(id, _)| id == known));
+        self.corrupt_members()
+            .retain(|known| members.iter().any(|(id, _)| id == known));
         for (id, _, other) in answers {
             if other == own {
-                self.corrupt().remove(&id);
+                self.corrupt_members().remove(&id);
                 continue;
             }
-            self.corrupt().insert(id);
+            self.corrupt_members().insert(id);
             let comparison = CompareRequest {
                 digests: self.inner.machine.with_digests(super::digests::RecentDigests::all),
                 is_authoritative: true,
-                corrupt: self.corrupt().iter().copied().collect(),
+                corrupt: self.corrupt_members().iter().copied().collect(),
             };
             // The others are told at once: a member that has stopped tells the next leader nothing.
-            join(self.announce_corrupt(), self.ask_to_compare(id, &comparison)).await;
+            join(
+                self.announce_corrupt_members(),
+                self.request_state_digest(id, &comparison),
+            )
+            .await;
         }
     }
 
     /// Ends the alarm for a member. Returns whether there was one. If the member still differs, the next comparison
     /// raises it again.
-    pub(in crate::consensus) async fn clear_corrupt(&self, member: u64) -> bool {
-        let was_corrupt = self.corrupt().remove(&member);
+    pub(in crate::consensus) async fn clear_corruption_alarm(&self, member: u64) -> bool {
+        let was_corrupt = self.corrupt_members().remove(&member);
         if was_corrupt {
-            self.announce_corrupt().await;
+            self.announce_corrupt_members().await;
         }
         was_corrupt
     }
 
     /// Tells all other members which members are known to differ.
-    async fn announce_corrupt(&self) {
+    async fn announce_corrupt_members(&self) {
         let comparison = CompareRequest {
             digests: Vec::new(),
             is_authoritative: false,
-            corrupt: self.corrupt().iter().copied().collect(),
+            corrupt: self.corrupt_members().iter().copied().collect(),
         };
         let others: Vec<u64> = self.members().into_iter().map(|other| other.id.0).collect();
         let others = others.into_iter().filter(|other| *other != self.inner.own.0);
-        join_all(others.map(|other| self.ask_to_compare(other, &comparison))).await;
+        join_all(others.map(|other| self.request_state_digest(other, &comparison))).await;
     }
 
-    async fn ask_to_compare(&self, member: u64, comparison: &CompareRequest) -> Option<StateDigest> {
+    async fn request_state_digest(&self, member: u64, comparison: &CompareRequest) -> Option<StateDigest> {
         let within = self.inner.settings.election;
         let transport = self.env().transport();
         let answer = transport
@@ -218,9 +225,9 @@ impl<E: Env> Node<E> {
 
     /// Answers the leader with this member's state after the leader's last mark, or `None` if it is not known soon.
     pub(in crate::consensus) async fn handle_compare(&self, comparison: CompareRequest) -> Option<StateDigest> {
-        *self.corrupt() = comparison.corrupt.into_iter().collect();
+        *self.corrupt_members() = comparison.corrupt.into_iter().collect();
         let last = comparison.digests.last()?.index;
-        let applied = self.inner.machine.applied().reaches(last + 1);
+        let applied = self.inner.machine.applied_progress().wait_until_at_least(last + 1);
         E::Runtime::timeout(self.inner.settings.election / 2, applied)
             .await
             .ok()?
@@ -228,7 +235,7 @@ impl<E: Env> Node<E> {
         let (own, first) = self
             .inner
             .machine
-            .with_digests(|digests| (digests.at(last), digests.first_difference(&comparison.digests)));
+            .with_digests(|digests| (digests.digest_at(last), digests.first_difference(&comparison.digests)));
         if let Some((first, agreed)) = first.filter(|_| comparison.is_authoritative) {
             self.stop_as_corrupt(first, agreed);
         }
@@ -237,10 +244,10 @@ impl<E: Env> Node<E> {
 
     /// Stops with an alarm: the state here differs from the others' since `first` or earlier.
     fn stop_as_corrupt(&self, first: StateDigest, agreed_before: bool) {
-        self.corrupt().insert(self.inner.own.0);
+        self.corrupt_members().insert(self.inner.own.0);
         let since = if agreed_before { "since" } else { "at the latest since" };
-        let remedy = self.inner.settings.remedy(Some(self.inner.own));
-        self.inner.gate.refuse(format!(
+        let remedy = self.inner.settings.unusable_data_advice(Some(self.inner.own));
+        self.inner.gate.refuse_participation(format!(
             "alarm CORRUPT: the state of this member differs from that of the others {since} revision {} (entry {}). {remedy}",
             first.revision, first.index
         ));

@@ -38,7 +38,7 @@ impl RecentDigests {
     }
 
     /// Returns the mark of an entry, or `None` if the entry is too old or not applied.
-    pub fn at(&self, index: u64) -> Option<StateDigest> {
+    pub fn digest_at(&self, index: u64) -> Option<StateDigest> {
         let first = self.0.front()?.index;
         self.0.get(usize::try_from(index.checked_sub(first)?).ok()?).copied()
     }
@@ -52,7 +52,7 @@ impl RecentDigests {
     pub fn first_difference(&self, theirs: &[StateDigest]) -> Option<(StateDigest, bool)> {
         let mut agreed = false;
         for their in theirs {
-            match self.at(their.index) {
+            match self.digest_at(their.index) {
                 Some(own) if own != *their => return Some((own, agreed)),
                 own => agreed = own.is_some(),
             }
@@ -99,14 +99,14 @@ mod tests {
         assert_eq!((first.index, first.revision, agreed), (9, 4, true));
         let (first, agreed) = own.first_difference(&other.all()[3..]).expect("they still differ");
         assert_eq!((first.index, agreed), (10, false));
-        assert_eq!(own.at(6), None);
-        assert_eq!(own.at(11), None);
+        assert_eq!(own.digest_at(6), None);
+        assert_eq!(own.digest_at(11), None);
     }
 
     #[test]
-    fn only_the_last_entries_are_kept() {
+    fn oldest_digests_are_evicted_at_capacity() {
         let many = digests(&vec!["v"; DIGESTS_MAX + 5]);
-        assert_eq!((many.at(11), many.at(12).is_some()), (None, true));
+        assert_eq!((many.digest_at(11), many.digest_at(12).is_some()), (None, true));
         assert_eq!(many.newest().map(|mark| mark.index), Some(11 + DIGESTS_MAX as u64));
     }
 }

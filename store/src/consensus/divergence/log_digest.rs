@@ -90,7 +90,7 @@ impl DivergedPeers {
     }
 
     /// Notes the result of a comparison, and returns it.
-    pub fn note(&self, member: u64, has_diverged: bool) -> bool {
+    pub fn record_comparison(&self, member: u64, has_diverged: bool) -> bool {
         let mut diverged = self.lock();
         if has_diverged {
             diverged.insert(member);
@@ -186,7 +186,7 @@ mod tests {
     }
 
     #[test]
-    fn later_checkpoints_reuse_or_follow_earlier_ones() {
+    fn longer_log_samples_no_new_indices_in_old_prefix() {
         for (earlier, later) in [(5, 7), (40, 90), (1_000, 5_000), (40_000, 40_001)] {
             let known = sampled_indices(LogIndex(earlier));
             let listed = sampled_indices(LogIndex(later));
@@ -198,10 +198,10 @@ mod tests {
     fn member_diverged_from_majority_has_no_quorum() {
         let diverged = DivergedPeers::default();
         let voters = BTreeSet::from([1, 2, 3]);
-        assert!(diverged.note(2, true) && !diverged.prevent_quorum(&voters));
-        assert!(diverged.note(3, true) && diverged.prevent_quorum(&voters));
-        assert!(!diverged.note(3, false) && !diverged.prevent_quorum(&voters));
-        diverged.note(9, true);
+        assert!(diverged.record_comparison(2, true) && !diverged.prevent_quorum(&voters));
+        assert!(diverged.record_comparison(3, true) && diverged.prevent_quorum(&voters));
+        assert!(!diverged.record_comparison(3, false) && !diverged.prevent_quorum(&voters));
+        diverged.record_comparison(9, true);
         assert!(!diverged.prevent_quorum(&voters), "9 is no voter");
     }
 }

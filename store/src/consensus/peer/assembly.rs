@@ -11,9 +11,9 @@ const MESSAGES_MAX: usize = 2;
 
 /// The messages that are being received, the most recently extended one last.
 #[derive(Default)]
-pub(in crate::consensus) struct Assembly(Mutex<Vec<(u128, Message)>>);
+pub(in crate::consensus) struct MessageAssembler(Mutex<Vec<(u128, BufferedMessage)>>);
 
-enum Message {
+enum BufferedMessage {
     Partial(Vec<u8>),
     /// Kept for a sender that misses the response, and repeats only the last piece.
     Complete(Bytes),
@@ -21,7 +21,7 @@ enum Message {
 
 /// The state of a message after one of its pieces.
 #[derive(Debug, PartialEq, Eq)]
-pub(in crate::consensus) enum Assembled {
+pub(in crate::consensus) enum AssemblyProgress {
     /// The number of bytes received so far.
     Partial(u64),
     Complete(Bytes),
@@ -35,12 +35,12 @@ pub(in crate::consensus) struct InvalidPiece {
     length: u64,
 }
 
-impl Assembly {
+impl MessageAssembler {
     /// Adds a piece. Pieces may be lost, repeated or reordered, and may overlap.
     ///
     /// # Errors
     /// The message is too long, or the piece is outside of it.
-    pub fn add(&self, piece: &AppendPiece) -> Result<Assembled, InvalidPiece> {
+    pub fn add_piece(&self, piece: &AppendPiece) -> Result<AssemblyProgress, InvalidPiece> {
         let end = piece.offset.saturating_add(piece.bytes.len() as u64);
         if piece.length > MESSAGE_BYTES_MAX as u64 || end > piece.length {
             return Err(InvalidPiece {
@@ -52,21 +52,21 @@ impl Assembly {
         let mut messages = self.lock();
         let mut message = match messages.iter().position(|(content, _)| *content == piece.content) {
             Some(index) => messages.remove(index).1,
-            None if piece.offset == 0 => Message::Partial(Vec::new()),
-            None => return Ok(Assembled::Partial(0)),
+            None if piece.offset == 0 => BufferedMessage::Partial(Vec::new()),
+            None => return Ok(AssemblyProgress::Partial(0)),
         };
-        if let Message::Partial(received) = &mut message {
+        if let BufferedMessage::Partial(received) = &mut message {
             let length = received.len() as u64;
             if (piece.offset..end).contains(&length) {
                 received.extend_from_slice(&piece.bytes[(length - piece.offset) as usize..]);
             }
             if received.len() as u64 >= piece.length {
-                message = Message::Complete(std::mem::take(received).into());
+                message = BufferedMessage::Complete(std::mem::take(received).into());
             }
         }
         let state = match &message {
-            Message::Partial(received) => Assembled::Partial(received.len() as u64),
-            Message::Complete(body) => Assembled::Complete(body.clone()),
+            BufferedMessage::Partial(received) => AssemblyProgress::Partial(received.len() as u64),
+            BufferedMessage::Complete(body) => AssemblyProgress::Complete(body.clone()),
         };
 
         if messages.len() == MESSAGES_MAX {
@@ -79,10 +79,10 @@ impl Assembly {
     /// Frees the complete messages, once the leader has moved on to other entries.
     pub fn release_complete(&self) {
         self.lock()
-            .retain(|(_, message)| matches!(message, Message::Partial(_)));
+            .retain(|(_, message)| matches!(message, BufferedMessage::Partial(_)));
     }
 
-    fn lock(&self) -> MutexGuard<'_, Vec<(u128, Message)>> {
+    fn lock(&self) -> MutexGuard<'_, Vec<(u128, BufferedMessage)>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -115,18 +115,18 @@ mod tests {
             strays in prop::collection::vec((0..4_u8, 0..LENGTH, 1..LENGTH), LENGTH as usize),
             bytes in 1..LENGTH,
         ) {
-            let assembly = Assembly::default();
+            let assembly = MessageAssembler::default();
             let mut offset = 0;
             for (content, stray_offset, stray_bytes) in strays {
-                let stray = assembly.add(&piece(content, stray_offset / 2, stray_bytes)).expect("valid");
-                prop_assert!(matches!(stray, Assembled::Partial(_)) || stray == Assembled::Complete(body(content)));
+                let stray = assembly.add_piece(&piece(content, stray_offset / 2, stray_bytes)).expect("valid");
+                prop_assert!(matches!(stray, AssemblyProgress::Partial(_)) || stray == AssemblyProgress::Complete(body(content)));
 
-                match assembly.add(&piece(0, offset, bytes)).expect("valid") {
-                    Assembled::Partial(received) => {
+                match assembly.add_piece(&piece(0, offset, bytes)).expect("valid") {
+                    AssemblyProgress::Partial(received) => {
                         prop_assert!(received > offset);
                         offset = received;
                     }
-                    Assembled::Complete(message) => prop_assert_eq!(message, body(0)),
+                    AssemblyProgress::Complete(message) => prop_assert_eq!(message, body(0)),
                 }
             }
         }
@@ -140,7 +140,7 @@ mod tests {
                 offset,
                 ..piece(0, 0, 4)
             };
-            assert!(Assembly::default().add(&invalid).is_err());
+            assert!(MessageAssembler::default().add_piece(&invalid).is_err());
         }
     }
 }

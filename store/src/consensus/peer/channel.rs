@@ -9,9 +9,9 @@ use tribunal_env::{CallError, Clock as _, Env, Method, Transport as _};
 use tribunal_history::MemberId;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::handler::unknown_method;
-use super::hedge::hedged;
-use super::pace::{Pace, timeout_min};
+use super::handler::unknown_method_message;
+use super::hedge::send_hedged;
+use super::pace::{LinkPacer, timeout_min};
 use crate::consensus::types::Vote;
 use crate::consensus::wire::{self, AppendPiece, AppendPieceResponse, InstallRequest, InstallResponse, SnapshotChunk};
 use crate::wal::WalError;
@@ -41,7 +41,7 @@ pub(super) struct Channel<E: Env> {
     target: MemberId,
     heartbeat: Duration,
     election: Duration,
-    pace: Pace,
+    pace: LinkPacer,
     /// Number of consecutive timeouts.
     timeouts: u32,
     /// `Some` if the member runs a version without pieces of appends: the factor for the timeout of a whole one.
@@ -70,7 +70,7 @@ impl<E: Env> Channel<E> {
             target,
             heartbeat,
             election,
-            pace: Pace::new(heartbeat, election),
+            pace: LinkPacer::new(heartbeat, election),
             timeouts: 0,
             whole_timeout_factor: None,
             interrupted_snapshots: 0,
@@ -79,7 +79,7 @@ impl<E: Env> Channel<E> {
 
     /// Sends a heartbeat. It is repeated while its response is pending and `is_leader` holds, so that a slow member
     /// does not start an election. A response after the election timeout would no longer extend the leader's lease.
-    pub async fn heartbeat(
+    pub async fn send_heartbeat(
         &mut self,
         body: Bytes,
         is_leader: impl Fn() -> bool + Send + Sync,
@@ -88,7 +88,7 @@ impl<E: Env> Channel<E> {
         let transport = self.env.transport();
         let send = || transport.call(self.target, wire::APPEND, body.clone(), self.election);
 
-        let response = hedged::<E::Runtime, _>(self.heartbeat, is_leader, send).await;
+        let response = send_hedged::<E::Runtime, _>(self.heartbeat, is_leader, send).await;
         self.track_timeouts("heartbeat", body.len(), began, self.election, &response);
         response
     }
@@ -100,7 +100,7 @@ impl<E: Env> Channel<E> {
         }
         if self.whole_timeout_factor.is_none() {
             match Box::pin(self.append_in_pieces(&body)).await {
-                Err(CallError::Refused(why)) if why == unknown_method(wire::APPEND_PIECE) => {}
+                Err(CallError::Refused(why)) if why == unknown_method_message(wire::APPEND_PIECE) => {}
                 response => return response,
             }
         }
@@ -114,7 +114,7 @@ impl<E: Env> Channel<E> {
 
     async fn append_in_pieces(&mut self, body: &Bytes) -> Result<Bytes, CallError> {
         let content = xxh3_128(body);
-        let mut cursor = Cursor::new(body.len() as u64);
+        let mut cursor = TransferCursor::new(body.len() as u64);
         loop {
             let start = cursor.offset as usize;
             let piece = AppendPiece {
@@ -153,7 +153,7 @@ impl<E: Env> Channel<E> {
 
     /// Sends a snapshot piece by piece, and asks the receiver to install it. An interrupted transfer resumes where it
     /// stopped, because the receiver says where the next piece begins.
-    pub async fn snapshot<A: DeserializeOwned>(
+    pub async fn send_snapshot<A: DeserializeOwned>(
         &mut self,
         vote: Vote,
         snapshot: &StoredSnapshot<E>,
@@ -164,7 +164,7 @@ impl<E: Env> Channel<E> {
         }
 
         let began = self.now();
-        let mut cursor = Cursor::new(snapshot.length());
+        let mut cursor = TransferCursor::new(snapshot.length());
         let result = self.transfer_snapshot(vote, snapshot, &mut cursor).await;
         match &result {
             Ok(_) => {
@@ -185,7 +185,7 @@ impl<E: Env> Channel<E> {
         &mut self,
         vote: Vote,
         snapshot: &StoredSnapshot<E>,
-        cursor: &mut Cursor,
+        cursor: &mut TransferCursor,
     ) -> Result<A, SnapshotError> {
         let content = snapshot.id();
         let length = snapshot.length();
@@ -242,9 +242,9 @@ impl<E: Env> Channel<E> {
 
         let now = self.now();
         if response.is_ok() {
-            self.pace.responded(bytes, now.saturating_sub(began), now);
+            self.pace.record_response(bytes, now.saturating_sub(began), now);
         } else if self.timeouts > 0 {
-            self.pace.timed_out(bytes);
+            self.pace.record_timeout(bytes);
         }
         response
     }
@@ -295,13 +295,13 @@ impl<E: Env> Channel<E> {
 }
 
 /// The position of a transfer.
-struct Cursor {
+struct TransferCursor {
     offset: u64,
     length: u64,
     restarts: u32,
 }
 
-impl Cursor {
+impl TransferCursor {
     fn new(length: u64) -> Self {
         Self {
             offset: 0,

@@ -5,11 +5,11 @@ use openraft::raft::{AppendEntriesRequest, SnapshotResponse, TransferLeaderReque
 use tribunal_env::{Clock as _, Env};
 use tribunal_history::{MemberId, Term};
 
-use super::assembly::Assembled;
+use super::assembly::AssemblyProgress;
 use crate::auth::Caller;
 use crate::consensus::node::Node;
 use crate::consensus::requests::lease;
-use crate::consensus::storage::machine::{as_snapshot, log_digest_of};
+use crate::consensus::storage::machine::{log_digest_of, to_raft_snapshot};
 use crate::consensus::types::Types;
 use crate::consensus::wire::{
     self, AppendPiece, AppendPieceResponse, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest,
@@ -69,7 +69,7 @@ impl<E: Env> PeerHandler<E> {
             .settle()
             .await
             .map_err(|error| HandlerError::Failed(format!("cannot write evidence: {error}")))?;
-        points::linger(self.node.env(), points::PEER_BEFORE_ANSWER).await;
+        points::maybe_crash_or_delay(self.node.env(), points::PEER_BEFORE_ANSWER).await;
         Ok(answer)
     }
 
@@ -80,44 +80,46 @@ impl<E: Env> PeerHandler<E> {
             return Err(HandlerError::Refused(why));
         }
         match method {
-            wire::APPEND => self.append(&body, false).await,
+            wire::APPEND => self.handle_append(&body, false).await,
             wire::APPEND_PIECE => {
                 let piece: AppendPiece = decode_request(method, &body)?;
-                let assembled = self.node.inner.assembly.add(&piece);
-                let response = match assembled.map_err(refused)? {
-                    Assembled::Partial(received) => AppendPieceResponse::Received(received),
-                    Assembled::Complete(body) => {
-                        AppendPieceResponse::Executed(Box::pin(self.append(&body, true)).await?)
+                let assembled = self.node.inner.assembly.add_piece(&piece);
+                let response = match assembled.map_err(to_refused_error)? {
+                    AssemblyProgress::Partial(received) => AppendPieceResponse::Received(received),
+                    AssemblyProgress::Complete(body) => {
+                        AppendPieceResponse::Executed(Box::pin(self.handle_append(&body, true)).await?)
                     }
                 };
                 Ok(wire::encode(&response))
             }
             wire::VOTE => {
                 let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
-                self.refuse_removed(&request)?;
-                let answer = raft.vote(request).await.map_err(|e| failed(&e))?;
+                self.reject_removed_candidate(&request)?;
+                let answer = raft.vote(request).await.map_err(|e| to_failed_error(&e))?;
                 Ok(wire::encode(&answer))
             }
             wire::PRE_VOTE => {
                 let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
-                self.refuse_removed(&request)?;
-                let answer = raft.pre_vote(request).await.map_err(|e| failed(&e))?;
+                self.reject_removed_candidate(&request)?;
+                let answer = raft.pre_vote(request).await.map_err(|e| to_failed_error(&e))?;
                 Ok(wire::encode(&(answer, self.node.inner.log.log_digest())))
             }
             wire::PIECE => {
                 let piece: SnapshotChunk = decode_request(method, &body)?;
-                let came = Box::pin(self.receive(piece)).await.map_err(|e| failed(&e))?;
+                let came = Box::pin(self.receive_snapshot_chunk(piece))
+                    .await
+                    .map_err(|e| to_failed_error(&e))?;
                 Ok(wire::encode(&came))
             }
             wire::INSTALL => {
                 let request: InstallRequest = decode_request(method, &body)?;
-                Ok(wire::encode(&Box::pin(self.install(request)).await?))
+                Ok(wire::encode(&Box::pin(self.install_snapshot(request)).await?))
             }
             wire::TRANSFER => {
                 let request: TransferLeaderRequest<Types<E>> = decode_request(method, &body)?;
                 let answer = Box::pin(raft.handle_transfer_leader(request))
                     .await
-                    .map_err(|e| failed(&e))?;
+                    .map_err(|e| to_failed_error(&e))?;
                 Ok(wire::encode(&answer))
             }
             wire::PROPOSE => {
@@ -138,13 +140,15 @@ impl<E: Env> PeerHandler<E> {
             }
             wire::MEET => {
                 let (details, level): (MemberDetails, u32) =
-                    wire::decode_with_trailer(method, &body).map_err(refused)?;
-                self.node.keep(details, level);
-                Ok(wire::encode(&(self.node.details(), self.node.inner.capability)))
+                    wire::decode_with_trailer(method, &body).map_err(to_refused_error)?;
+                self.node.store_member_details(details, level);
+                Ok(wire::encode(&(self.node.own_details(), self.node.inner.capability)))
             }
             wire::CHANGE => {
                 let forwarded: ForwardedChange = decode_request(method, &body)?;
-                Ok(wire::encode(&Box::pin(self.node.change_for_peer(forwarded)).await))
+                Ok(wire::encode(
+                    &Box::pin(self.node.handle_forwarded_change(forwarded)).await,
+                ))
             }
             wire::STANDING => {
                 let member: u64 = decode_request(method, &body)?;
@@ -160,8 +164,12 @@ impl<E: Env> PeerHandler<E> {
             }
             wire::INTRODUCE => {
                 let introduction: HandshakeRequest = decode_request(method, &body)?;
-                let met = self.node.handle_handshake(introduction).await.map_err(|e| failed(&e))?;
-                let met = met.ok_or_else(|| HandlerError::Refused(unknown_method(method)))?;
+                let met = self
+                    .node
+                    .handle_handshake(introduction)
+                    .await
+                    .map_err(|e| to_failed_error(&e))?;
+                let met = met.ok_or_else(|| HandlerError::Refused(unknown_method_message(method)))?;
                 Ok(wire::encode(&met))
             }
             wire::JOIN => {
@@ -173,13 +181,13 @@ impl<E: Env> PeerHandler<E> {
                 let neighbours: Vec<_> = neighbours.map(|member| (member.id.0, member.peer_urls)).collect();
                 Ok(wire::encode(&(self.node.join_response(peer_urls), neighbours)))
             }
-            _ => Err(HandlerError::Refused(unknown_method(method))),
+            _ => Err(HandlerError::Refused(unknown_method_message(method))),
         }
     }
 
-    async fn append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
+    async fn handle_append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
         let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
-            wire::decode_with_trailer(wire::APPEND, body).map_err(refused)?;
+            wire::decode_with_trailer(wire::APPEND, body).map_err(to_refused_error)?;
         if !is_assembled && !request.entries.is_empty() {
             self.node.inner.assembly.release_complete();
         }
@@ -190,18 +198,18 @@ impl<E: Env> PeerHandler<E> {
             Term(request.vote.leader_id.term),
             request.prev_log_id.into_iter().chain(entries),
         );
-        agreed.map_err(refused)?;
+        agreed.map_err(to_refused_error)?;
         if let Some(before) = before {
-            self.node.check_log_prefix(before).map_err(refused)?;
+            self.node.check_log_prefix(before).map_err(to_refused_error)?;
         }
 
         let response = self.node.raft().append_entries(request).await;
-        Ok(wire::encode(&response.map_err(|e| failed(&e))?))
+        Ok(wire::encode(&response.map_err(|e| to_failed_error(&e))?))
     }
 
     /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
     /// another snapshot replaces it.
-    async fn receive(&self, piece: SnapshotChunk) -> Result<u64, WalError> {
+    async fn receive_snapshot_chunk(&self, piece: SnapshotChunk) -> Result<u64, WalError> {
         let snapshots = self.node.snapshots();
         // Held during the write, so that a repeated piece waits for a slow disk instead of starting over.
         let mut slot = self.node.inner.incoming.lock().await;
@@ -232,13 +240,15 @@ impl<E: Env> PeerHandler<E> {
 
     /// Checks the received snapshot and passes it to consensus. Until consensus has kept it, only a temporary file has
     /// changed.
-    async fn install(&self, request: InstallRequest) -> InstallResult<E> {
+    async fn install_snapshot(&self, request: InstallRequest) -> InstallResult<E> {
         let snapshots = self.node.snapshots();
         // Held to the end, so that a repeated request waits for the installation.
         let mut slot = self.node.inner.incoming.lock().await;
         let Some((_, incoming)) = slot.take_if(|(content, _)| *content == request.content) else {
-            if self.node.has(Defect::StaleSnapshotInstalled) {
-                self.reinstall_snapshot(request.content).await.map_err(|e| failed(&e))?;
+            if self.node.has_planted_defect(Defect::StaleSnapshotInstalled) {
+                self.reinstall_snapshot(request.content)
+                    .await
+                    .map_err(|e| to_failed_error(&e))?;
             }
             // If it is installed already, consensus declines it, and the leader need not send it again.
             return match snapshots.current().filter(|current| current.id() == request.content) {
@@ -250,7 +260,7 @@ impl<E: Env> PeerHandler<E> {
         let name = incoming.name().to_owned();
         let response = self.verify_and_offer(&request, incoming).await;
         // Consensus may have declined the snapshot. If it was kept, it has another name.
-        snapshots.discard(&name).await.map_err(|e| failed(&e))?;
+        snapshots.discard(&name).await.map_err(|e| to_failed_error(&e))?;
         response
     }
 
@@ -261,26 +271,26 @@ impl<E: Env> PeerHandler<E> {
         match incoming.finish().await {
             Ok(stored) if stored.id() == request.content => self.offer_snapshot(request, stored).await,
             Ok(_) | Err(WalError::Corrupt { .. } | WalError::Version { .. }) => Ok(InstallResponse::Missing),
-            Err(error) => Err(failed(&error)),
+            Err(error) => Err(to_failed_error(&error)),
         }
     }
 
     /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
     async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult<E> {
-        let log_digest = log_digest_of(&stored).map_err(|e| failed(&e))?;
-        self.node.check_log_digest(&log_digest).map_err(refused)?;
-        let snapshot = as_snapshot(stored).map_err(|e| failed(&e))?;
+        let log_digest = log_digest_of(&stored).map_err(|e| to_failed_error(&e))?;
+        self.node.check_log_digest(&log_digest).map_err(to_refused_error)?;
+        let snapshot = to_raft_snapshot(stored).map_err(|e| to_failed_error(&e))?;
         let agreed = self
             .node
             .check_committed_entries(Term(request.vote.leader_id.term), snapshot.meta.last_log_id);
-        agreed.map_err(refused)?;
+        agreed.map_err(to_refused_error)?;
 
-        if self.node.has(Defect::StaleSnapshotInstalled) {
+        if self.node.has_planted_defect(Defect::StaleSnapshotInstalled) {
             let late = self.node.inner.machine.install_stale_snapshot(&snapshot).await;
-            late.map_err(|e| failed(&e))?;
+            late.map_err(|e| to_failed_error(&e))?;
         }
         let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
-        Ok(InstallResponse::Answered(installed.map_err(|e| failed(&e))?))
+        Ok(InstallResponse::Answered(installed.map_err(|e| to_failed_error(&e))?))
     }
 
     /// Planted defect `stale-snapshot-installed`: a repeated request installs the snapshot again.
@@ -290,14 +300,14 @@ impl<E: Env> PeerHandler<E> {
                 self.node
                     .inner
                     .machine
-                    .install_stale_snapshot(&as_snapshot(current)?)
+                    .install_stale_snapshot(&to_raft_snapshot(current)?)
                     .await
             }
             _ => Ok(()),
         }
     }
 
-    fn refuse_removed(&self, request: &VoteRequest<Types<E>>) -> Result<(), HandlerError> {
+    fn reject_removed_candidate(&self, request: &VoteRequest<Types<E>>) -> Result<(), HandlerError> {
         let candidate = request.vote.leader_id.voted_for;
         if self.node.member_status(candidate) == MemberStatus::Removed {
             let why = format!("{} was removed from the cluster", MemberId(candidate));
@@ -326,18 +336,18 @@ impl<E: Env> PeerHandler<E> {
 }
 
 /// Returns the error for a call that this version does not know.
-pub(in crate::consensus) fn unknown_method(method: &str) -> String {
+pub(in crate::consensus) fn unknown_method_message(method: &str) -> String {
     format!("there is no method {method:?}")
 }
 
-fn refused(error: impl std::error::Error) -> HandlerError {
+fn to_refused_error(error: impl std::error::Error) -> HandlerError {
     HandlerError::Refused(error.to_string())
 }
 
-fn failed(error: &dyn std::fmt::Display) -> HandlerError {
+fn to_failed_error(error: &dyn std::fmt::Display) -> HandlerError {
     HandlerError::Failed(error.to_string())
 }
 
 fn decode_request<T: serde::de::DeserializeOwned>(method: &str, body: &[u8]) -> Result<T, HandlerError> {
-    wire::decode(method, body).map_err(refused)
+    wire::decode(method, body).map_err(to_refused_error)
 }

@@ -15,7 +15,7 @@ use tribunal_env::CallError;
 
 /// Calls `send`, and again after each `interval` without a response. Fails when the first copy fails, or when
 /// `is_wanted` returns false before a repetition.
-pub(in crate::consensus) async fn hedged<R: AsyncRuntime, F>(
+pub(in crate::consensus) async fn send_hedged<R: AsyncRuntime, F>(
     interval: Duration,
     is_wanted: impl Fn() -> bool + Send + Sync,
     send: impl Fn() -> F + Send + Sync,
@@ -75,12 +75,12 @@ mod tests {
         };
         let is_wanted = || sent.load(Ordering::Relaxed) < copies_max;
 
-        let response = hedged::<TokioRuntime, _>(Duration::from_millis(100), is_wanted, send).await;
+        let response = send_hedged::<TokioRuntime, _>(Duration::from_millis(100), is_wanted, send).await;
         (response.ok().map(|body| body[0]), sent.into_inner())
     }
 
     #[tokio::test(start_paused = true)]
-    async fn first_response_counts() {
+    async fn hedged_call_returns_first_response() {
         assert_eq!(winner(&[5], 99).await, (Some(0), 1), "prompt");
         assert_eq!(winner(&[350], 99).await, (Some(0), 4), "slow");
         assert_eq!(winner(&[9999, 5], 99).await, (Some(1), 2), "lost");

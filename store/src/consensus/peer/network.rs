@@ -52,7 +52,7 @@ pub(in crate::consensus) struct Network<E: Env> {
 }
 
 impl<E: Env> Network<E> {
-    fn link(&self, target: u64, is_for_heartbeats: bool) -> PeerLink<E> {
+    fn new_link(&self, target: u64, is_for_heartbeats: bool) -> PeerLink<E> {
         let target = MemberId(target);
         PeerLink {
             network: self.clone(),
@@ -68,11 +68,11 @@ impl<E: Env> RaftNetworkFactory<Types<E>> for Network<E> {
 
     async fn new_client(&mut self, target: u64, node: &Member) -> PeerLink<E> {
         self.env.transport().learn(MemberId(target), &node.peer_urls);
-        self.link(target, false)
+        self.new_link(target, false)
     }
 
     async fn new_heartbeat_client(&mut self, target: u64, _node: &Member) -> PeerLink<E> {
-        self.link(target, true)
+        self.new_link(target, true)
     }
 }
 
@@ -103,15 +103,15 @@ impl<E: Env> PeerLink<E> {
 
     /// Returns true while the last election may still be waiting for disks that are as slow as this member's. openraft's
     /// timer ignores that time, so each new election would interrupt the one before it.
-    fn awaits_election(&self) -> bool {
-        let saved = self.network.log.vote_saved();
+    fn is_election_pending(&self) -> bool {
+        let saved = self.network.log.last_vote_save_span();
         let syncs = ELECTION_SYNCS * saved.end.saturating_sub(saved.start);
         self.now() < saved.end + syncs.min(ELECTION_SYNCS_WAIT_MAX * self.network.election)
     }
 
     /// Sends a request of an election. Nothing waits for it, and openraft ignores a response that comes too late, so
     /// the timeout is longer than any round of an election.
-    async fn call(
+    async fn send_election_rpc(
         &self,
         method: Method,
         kind: RPCTypes,
@@ -127,7 +127,7 @@ impl<E: Env> PeerLink<E> {
     /// Converts an error. A remote failure counts as no response, since the request may have been executed in part.
     fn rpc_error(&self, error: CallError, action: RPCTypes, sent: Duration) -> RPCError<Types<E>> {
         match error {
-            CallError::Refused(why) => unreachable(&why),
+            CallError::Refused(why) => unreachable_error(&why),
             CallError::TimedOut(_) => RPCError::Timeout(Timeout {
                 action,
                 id: self.network.own.0,
@@ -138,12 +138,12 @@ impl<E: Env> PeerLink<E> {
     }
 }
 
-fn unreachable<E: Env>(why: &str) -> RPCError<Types<E>> {
+fn unreachable_error<E: Env>(why: &str) -> RPCError<Types<E>> {
     RPCError::Unreachable(Unreachable::from_string(why))
 }
 
 fn decode<E: Env, A: DeserializeOwned>(method: Method, response: &[u8]) -> Result<A, RPCError<Types<E>>> {
-    wire::decode(method, response).map_err(|error| unreachable(&error.to_string()))
+    wire::decode(method, response).map_err(|error| unreachable_error(&error.to_string()))
 }
 
 impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
@@ -163,7 +163,7 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
 
         let response = if self.is_for_heartbeats {
             let is_leader = || log.vote().is_none_or(|own| own.leader_id.term <= vote.leader_id.term);
-            self.channel.heartbeat(body, is_leader).await
+            self.channel.send_heartbeat(body, is_leader).await
         } else if self.network.defect == Some(TimingDefect::FixedAppendDeadline) {
             self.channel.append_with_fixed_deadline(body).await
         } else {
@@ -184,9 +184,12 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<E>>, RPCError<Types<E>>> {
         if self.network.diverged.contains(self.target.0) {
-            return Err(unreachable(DIVERGED));
+            return Err(unreachable_error(DIVERGED));
         }
-        decode(wire::VOTE, &self.call(wire::VOTE, RPCTypes::Vote, &request).await?)
+        decode(
+            wire::VOTE,
+            &self.send_election_rpc(wire::VOTE, RPCTypes::Vote, &request).await?,
+        )
     }
 
     async fn pre_vote(
@@ -194,16 +197,16 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         request: VoteRequest<Types<E>>,
         _option: RPCOption,
     ) -> Result<VoteResponse<Types<E>>, RPCError<Types<E>>> {
-        if self.awaits_election() {
-            return Err(unreachable("the last election may still succeed"));
+        if self.is_election_pending() {
+            return Err(unreachable_error("the last election may still succeed"));
         }
 
-        let bytes = self.call(wire::PRE_VOTE, RPCTypes::Vote, &request).await?;
+        let bytes = self.send_election_rpc(wire::PRE_VOTE, RPCTypes::Vote, &request).await?;
         let (answer, log_digest): (_, LogDigest) =
-            wire::decode_with_trailer(wire::PRE_VOTE, &bytes).map_err(|error| unreachable(&error.to_string()))?;
+            wire::decode_with_trailer(wire::PRE_VOTE, &bytes).map_err(|error| unreachable_error(&error.to_string()))?;
         let has_diverged = self.network.log.contradicts(&log_digest);
-        if self.network.diverged.note(self.target.0, has_diverged) {
-            return Err(unreachable(DIVERGED));
+        if self.network.diverged.record_comparison(self.target.0, has_diverged) {
+            return Err(unreachable_error(DIVERGED));
         }
         Ok(answer)
     }
@@ -216,7 +219,7 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         _option: RPCOption,
     ) -> Result<SnapshotResponse<Types<E>>, StreamingError<Types<E>>> {
         let sent = self.now();
-        let send = self.channel.snapshot(vote, &snapshot.snapshot);
+        let send = self.channel.send_snapshot(vote, &snapshot.snapshot);
         let response: SnapshotResponse<Types<E>> = match E::Runtime::select2(send, cancel).await {
             Select2::First(Ok(response)) => response,
             // As `Unreachable`, because openraft would retry after a timeout without a pause.
@@ -242,7 +245,9 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         request: TransferLeaderRequest<Types<E>>,
         _option: RPCOption,
     ) -> Result<TransferLeaderResponse<Types<E>>, RPCError<Types<E>>> {
-        let response = self.call(wire::TRANSFER, RPCTypes::TransferLeader, &request).await?;
+        let response = self
+            .send_election_rpc(wire::TRANSFER, RPCTypes::TransferLeader, &request)
+            .await?;
         decode(wire::TRANSFER, &response)
     }
 

@@ -27,7 +27,7 @@ const SLOW_PIECES_PER_PROBE: u32 = 8;
 
 /// The measured speed of the link to one member.
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct LinkPacer {
     heartbeat: Duration,
     election: Duration,
     piece_bytes: usize,
@@ -40,7 +40,7 @@ pub(super) struct Pace {
     measured_at: Duration,
 }
 
-impl Pace {
+impl LinkPacer {
     pub fn new(heartbeat: Duration, election: Duration) -> Self {
         Self {
             heartbeat,
@@ -77,7 +77,7 @@ impl Pace {
     }
 
     /// Records the response to a call of `bytes`.
-    pub fn responded(&mut self, bytes: usize, took: Duration, now: Duration) {
+    pub fn record_response(&mut self, bytes: usize, took: Duration, now: Duration) {
         // The piece after a probe keeps the size and the timeout of the one before it.
         if self.is_probing() && bytes <= PIECE_BYTES_MIN {
             self.latency = took;
@@ -116,7 +116,7 @@ impl Pace {
     }
 
     /// Records that a call of `bytes` timed out.
-    pub fn timed_out(&mut self, bytes: usize) {
+    pub fn record_timeout(&mut self, bytes: usize) {
         self.set_timeout(2 * self.timeout(bytes));
 
         let smaller = (self.piece_bytes / 4).max(PIECE_BYTES_MIN);
@@ -143,8 +143,8 @@ mod tests {
 
     use super::*;
 
-    fn default_pace() -> Pace {
-        Pace::new(Duration::from_millis(100), Duration::from_secs(1))
+    fn default_pace() -> LinkPacer {
+        LinkPacer::new(Duration::from_millis(100), Duration::from_secs(1))
     }
 
     proptest! {
@@ -161,16 +161,16 @@ mod tests {
 
                 now += took.min(pace.timeout(bytes));
                 if is_late {
-                    pace.timed_out(bytes);
+                    pace.record_timeout(bytes);
                 } else {
-                    pace.responded(bytes, took, now);
+                    pace.record_response(bytes, took, now);
                 }
             }
         }
     }
 
     #[test]
-    fn latency_does_not_keep_pieces_small() {
+    fn piece_size_grows_despite_high_latency() {
         const BYTES_PER_MS: usize = 256;
         for latency_ms in 0..900 {
             let mut pace = default_pace();
@@ -179,14 +179,14 @@ mod tests {
                 let bytes = pace.piece_bytes(now);
                 let took = Duration::from_millis(latency_ms + (bytes / BYTES_PER_MS) as u64);
                 now += took;
-                pace.responded(bytes, took, now);
+                pace.record_response(bytes, took, now);
             }
             assert!(pace.piece_bytes >= 190 * BYTES_PER_MS, "{latency_ms} ms: {pace:?}");
         }
     }
 
     #[test]
-    fn pieces_grow_despite_the_delays_of_a_busy_machine() {
+    fn piece_size_grows_despite_jitter() {
         let mut pace = default_pace();
         let mut now = Duration::ZERO;
         for took_ms in [400, 90, 250, 700, 300, 120].repeat(5) {
@@ -194,18 +194,18 @@ mod tests {
             let took = Duration::from_millis(took_ms);
             assert!(took < pace.timeout(bytes));
             now += took;
-            pace.responded(bytes, took, now);
+            pace.record_response(bytes, took, now);
         }
         assert_eq!(pace.piece_bytes(now), PIECE_BYTES_MAX);
     }
 
     #[test]
-    fn pieces_grow_on_a_fast_link_until_it_is_idle() {
+    fn piece_size_grows_on_fast_link_and_resets_when_idle() {
         let mut pace = default_pace();
         let now = Duration::from_secs(5);
         for _ in 0..8 {
             let bytes = pace.piece_bytes(now);
-            pace.responded(bytes, Duration::from_millis(1), now);
+            pace.record_response(bytes, Duration::from_millis(1), now);
         }
         assert_eq!(pace.piece_bytes(now), PIECE_BYTES_MAX);
         assert_eq!(pace.piece_bytes(3 * now), PIECE_BYTES_FIRST);
@@ -216,9 +216,9 @@ mod tests {
         let mut pace = default_pace();
         for expected_ms in [400, 800, 1600, 2000, 2000] {
             assert_eq!(pace.timeout(100).as_millis(), expected_ms);
-            pace.timed_out(100);
+            pace.record_timeout(100);
         }
-        pace.responded(100, Duration::from_millis(1), Duration::ZERO);
+        pace.record_response(100, Duration::from_millis(1), Duration::ZERO);
         assert_eq!(pace.timeout(100).as_millis(), 400);
     }
 }

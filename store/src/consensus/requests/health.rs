@@ -15,14 +15,14 @@ const STALL_ELECTIONS: u32 = 3;
 impl<E: Env> Node<E> {
     /// Waits until this member applies another entry, if the leader has one that is not applied yet.
     pub(in crate::consensus) async fn await_pending_entries(&self) -> Result<(), ApiError> {
-        let applied = self.inner.machine.applied();
+        let applied = self.inner.machine.applied_progress();
         let next = applied.get();
         if self.leader_log_end().await <= next {
             return Ok(());
         }
 
         let within = STALL_ELECTIONS * self.inner.settings.election;
-        match E::Runtime::timeout(within, applied.reaches(next + 1)).await {
+        match E::Runtime::timeout(within, applied.wait_until_at_least(next + 1)).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ApiError::stopped()),
             Err(_) => {

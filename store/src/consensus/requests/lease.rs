@@ -93,7 +93,7 @@ impl<E: Env> Node<E> {
                 Some(leader) if leader == self.id() => self.handle_lease_query(question, deadline).await,
                 Some(leader) => {
                     let body = wire::encode(&question);
-                    match self.ask_leader(leader, wire::LEASE, body, deadline).await {
+                    match self.call_leader(leader, wire::LEASE, body, deadline).await {
                         Ok(bytes) => wire::decode(wire::LEASE, &bytes).unwrap_or(LeaseResponse::Later),
                         Err(_) => LeaseResponse::Later,
                     }
@@ -136,7 +136,7 @@ impl<E: Env> Node<E> {
             return LeaseResponse::Later;
         }
         // Counted from the request's arrival, which is after the client started its own timer.
-        let whole = received + seconds(ttl);
+        let whole = received + ttl_to_duration(ttl);
         let lease = kept.deadlines.entry(id).or_insert(Deadline {
             at: whole,
             is_over: false,
@@ -205,11 +205,11 @@ impl<E: Env> Node<E> {
         let mut kept = self.inner.deadlines.lock();
         let now = self.now();
         if kept.term < Some(term) {
-            self.refresh(&mut kept, term, now);
+            self.refresh_lease_deadlines(&mut kept, term, now);
         }
         if kept.term == Some(term) {
             let deadline = Deadline {
-                at: now + seconds(granted.ttl),
+                at: now + ttl_to_duration(granted.ttl),
                 is_over: false,
             };
             kept.deadlines.insert(granted.id, deadline);
@@ -220,7 +220,7 @@ impl<E: Env> Node<E> {
     fn expired_leases(&self, term: u64) -> Vec<i64> {
         let mut kept = self.inner.deadlines.lock();
         let now = self.now();
-        self.refresh(&mut kept, term, now);
+        self.refresh_lease_deadlines(&mut kept, term, now);
         let overdue = kept.deadlines.iter_mut().filter(|(_, deadline)| deadline.at <= now);
         let overdue = overdue.map(|(id, deadline)| {
             deadline.is_over = true;
@@ -230,9 +230,9 @@ impl<E: Env> Node<E> {
     }
 
     /// Keeps a deadline for exactly the leases that exist, as the leader of `term`.
-    fn refresh(&self, kept: &mut LeaderDeadlines, term: u64, now: Duration) {
+    fn refresh_lease_deadlines(&self, kept: &mut LeaderDeadlines, term: u64, now: Duration) {
         let is_new = kept.term != Some(term);
-        let forgets = self.has(Defect::NewLeaderEndsLeases);
+        let forgets = self.has_planted_defect(Defect::NewLeaderEndsLeases);
         // A new leader does not know about earlier renewals, so it extends every lease.
         let more = if !is_new {
             Duration::ZERO
@@ -250,7 +250,7 @@ impl<E: Env> Node<E> {
                     at: if is_new && forgets {
                         now
                     } else {
-                        now + seconds(ttl) + more
+                        now + ttl_to_duration(ttl) + more
                     },
                     is_over: false,
                 };
@@ -261,6 +261,6 @@ impl<E: Env> Node<E> {
     }
 }
 
-fn seconds(ttl: i64) -> Duration {
+fn ttl_to_duration(ttl: i64) -> Duration {
     Duration::from_secs(u64::try_from(ttl).unwrap_or_default())
 }

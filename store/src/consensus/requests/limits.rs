@@ -33,7 +33,7 @@ impl PendingWrites {
     ///
     /// # Errors
     /// Too many others are waiting.
-    pub(in crate::consensus) fn enter(&self, proposal: &Proposal) -> Result<PendingWriteGuard<'_>, ApiError> {
+    pub(in crate::consensus) fn admit_write(&self, proposal: &Proposal) -> Result<PendingWriteGuard<'_>, ApiError> {
         let bytes = WAITING_BYTES_EACH + proposal.command_bytes() as u64;
         let waits = PendingWriteGuard { all: self, bytes };
         let before = self.0.fetch_add(bytes, Ordering::Relaxed);
@@ -68,9 +68,12 @@ mod tests {
     fn rejects_writes_beyond_pending_limit() {
         let waiting = PendingWrites::default();
         let proposal = Proposal::new(&Command::default());
-        let all: Vec<_> = std::iter::from_fn(|| waiting.enter(&proposal).ok()).collect();
+        let all: Vec<_> = std::iter::from_fn(|| waiting.admit_write(&proposal).ok()).collect();
         assert_eq!(all.len() as u64, WAITING_BYTES_MAX / WAITING_BYTES_EACH);
         drop(all);
-        assert!(waiting.enter(&proposal).is_ok(), "those that were refused do not wait");
+        assert!(
+            waiting.admit_write(&proposal).is_ok(),
+            "those that were refused do not wait"
+        );
     }
 }

@@ -67,14 +67,14 @@ impl<E: Env> Node<E> {
         command: &Command,
         deadline: Duration,
     ) -> Result<(), ApiError> {
-        let cost = cost(command);
+        let cost = command_cost(command);
         let fits_below = self.inner.settings.quota_bytes.saturating_sub(cost);
         let is_allowed = || self.inner.machine.used_bytes() < fits_below && self.provisional_alarm().is_none();
         if cost == 0 || is_allowed() {
             return Ok(());
         }
         // A compaction may have made room that is not freed yet.
-        self.reclaim(self.now()).await;
+        self.reclaim_compacted(self.now()).await;
         if is_allowed() {
             return Ok(());
         }
@@ -84,7 +84,7 @@ impl<E: Env> Node<E> {
             compacted: self.with_state(|kv| kv.compacted()),
             fits_below,
         });
-        if self.all_support(&capability::ALARMS) {
+        if self.all_members_support(&capability::ALARMS) {
             Box::pin(self.replicate_space_alarm(alarm, deadline)).await;
         } else if known.is_none() && self.inner.machine.quota_alarms().is_empty() {
             Box::pin(self.announce_space_alarm(Some(alarm))).await;
@@ -115,7 +115,7 @@ impl<E: Env> Node<E> {
     pub(in crate::consensus) fn handle_space_alarm(&self, alarm: Option<ProvisionalAlarm>) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             self.set_provisional_alarm(alarm);
-            if let Some(alarm) = alarm.filter(|_| self.all_support(&capability::ALARMS)) {
+            if let Some(alarm) = alarm.filter(|_| self.all_members_support(&capability::ALARMS)) {
                 self.replicate_space_alarm(alarm, Duration::MAX).await;
             }
         })
@@ -125,7 +125,7 @@ impl<E: Env> Node<E> {
     /// request instead would let a restart lose the alarm.
     pub(in crate::consensus) fn promote_provisional_alarm(&self) {
         if let Some(alarm) = self.provisional_alarm()
-            && self.all_support(&capability::ALARMS)
+            && self.all_members_support(&capability::ALARMS)
         {
             let node = self.clone();
             self.spawn(Box::pin(async move {
@@ -208,7 +208,7 @@ impl<E: Env> Node<E> {
 }
 
 /// Returns how many bytes a command may add.
-fn cost(command: &Command) -> u64 {
+fn command_cost(command: &Command) -> u64 {
     match &command.request {
         Some(Request::Put(put)) => put_cost(put),
         Some(Request::Txn(txn)) => txn_cost(txn),

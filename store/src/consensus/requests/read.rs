@@ -24,8 +24,8 @@ use tribunal_env::{CallError, Env, Method, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
 use crate::consensus::node::Node;
-use crate::consensus::peer::hedge::hedged;
-use crate::consensus::storage::log::log_id;
+use crate::consensus::peer::hedge::send_hedged;
+use crate::consensus::storage::log::to_log_id;
 use crate::consensus::wire::{self, ReadIndexResponse};
 use crate::defect::Defect;
 use crate::points;
@@ -70,7 +70,7 @@ impl<E: Env> Node<E> {
     /// Waits until everything that was acknowledged before this call is applied here.
     ///
     /// The request has no side effects, so it is repeated until the deadline.
-    pub(in crate::consensus) async fn barrier(&self, context: Context) -> Result<Barrier, ApiError> {
+    pub(in crate::consensus) async fn await_read_barrier(&self, context: Context) -> Result<Barrier, ApiError> {
         let deadline = self.deadline(context);
         let read = self.begin_read();
 
@@ -79,8 +79,8 @@ impl<E: Env> Node<E> {
             let leader = self.leader();
             let response = match leader {
                 Some(leader) if leader == self.id() => self.read_index(read.number, deadline).await,
-                Some(_) if self.has(Defect::FollowerServesLinearizableRead) => self.local_read_index(),
-                Some(leader) => self.ask_read_index(leader, deadline).await,
+                Some(_) if self.has_planted_defect(Defect::FollowerServesLinearizableRead) => self.local_read_index(),
+                Some(leader) => self.request_read_index(leader, deadline).await,
                 None => ReadIndexResponse::NotLeader,
             };
 
@@ -101,17 +101,17 @@ impl<E: Env> Node<E> {
                 }
             }
         };
-        points::linger(self.env(), points::READ_AFTER_CONFIRMATION).await;
+        points::maybe_crash_or_delay(self.env(), points::READ_AFTER_CONFIRMATION).await;
 
         // Wait until the local state has caught up with that index.
-        if self.has(Defect::ReadBeforeApply) {
+        if self.has_planted_defect(Defect::ReadBeforeApply) {
             return Ok(barrier);
         }
 
         let time_left = deadline.saturating_sub(self.now());
         // `applied()` holds the index of the next entry to apply, so it must pass the read index.
-        let applied = self.inner.machine.applied();
-        match E::Runtime::timeout(time_left, applied.reaches(barrier.index.0 + 1)).await {
+        let applied = self.inner.machine.applied_progress();
+        match E::Runtime::timeout(time_left, applied.wait_until_at_least(barrier.index.0 + 1)).await {
             Ok(Ok(_)) => self.verify_barrier(barrier),
             Ok(Err(_)) => Err(ApiError::stopped()),
             Err(_) => Err(ApiError::timed_out()),
@@ -122,7 +122,7 @@ impl<E: Env> Node<E> {
     /// member stops. Skipped with planted defects, which may report a wrong term.
     fn verify_barrier(&self, barrier: Barrier) -> Result<Barrier, ApiError> {
         if self.inner.settings.defects.is_empty() {
-            let agreed = self.check_committed_entries(barrier.term, [log_id(barrier.term, barrier.index)]);
+            let agreed = self.check_committed_entries(barrier.term, [to_log_id(barrier.term, barrier.index)]);
             agreed.map_err(|_| ApiError::stopped())?;
         }
         Ok(barrier)
@@ -144,7 +144,7 @@ impl<E: Env> Node<E> {
     /// Returns the index that a read must wait for, as the leader, and records evidence of it.
     async fn read_index(&self, read: u64, deadline: Duration) -> ReadIndexResponse {
         // Only a planted defect relies on a leader lease. A correct leader always confirms with a quorum.
-        let by_lease = if self.has(Defect::LeaseRead) {
+        let by_lease = if self.has_planted_defect(Defect::LeaseRead) {
             self.read_index_by_lease()
         } else {
             None
@@ -169,7 +169,7 @@ impl<E: Env> Node<E> {
     /// Confirms with a quorum that this member leads, and returns the index that a read must wait for: the commit index
     /// when the confirmation began, or the leader's first entry if that is later.
     async fn confirm_read_index(&self, deadline: Duration) -> ReadIndexResponse {
-        if self.has(Defect::ReadWithoutQuorum)
+        if self.has_planted_defect(Defect::ReadWithoutQuorum)
             && let Some(response) = self.read_index_without_quorum()
         {
             return response;
@@ -185,8 +185,9 @@ impl<E: Env> Node<E> {
                 let read = linearizer.read_log_id();
                 let term = read.committed_leader_id().term;
                 let mut index = read.index();
-                if (self.has(Defect::AckBeforeQuorum) || self.has(Defect::RemovedNodeStillCounted))
-                    && let Some(acknowledged) = self.acknowledged_in(Term(term))
+                if (self.has_planted_defect(Defect::AckBeforeQuorum)
+                    || self.has_planted_defect(Defect::RemovedNodeStillCounted))
+                    && let Some(acknowledged) = self.last_acknowledged_in_term(Term(term))
                 {
                     // This defect treats an acknowledged entry as committed.
                     index = index.max(acknowledged.0);
@@ -202,7 +203,7 @@ impl<E: Env> Node<E> {
     fn read_index_without_quorum(&self) -> Option<ReadIndexResponse> {
         let metrics = self.raft().metrics();
         let metrics = metrics.borrow_watched();
-        let index = self.inner.machine.applied().get().checked_sub(1)?;
+        let index = self.inner.machine.applied_progress().get().checked_sub(1)?;
         (metrics.state == ServerState::Leader).then_some(ReadIndexResponse::At {
             term: metrics.current_term,
             index,
@@ -211,7 +212,7 @@ impl<E: Env> Node<E> {
 
     /// Planted defect `follower-serves-linearizable-read`: returns this member's own applied index.
     fn local_read_index(&self) -> ReadIndexResponse {
-        match self.inner.machine.applied().get().checked_sub(1) {
+        match self.inner.machine.applied_progress().get().checked_sub(1) {
             Some(index) => ReadIndexResponse::At {
                 term: self.raft().metrics().borrow_watched().current_term,
                 index,
@@ -231,17 +232,17 @@ impl<E: Env> Node<E> {
                 .last_applied
                 .is_some_and(|last| last.leader_id.term == metrics.current_term);
         let holds = <E::Runtime as AsyncRuntime>::Instant::now() < heard + self.inner.settings.election * 3 / 2;
-        let index = self.inner.machine.applied().get().checked_sub(1)?;
+        let index = self.inner.machine.applied_progress().get().checked_sub(1)?;
         (leads && holds).then_some(ReadIndexResponse::At {
             term: metrics.current_term,
             index,
         })
     }
 
-    async fn ask_read_index(&self, leader: MemberId, deadline: Duration) -> ReadIndexResponse {
+    async fn request_read_index(&self, leader: MemberId, deadline: Duration) -> ReadIndexResponse {
         let time_left = deadline.saturating_sub(self.now());
         let body = wire::encode(&u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX));
-        match self.ask_leader(leader, wire::READ_INDEX, body, deadline).await {
+        match self.call_leader(leader, wire::READ_INDEX, body, deadline).await {
             // A leader that stops is replaced, so the request is repeated.
             Ok(bytes) => match wire::decode(wire::READ_INDEX, &bytes) {
                 Ok(ReadIndexResponse::Stopped) | Err(_) => ReadIndexResponse::NotLeader,
@@ -252,7 +253,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Sends the leader a request that is safe to repeat. Gives up at the deadline, or when another member leads.
-    pub(in crate::consensus) async fn ask_leader(
+    pub(in crate::consensus) async fn call_leader(
         &self,
         leader: MemberId,
         method: Method,
@@ -262,6 +263,6 @@ impl<E: Env> Node<E> {
         let transport = self.env().transport();
         let send = || transport.call(leader, method, body.clone(), deadline.saturating_sub(self.now()));
         let still_leads = || self.leader() == Some(leader);
-        hedged::<E::Runtime, _>(self.inner.settings.election, still_leads, send).await
+        send_hedged::<E::Runtime, _>(self.inner.settings.election, still_leads, send).await
     }
 }

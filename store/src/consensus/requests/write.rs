@@ -33,7 +33,7 @@ use crate::service::{ApiError, Applied, Code, Context};
 use crate::wal::Position;
 
 /// The outcome of one attempt to write.
-enum Attempt {
+enum AttemptOutcome {
     Applied(Applied),
     /// Nothing was appended anywhere, and nothing will be, so the write may be tried again.
     NotAppended,
@@ -58,11 +58,11 @@ impl<E: Env> Node<E> {
         }
 
         // The write counts toward the memory limit for pending writes until this function returns.
-        let _reservation = self.inner.waiting.enter(&proposal)?;
+        let _reservation = self.inner.waiting.admit_write(&proposal)?;
         let used_before = self.inner.machine.used_bytes();
         let pending = self.inner.metrics.proposal_started();
         let applied = self.replicate(context, &proposal, deadline).await?;
-        pending.succeeded();
+        pending.mark_succeeded();
 
         // A physical compaction responds only after its memory is freed. Freeing it may also end a quota alarm.
         let may_end_alarm = matches!(applied.reply.response, Some(command_reply::Response::Compact(_)))
@@ -70,7 +70,7 @@ impl<E: Env> Node<E> {
         if may_end_alarm || is_physical_compaction(&command) {
             // The compaction has taken effect, even if this member has not applied it by the deadline.
             self.wait_until_applied(applied.index, deadline).await;
-            self.reclaim(deadline).await;
+            self.reclaim_compacted(deadline).await;
         }
         if may_end_alarm {
             Box::pin(self.end_alarm_after_compaction(used_before, deadline)).await;
@@ -82,7 +82,7 @@ impl<E: Env> Node<E> {
     /// Waits until this member has applied an entry, has stopped, or has reached the deadline.
     pub(in crate::consensus) async fn wait_until_applied(&self, index: LogIndex, deadline: Duration) {
         // `applied()` holds the index of the next entry to apply.
-        let applied = self.inner.machine.applied().reaches(index.0 + 1);
+        let applied = self.inner.machine.applied_progress().wait_until_at_least(index.0 + 1);
         let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), applied).await;
     }
 
@@ -98,12 +98,12 @@ impl<E: Env> Node<E> {
         loop {
             let attempt = match self.leader() {
                 Some(leader) if leader == self.id() => self.propose_as_leader(proposal, deadline).await,
-                Some(leader) => self.forward(leader, context, proposal, deadline).await,
-                None => Attempt::NotAppended,
+                Some(leader) => self.forward_to_leader(leader, context, proposal, deadline).await,
+                None => AttemptOutcome::NotAppended,
             };
 
             match attempt {
-                Attempt::Applied(applied) => {
+                AttemptOutcome::Applied(applied) => {
                     if let Some(revision) = acknowledged_revision(&applied.reply) {
                         self.env().record(Evidence::Ack {
                             operation: context.operation,
@@ -114,28 +114,28 @@ impl<E: Env> Node<E> {
                     }
 
                     // The evidence must be written before the client can see the response.
-                    self.settle().await?;
-                    points::linger(self.env(), points::WRITE_BEFORE_REPLY).await;
+                    self.flush_evidence().await?;
+                    points::maybe_crash_or_delay(self.env(), points::WRITE_BEFORE_REPLY).await;
                     return Ok(applied);
                 }
-                Attempt::Failed(error) => return Err(error),
+                AttemptOutcome::Failed(error) => return Err(error),
                 // Retrying is safe only here, because the command is known to be in no log. The pause returns
                 // false at the deadline.
-                Attempt::NotAppended if self.pause_before_retry(deadline).await => {}
-                Attempt::NotAppended => return Err(ApiError::no_leader()),
+                AttemptOutcome::NotAppended if self.pause_before_retry(deadline).await => {}
+                AttemptOutcome::NotAppended => return Err(ApiError::no_leader()),
             }
         }
     }
 
     /// Answers a follower that forwarded a command, which is not forwarded again.
     pub(in crate::consensus) async fn propose_for_peer(&self, context: Context, proposal: Proposal) -> ProposeResponse {
-        let proposed = match self.inner.waiting.enter(&proposal) {
+        let proposed = match self.inner.waiting.admit_write(&proposal) {
             Ok(_reservation) => self.propose_forwarded(&proposal, self.deadline(context)).await,
-            Err(error) => Attempt::Failed(error),
+            Err(error) => AttemptOutcome::Failed(error),
         };
 
         match proposed {
-            Attempt::Applied(Applied { reply, term, index }) => {
+            AttemptOutcome::Applied(Applied { reply, term, index }) => {
                 let reply = if reply.is_large() {
                     self.env().offload(move || reply.encode_to_vec()).await
                 } else {
@@ -147,19 +147,19 @@ impl<E: Env> Node<E> {
                     index: index.0,
                 }
             }
-            Attempt::NotAppended => ProposeResponse::NotAppended,
-            Attempt::Failed(error) => ProposeResponse::Failed {
+            AttemptOutcome::NotAppended => ProposeResponse::NotAppended,
+            AttemptOutcome::Failed(error) => ProposeResponse::Failed {
                 code: error.code as u32,
                 text: error.text,
             },
         }
     }
 
-    async fn propose_forwarded(&self, proposal: &Proposal, deadline: Duration) -> Attempt {
+    async fn propose_forwarded(&self, proposal: &Proposal, deadline: Duration) -> AttemptOutcome {
         let began = self.now();
         loop {
             match self.propose_as_leader(proposal, deadline).await {
-                Attempt::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
+                AttemptOutcome::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
                 attempt => return attempt,
             }
         }
@@ -178,18 +178,18 @@ impl<E: Env> Node<E> {
     }
 
     /// Proposes a command on this member, which believes that it is the leader.
-    async fn propose_as_leader(&self, proposal: &Proposal, deadline: Duration) -> Attempt {
+    async fn propose_as_leader(&self, proposal: &Proposal, deadline: Duration) -> AttemptOutcome {
         let time_left = deadline.saturating_sub(self.now());
         if time_left.is_zero() {
-            return Attempt::Failed(ApiError::timed_out());
+            return AttemptOutcome::Failed(ApiError::timed_out());
         }
 
         // The first two branches are planted defects. A correct member always takes the last one.
-        let acks_early = self.has(Defect::AckBeforeQuorum)
-            || self.has(Defect::RemovedNodeStillCounted) && self.is_quorum_with_the_removed();
+        let acks_early = self.has_planted_defect(Defect::AckBeforeQuorum)
+            || self.has_planted_defect(Defect::RemovedNodeStillCounted) && self.has_quorum_counting_removed();
         let written = if acks_early && proposal.command().is_ok_and(|command| is_put_or_delete(&command)) {
             E::Runtime::timeout(time_left, self.acknowledge_before_quorum(proposal)).await
-        } else if self.has(Defect::TxnNotAtomic)
+        } else if self.has_planted_defect(Defect::TxnNotAtomic)
             && let Ok(command) = proposal.command()
             && let Some(peer::command::Request::Txn(txn)) = &command.request
         {
@@ -199,12 +199,12 @@ impl<E: Env> Node<E> {
         };
 
         // A timeout is indeterminate: the entry may be in the log, and may still commit.
-        written.unwrap_or(Attempt::Failed(ApiError::timed_out()))
+        written.unwrap_or(AttemptOutcome::Failed(ApiError::timed_out()))
     }
 
     /// Planted defect `removed-node-still-counted`: returns whether this member and the removed ones would make a
     /// majority of the voters.
-    fn is_quorum_with_the_removed(&self) -> bool {
+    fn has_quorum_counting_removed(&self) -> bool {
         let metrics = self.raft().metrics();
         let voters = metrics.borrow_watched().membership_config.voter_ids().count();
         let removed = self.inner.machine.count_removed();
@@ -212,14 +212,14 @@ impl<E: Env> Node<E> {
     }
 
     /// Proposes a command and waits until it is applied.
-    async fn commit(&self, proposal: Proposal) -> Attempt {
+    async fn commit(&self, proposal: Proposal) -> AttemptOutcome {
         match self.raft().client_write(proposal).await {
             Ok(response) => {
                 let reply = response.data.0;
                 let term = response.log_id.leader_id.term;
                 // If the command granted a client's lease, its TTL starts now.
                 self.start_lease(term, &reply);
-                Attempt::Applied(Applied {
+                AttemptOutcome::Applied(Applied {
                     reply,
                     term: Term(term),
                     index: LogIndex(response.log_id.index),
@@ -231,7 +231,7 @@ impl<E: Env> Node<E> {
 
     /// Planted defect `txn-not-atomic`: evaluates the conditions against the current state, and proposes only the
     /// chosen branch.
-    async fn commit_chosen_branch(&self, operation: u64, txn: &TxnRequest) -> Attempt {
+    async fn commit_chosen_branch(&self, operation: u64, txn: &TxnRequest) -> AttemptOutcome {
         let holds = self.inner.machine.with_state(|kv| kv.conditions_hold(txn));
         let chosen = if holds { &txn.success } else { &txn.failure };
         let branch = TxnRequest {
@@ -245,7 +245,7 @@ impl<E: Env> Node<E> {
         };
 
         let mut attempt = self.commit(Proposal::new(&command)).await;
-        if let Attempt::Applied(Applied { reply, .. }) = &mut attempt
+        if let AttemptOutcome::Applied(Applied { reply, .. }) = &mut attempt
             && let Some(command_reply::Response::Txn(response)) = &mut reply.response
         {
             response.succeeded = holds;
@@ -255,17 +255,17 @@ impl<E: Env> Node<E> {
 
     /// Planted defect `ack-before-quorum`: answers once this member's log holds the entry durably, as if that committed
     /// it. The response is what applying the entry will return if nothing in the log is lost.
-    async fn acknowledge_before_quorum(&self, proposal: &Proposal) -> Attempt {
+    async fn acknowledge_before_quorum(&self, proposal: &Proposal) -> AttemptOutcome {
         let from = self.inner.log.next_index();
         let node = self.clone();
         let own = proposal.clone();
         let committed = E::Runtime::spawn(async move { node.commit(own).await });
         match E::Runtime::select2(committed, self.predict_reply(proposal, from)).await {
             Select2::First(Ok(attempt)) => attempt,
-            Select2::First(Err(_)) => Attempt::Failed(ApiError::stopped()),
+            Select2::First(Err(_)) => AttemptOutcome::Failed(ApiError::stopped()),
             Select2::Second(applied) => {
                 self.note_acknowledged(applied.term, applied.index);
-                Attempt::Applied(applied)
+                AttemptOutcome::Applied(applied)
             }
         }
     }
@@ -276,7 +276,7 @@ impl<E: Env> Node<E> {
     async fn predict_reply(&self, proposal: &Proposal, from: u64) -> Applied {
         let log = &self.inner.log;
         loop {
-            let next = log.durable().get();
+            let next = log.durable_progress().get();
             match log.position_of(proposal, from) {
                 Some(position) if position.index.0 < next => {
                     let Some(reply) = self.reply_at(position) else { break };
@@ -286,7 +286,7 @@ impl<E: Env> Node<E> {
                         index: position.index,
                     };
                 }
-                _ if log.durable().reaches(next + 1).await.is_ok() => {}
+                _ if log.durable_progress().wait_until_at_least(next + 1).await.is_ok() => {}
                 _ => break,
             }
         }
@@ -308,14 +308,20 @@ impl<E: Env> Node<E> {
 
     /// Forwards a command to the leader, once: a call without a response may have been executed. Only a command that
     /// was certainly not executed is tried again, with the next leader.
-    async fn forward(&self, leader: MemberId, context: Context, proposal: &Proposal, deadline: Duration) -> Attempt {
+    async fn forward_to_leader(
+        &self,
+        leader: MemberId,
+        context: Context,
+        proposal: &Proposal,
+        deadline: Duration,
+    ) -> AttemptOutcome {
         let time_left = deadline.saturating_sub(self.now());
         // A command is forwarded only once, so members with stale views of the leader cannot pass it in a loop.
         if context.forwarded {
-            return Attempt::NotAppended;
+            return AttemptOutcome::NotAppended;
         }
         if time_left.is_zero() {
-            return Attempt::Failed(ApiError::timed_out());
+            return AttemptOutcome::Failed(ApiError::timed_out());
         }
 
         let forwarded = ForwardedCommand {
@@ -323,9 +329,9 @@ impl<E: Env> Node<E> {
             within_ms: u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX),
             command: proposal.clone(),
         };
-        points::linger(self.env(), points::WRITE_BEFORE_FORWARD).await;
+        points::maybe_crash_or_delay(self.env(), points::WRITE_BEFORE_FORWARD).await;
 
-        let call_timeout = if self.has(Defect::ForwardTwice) {
+        let call_timeout = if self.has_planted_defect(Defect::ForwardTwice) {
             time_left.min(self.inner.settings.election)
         } else {
             time_left
@@ -340,21 +346,23 @@ impl<E: Env> Node<E> {
         // A refused call was certainly not executed. A call that timed out may have been.
         let bytes = match response {
             Ok(bytes) => bytes,
-            Err(CallError::Refused(_)) => return self.wait_for_successor(leader, term, deadline).await,
+            Err(CallError::Refused(_)) => return self.wait_for_next_leader(leader, term, deadline).await,
             Err(CallError::TimedOut(_)) => return self.outcome_without_response(),
         };
 
         match wire::decode(wire::PROPOSE, &bytes) {
             Ok(ProposeResponse::Applied { reply, term, index }) => match self.decode_reply(reply).await {
-                Ok(reply) => Attempt::Applied(Applied {
+                Ok(reply) => AttemptOutcome::Applied(Applied {
                     reply,
                     term: Term(term),
                     index: LogIndex(index),
                 }),
                 Err(error) => malformed_response(&error),
             },
-            Ok(ProposeResponse::NotAppended) => Attempt::NotAppended,
-            Ok(ProposeResponse::Failed { code, text }) => Attempt::Failed(ApiError::new(Code::from_number(code), text)),
+            Ok(ProposeResponse::NotAppended) => AttemptOutcome::NotAppended,
+            Ok(ProposeResponse::Failed { code, text }) => {
+                AttemptOutcome::Failed(ApiError::new(Code::from_number(code), text))
+            }
             Err(error) => malformed_response(&error),
         }
     }
@@ -367,28 +375,28 @@ impl<E: Env> Node<E> {
     }
 
     /// Returns the outcome of a command that was sent to the leader and not answered: it may have been executed.
-    fn outcome_without_response(&self) -> Attempt {
-        if self.has(Defect::ForwardTwice) {
-            return Attempt::NotAppended;
+    fn outcome_without_response(&self) -> AttemptOutcome {
+        if self.has_planted_defect(Defect::ForwardTwice) {
+            return AttemptOutcome::NotAppended;
         }
-        if self.has(Defect::LostAnswerTakenForRefusal) {
-            return Attempt::Failed(ApiError::too_many_requests());
+        if self.has_planted_defect(Defect::LostAnswerTakenForRefusal) {
+            return AttemptOutcome::Failed(ApiError::too_many_requests());
         }
-        Attempt::Failed(ApiError::timed_out())
+        AttemptOutcome::Failed(ApiError::timed_out())
     }
 
     /// Waits until a new leader is known, or the one that could not be reached in `term` leads in a later term. The
     /// command was not executed, so it may be sent there.
     ///
     /// etcd drops such a message, and the request waits until it times out. The errors are etcd's.
-    async fn wait_for_successor(&self, leader: MemberId, term: u64, deadline: Duration) -> Attempt {
+    async fn wait_for_next_leader(&self, leader: MemberId, term: u64, deadline: Duration) -> AttemptOutcome {
         while self.pause_before_retry(deadline).await {
             if self.leader().is_some_and(|next| next != leader || self.term() > term) {
-                return Attempt::NotAppended;
+                return AttemptOutcome::NotAppended;
             }
         }
 
-        Attempt::Failed(if self.leader() == Some(leader) {
+        AttemptOutcome::Failed(if self.leader() == Some(leader) {
             ApiError::timed_out_connection_lost()
         } else {
             ApiError::timed_out_leader_failed()
@@ -403,20 +411,22 @@ fn is_put_or_delete(command: &peer::Command) -> bool {
 }
 
 /// The leader's response cannot be decoded; the command may have been executed.
-fn malformed_response(error: &dyn std::fmt::Display) -> Attempt {
-    Attempt::Failed(ApiError::new(
+fn malformed_response(error: &dyn std::fmt::Display) -> AttemptOutcome {
+    AttemptOutcome::Failed(ApiError::new(
         Code::Unknown,
         format!("the leader's answer is malformed: {error}"),
     ))
 }
 
 /// Translates an error of openraft, which tells whether the command was appended (openraft, `ClientWriteError`).
-fn classify_raft_error<E: Env>(error: RaftError<Types<E>, ClientWriteError<Types<E>>>) -> Attempt {
+fn classify_raft_error<E: Env>(error: RaftError<Types<E>, ClientWriteError<Types<E>>>) -> AttemptOutcome {
     match error {
-        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => Attempt::NotAppended,
-        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => Attempt::Failed(ApiError::leader_changed()),
-        RaftError::APIError(error) => Attempt::Failed(ApiError::new(Code::Internal, error.to_string())),
-        RaftError::Fatal(_) => Attempt::Failed(ApiError::stopped()),
+        RaftError::APIError(ClientWriteError::ForwardToLeader(_)) => AttemptOutcome::NotAppended,
+        RaftError::APIError(ClientWriteError::LogEntryDiscarded(_)) => {
+            AttemptOutcome::Failed(ApiError::leader_changed())
+        }
+        RaftError::APIError(error) => AttemptOutcome::Failed(ApiError::new(Code::Internal, error.to_string())),
+        RaftError::Fatal(_) => AttemptOutcome::Failed(ApiError::stopped()),
     }
 }
 

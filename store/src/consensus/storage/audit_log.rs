@@ -12,13 +12,13 @@ use tribunal_proto::peer::command::Request;
 use crate::auth::{Auth, Caller};
 
 /// Logs a command that has succeeded, if it changes users, roles or alarms.
-pub(super) fn record(auth: &Auth, index: u64, command: &Command) {
+pub(super) fn log_admin_command(auth: &Auth, index: u64, command: &Command) {
     let caller = Caller::from_number(command.caller);
     let by = auth.display_name(caller);
     match &command.request {
         Some(Request::Auth(request)) => {
             if let Some(change) = &request.change {
-                tracing::info!(by, index, "{}", describe(change));
+                tracing::info!(by, index, "{}", describe_auth_change(change));
             }
         }
         Some(Request::Alarm(request)) => record_alarm(request, caller, &by),
@@ -43,7 +43,7 @@ fn record_alarm(request: &AlarmRequest, caller: Caller, by: &str) {
 }
 
 /// Describes a change without its secrets: password hashes and the key that signs tokens.
-fn describe(change: &Change) -> String {
+fn describe_auth_change(change: &Change) -> String {
     match change {
         Change::Enable(_) => "enabled authentication".to_owned(),
         Change::Disable(_) => "disabled authentication".to_owned(),
@@ -57,17 +57,17 @@ fn describe(change: &Change) -> String {
         Change::RoleGrantPermission(grant) => {
             let permission = grant.perm.clone().unwrap_or_default();
             let kind = permission.perm_type().as_str_name();
-            let keys = key_range(&permission.key, &permission.range_end);
+            let keys = format_key_range(&permission.key, &permission.range_end);
             format!("granted {kind} permission on {keys} to role {:?}", grant.name)
         }
         Change::RoleRevokePermission(grant) => {
-            let keys = key_range(&grant.key, &grant.range_end);
+            let keys = format_key_range(&grant.key, &grant.range_end);
             format!("revoked permission on {keys} from role {:?}", grant.role)
         }
     }
 }
 
-fn key_range(key: &[u8], range_end: &[u8]) -> String {
+fn format_key_range(key: &[u8], range_end: &[u8]) -> String {
     match range_end {
         [] => format!("\"{}\"", key.escape_ascii()),
         _ => format!("[\"{}\", \"{}\")", key.escape_ascii(), range_end.escape_ascii()),

@@ -9,7 +9,7 @@ use crate::service::ApiError;
 
 impl<E: Env> Node<E> {
     /// Returns the current state as a database. Writes continue meanwhile.
-    pub(in crate::consensus) async fn database(&self) -> Result<Pages<Record>, ApiError> {
+    pub(in crate::consensus) async fn export_database(&self) -> Result<Pages<Record>, ApiError> {
         let mut frozen = self.inner.machine.freeze();
         let mut parts = Vec::new();
         loop {

@@ -18,9 +18,9 @@ use tribunal_env::{Clock as _, Env};
 use tribunal_history::{Evidence, LogIndex, MemberId, Term};
 
 use crate::consensus::divergence::log_digest::{LogCheckpoints, LogDigest, TERMS_REPORTED, sampled_indices};
-use crate::consensus::progress::Progress;
+use crate::consensus::progress::WatchedCounter;
 use crate::consensus::types::{
-    CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, Proposal, Types, Vote, configuration,
+    CommittedLeaderId, Entry, LeaderId, LogId, Membership, Payload, Proposal, Types, Vote, membership_to_configuration,
 };
 use crate::defect::{Defect, Defects};
 use crate::points;
@@ -35,7 +35,7 @@ pub struct LogStore<E: Env> {
     wal: Wal<E>,
     memory: Arc<Mutex<CachedLog>>,
     /// Last durable index of this member, plus one.
-    durable: Progress<E>,
+    durable: WatchedCounter<E>,
     /// True with the planted defect `other-log_digest-kept`, or one that makes members lose data: committed entries may
     /// be replaced like others.
     may_truncate_committed: bool,
@@ -97,14 +97,14 @@ impl<E: Env> LogStore<E> {
     pub fn new(env: E, wal: Wal<E>, image: LogImage) -> Result<Self, WalError> {
         let mut entries = VecDeque::with_capacity(image.entries.len());
         for entry in image.entries {
-            let payload = decode_payload(&entry.payload).ok_or_else(|| unknown_payload(entry.position))?;
+            let payload = decode_payload(&entry.payload).ok_or_else(|| unknown_payload_error(entry.position))?;
             let log_id = log_id_of(entry.position);
             entries.push_back(CachedEntry::new(Entry { log_id, payload }, entry.position));
         }
         let mut memory = CachedLog {
-            vote: image.vote.map(vote_of),
+            vote: image.vote.map(ballot_to_vote),
             vote_saved: Range::default(),
-            committed: image.committed.map(|(index, term)| log_id(term, index)),
+            committed: image.committed.map(|(index, term)| to_log_id(term, index)),
             purged: image.purged,
             last: image.last,
             entries: VecDeque::new(),
@@ -120,7 +120,7 @@ impl<E: Env> LogStore<E> {
             before = Some(position.term);
         }
         memory.entries = entries;
-        let durable = Progress::new(memory.next_index());
+        let durable = WatchedCounter::new(memory.next_index());
         Ok(Self {
             env,
             wal,
@@ -137,7 +137,7 @@ impl<E: Env> LogStore<E> {
         self.compares_logs = defects.is_empty();
         self.may_truncate_committed = defects
             .iter()
-            .any(|defect| defect.hides_losses() || *defect == Defect::OtherPastKept);
+            .any(|defect| defect.hides_data_loss() || *defect == Defect::OtherPastKept);
         self
     }
 
@@ -245,7 +245,7 @@ impl<E: Env> LogStore<E> {
     }
 
     /// The time during which the last vote was saved.
-    pub(in crate::consensus) fn vote_saved(&self) -> Range<Duration> {
+    pub(in crate::consensus) fn last_vote_save_span(&self) -> Range<Duration> {
         self.lock().vote_saved.clone()
     }
 
@@ -262,7 +262,7 @@ impl<E: Env> LogStore<E> {
     }
 
     /// Notes durably that a snapshot that ends with this entry is durable.
-    pub(in crate::consensus) async fn covered(&self, index: LogIndex) -> Result<(), io::Error> {
+    pub(in crate::consensus) async fn record_durable_snapshot(&self, index: LogIndex) -> Result<(), io::Error> {
         self.await_durable(|done| self.wal.covered(index, done)).await
     }
 
@@ -276,7 +276,7 @@ impl<E: Env> LogStore<E> {
     }
 
     /// The index after the last durable entry; changes whenever entries become durable.
-    pub(in crate::consensus) fn durable(&self) -> &Progress<E> {
+    pub(in crate::consensus) fn durable_progress(&self) -> &WatchedCounter<E> {
         &self.durable
     }
 
@@ -340,8 +340,8 @@ impl<E: Env> LogStore<E> {
         for CachedEntry { position, payload, .. } in cached {
             let payload = match payload {
                 Some(payload) => payload,
-                None => match Box::pin(self.reader.payload(&self.env, &self.wal, position)).await {
-                    Ok(bytes) => decode_payload(&bytes).ok_or_else(|| unknown_payload(position))?,
+                None => match Box::pin(self.reader.read_payload(&self.env, &self.wal, position)).await {
+                    Ok(bytes) => decode_payload(&bytes).ok_or_else(|| unknown_payload_error(position))?,
                     // Its segment was removed meanwhile. This happens only to a reader whose leadership has ended.
                     Err(_) if self.lock().purged.is_some_and(|purged| purged.index >= position.index) => break,
                     Err(error) => return Err(error.into()),
@@ -575,7 +575,7 @@ impl<E: Env> RaftLogStorage<Types<E>> for LogStore<E> {
             let index = LogIndex(log_id.index);
             let term = Term(log_id.leader_id.term);
             self.env.record(Evidence::Commit { index, term, chain });
-            points::pass(&self.env, points::COMMIT_BEFORE_WRITE);
+            points::maybe_crash(&self.env, points::COMMIT_BEFORE_WRITE);
             // No sync is needed: if the commit point is lost, the leader sends it again.
             self.wal.committed(index, term).await;
         }
@@ -702,7 +702,7 @@ fn record_configuration<E: Env>(env: &E, position: Position, payload: &Payload) 
         env.record(Evidence::Configured {
             index: position.index,
             term: position.term,
-            configuration: configuration(membership),
+            configuration: membership_to_configuration(membership),
         });
     }
 }
@@ -716,7 +716,7 @@ pub(in crate::consensus) fn entry_bytes(entry: &Entry) -> u64 {
     (size_of::<Position>() + payload) as u64
 }
 
-pub(in crate::consensus) fn log_id(term: Term, index: LogIndex) -> LogId {
+pub(in crate::consensus) fn to_log_id(term: Term, index: LogIndex) -> LogId {
     LogId {
         leader_id: CommittedLeaderId { term: term.0 },
         index: index.0,
@@ -724,10 +724,10 @@ pub(in crate::consensus) fn log_id(term: Term, index: LogIndex) -> LogId {
 }
 
 fn log_id_of(position: Position) -> LogId {
-    log_id(position.term, position.index)
+    to_log_id(position.term, position.index)
 }
 
-fn vote_of(ballot: Ballot) -> Vote {
+fn ballot_to_vote(ballot: Ballot) -> Vote {
     Vote {
         leader_id: LeaderId {
             term: ballot.term.0,
@@ -753,7 +753,7 @@ fn encode_payload(payload: &Payload) -> Bytes {
     }
 }
 
-fn unknown_payload(position: Position) -> WalError {
+fn unknown_payload_error(position: Position) -> WalError {
     WalError::Corrupt {
         path: wal::FOLDER.to_owned(),
         offset: 0,

@@ -19,18 +19,18 @@ use tribunal_proto::peer::command::Request;
 use tribunal_proto::peer::command_reply::Response;
 use tribunal_proto::peer::{Command, CommandReply};
 
-use super::log::{LogStore, entry_bytes, log_id};
+use super::log::{LogStore, entry_bytes, to_log_id};
 use super::space::LogLimits;
 use super::{audit_log, planted};
 use crate::auth::Caller;
 use crate::consensus::divergence::digests::RecentDigests;
 use crate::consensus::divergence::log_digest::{LogCheckpoints, LogDigest};
-use crate::consensus::progress::Progress;
+use crate::consensus::progress::WatchedCounter;
 use crate::consensus::types::{
-    LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, configuration,
+    LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, membership_to_configuration,
 };
 use crate::defect::{Defect, Defects};
-use crate::kv::{self, Access, AccessMut, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress};
+use crate::kv::{self, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress, StateAccess, StateAccessMut};
 use crate::points;
 use crate::service::{ApiError, Code};
 use crate::wal::snapshot::{ContentId, SnapshotStore, StoredSnapshot};
@@ -43,13 +43,13 @@ pub struct Machine<E: Env> {
     snapshots: SnapshotStore<E>,
     state: Arc<RwLock<AppliedState>>,
     /// Last applied index plus one; changes after the state has.
-    applied: Progress<E>,
+    applied: WatchedCounter<E>,
     /// Planted defects; those that concern snapshots act here.
     defects: Defects,
     limits: LogLimits,
-    sizes: Arc<Sizes>,
+    sizes: Arc<StorageSizes>,
     /// Increases whenever there is memory or disk to free; see [`super::space`].
-    space_signal: Progress<E>,
+    space_signal: WatchedCounter<E>,
     /// Entries before this index were committed before the start. They are replayed without being logged again.
     replayed_before: u64,
     /// The number of I/O errors in saving or loading snapshots, and the last of them.
@@ -58,7 +58,7 @@ pub struct Machine<E: Env> {
 
 /// Sizes in bytes that requests read without the state's lock.
 #[derive(Default)]
-struct Sizes {
+struct StorageSizes {
     used: AtomicU64,
     snapshot: AtomicU64,
 }
@@ -97,7 +97,7 @@ pub(in crate::consensus) struct HeaderExtensions {
 
 /// Reads a snapshot's metadata.
 fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(SnapshotHeader, HeaderExtensions), io::Error> {
-    let malformed = |error| invalid("metadata", &error);
+    let malformed = |error| invalid_snapshot_error("metadata", &error);
     let (header, mut rest) = postcard::take_from_bytes(stored.meta()).map_err(malformed)?;
     let mut extensions = HeaderExtensions::default();
     if !rest.is_empty() {
@@ -128,20 +128,20 @@ pub(in crate::consensus) fn encode_header(
 /// Returns the committed log that a snapshot describes.
 pub(in crate::consensus) fn log_digest_of<E: Env>(stored: &StoredSnapshot<E>) -> Result<LogDigest, io::Error> {
     let (SnapshotHeader { chain, meta, .. }, HeaderExtensions { checkpoints, .. }) = read_header(stored)?;
-    let last = meta.last_log_id.map(|last| position(last, chain));
+    let last = meta.last_log_id.map(|last| log_id_to_position(last, chain));
     Ok(LogDigest { checkpoints, last })
 }
 
-fn invalid(what: &str, error: &dyn std::fmt::Display) -> io::Error {
+fn invalid_snapshot_error(what: &str, error: &dyn std::fmt::Display) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, format!("a snapshot's {what}: {error}"))
 }
 
 impl<E: Env> Machine<E> {
     /// Creates a state machine that is empty until openraft loads the last snapshot into it.
     pub fn new(env: E, log: LogStore<E>, snapshots: SnapshotStore<E>) -> Self {
-        let sizes = Sizes {
+        let sizes = StorageSizes {
             used: Kv::new().used_bytes().into(),
-            ..Sizes::default()
+            ..StorageSizes::default()
         };
         Self {
             replayed_before: log.next_uncommitted(),
@@ -149,11 +149,11 @@ impl<E: Env> Machine<E> {
             log,
             snapshots,
             state: Arc::default(),
-            applied: Progress::new(0),
+            applied: WatchedCounter::new(0),
             defects: Defects::new(),
             limits: LogLimits::new(wal::Settings::default().segment_bytes),
             sizes: Arc::new(sizes),
-            space_signal: Progress::new(0),
+            space_signal: WatchedCounter::new(0),
             snapshot_errors: Arc::default(),
         }
     }
@@ -182,7 +182,7 @@ impl<E: Env> Machine<E> {
 
     /// Returns the membership of the newest snapshot on disk.
     pub(in crate::consensus) fn snapshot_membership(&self) -> Result<Option<Membership>, WalError> {
-        let kept = self.snapshots.current().map(as_snapshot).transpose();
+        let kept = self.snapshots.current().map(to_raft_snapshot).transpose();
         let kept = kept.map_err(|error| WalError::io("read", "the snapshot", &error))?;
         Ok(kept.map(|kept| kept.meta.last_membership.membership().clone()))
     }
@@ -220,7 +220,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// Frees a bounded number of compacted versions.
-    pub(in crate::consensus) fn reclaim(&self) -> ReclaimProgress {
+    pub(in crate::consensus) fn reclaim_compacted(&self) -> ReclaimProgress {
         let mut state = self.lock_mut();
         if !state.kv.has_garbage() {
             return ReclaimProgress::All;
@@ -230,7 +230,7 @@ impl<E: Env> Machine<E> {
         drop(state);
         if !self.with_state(Kv::has_garbage) {
             // The state is smaller now, so the log may be too large for it.
-            self.signal_space();
+            self.signal_reclaimable_space();
         }
         reclaimed
     }
@@ -255,11 +255,11 @@ impl<E: Env> Machine<E> {
         self.log.purge_point(self.limits.kept_bytes(self.used_bytes()))
     }
 
-    pub(in crate::consensus) fn space_signal(&self) -> &Progress<E> {
+    pub(in crate::consensus) fn space_signal(&self) -> &WatchedCounter<E> {
         &self.space_signal
     }
 
-    fn signal_space(&self) {
+    fn signal_reclaimable_space(&self) {
         self.space_signal.increment();
     }
 
@@ -268,7 +268,7 @@ impl<E: Env> Machine<E> {
         if self.defects.is_empty() {
             kv::apply_in_slices(self, command).await
         } else {
-            planted::apply(&mut self.lock_mut().kv, command, has_waiter, &self.defects)
+            planted::apply_with_defects(&mut self.lock_mut().kv, command, has_waiter, &self.defects)
         }
     }
 
@@ -287,7 +287,7 @@ impl<E: Env> Machine<E> {
             _ => return,
         }
         if index >= self.replayed_before {
-            audit_log::record(self.lock().kv.auth(), index, command);
+            audit_log::log_admin_command(self.lock().kv.auth(), index, command);
         }
     }
 
@@ -335,7 +335,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// The index of the next entry to apply; changes whenever entries were applied.
-    pub(in crate::consensus) fn applied(&self) -> &Progress<E> {
+    pub(in crate::consensus) fn applied_progress(&self) -> &WatchedCounter<E> {
         &self.applied
     }
 
@@ -348,7 +348,7 @@ impl<E: Env> Machine<E> {
     }
 }
 
-impl<E: Env> Access for &Machine<E> {
+impl<E: Env> StateAccess for &Machine<E> {
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         self.with_state(read)
     }
@@ -362,7 +362,7 @@ impl<E: Env> Access for &Machine<E> {
     }
 }
 
-impl<E: Env> AccessMut for &Machine<E> {
+impl<E: Env> StateAccessMut for &Machine<E> {
     fn write<R>(&mut self, write: impl FnOnce(&mut Kv) -> R) -> R {
         write(&mut self.lock_mut().kv)
     }
@@ -382,7 +382,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         S: Stream<Item = Result<EntryResponder<Types<E>>, io::Error>> + Unpin + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            points::linger(&self.env, points::APPLY_BEFORE).await;
+            points::maybe_crash_or_delay(&self.env, points::APPLY_BEFORE).await;
 
             let log_id = entry.log_id;
             let (reply, operation) = match &entry.payload {
@@ -417,7 +417,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                 (state.kv.revision(), has_garbage || needs_snapshot)
             };
             if has_space_to_free {
-                self.signal_space();
+                self.signal_reclaimable_space();
             }
 
             self.env.record(Evidence::Apply {
@@ -431,7 +431,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             self.applied.set(log_id.index + 1);
             self.log.evict(log_id.index + 1, self.limits.cached_bytes());
 
-            points::pass(&self.env, points::APPLY_BEFORE_REPLY);
+            points::maybe_crash(&self.env, points::APPLY_BEFORE_REPLY);
             match responder {
                 Some(responder) => responder.send(Reply(reply)),
                 None => (&*self).discard(reply).await,
@@ -449,7 +449,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<(), io::Error> {
         let (SnapshotHeader { chain, removed, .. }, extensions) = read_header(&stored)?;
         // Decode first: a damaged snapshot must not replace the one on disk.
-        let kv = self.load(&stored).await?;
+        let kv = self.load_snapshot_state(&stored).await?;
 
         let content = stored.id();
         let length = stored.length();
@@ -459,13 +459,13 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             .current()
             .is_some_and(|current| current.name() == stored.name());
         if !is_known {
-            points::linger(&self.env, points::SNAPSHOT_INSTALL_BEFORE_SAVE).await;
-            self.keep_snapshot(meta, stored).await?;
-            points::linger(&self.env, points::SNAPSHOT_INSTALL_AFTER_SAVE).await;
+            points::maybe_crash_or_delay(&self.env, points::SNAPSHOT_INSTALL_BEFORE_SAVE).await;
+            self.make_snapshot_current(meta, stored).await?;
+            points::maybe_crash_or_delay(&self.env, points::SNAPSHOT_INSTALL_AFTER_SAVE).await;
         }
 
         if let Some(last) = meta.last_log_id {
-            let last = position(last, chain);
+            let last = log_id_to_position(last, chain);
             self.log.adopt_checkpoints(last.index, extensions.checkpoints);
             self.log.note_snapshot(last);
             let origin = if is_known {
@@ -482,7 +482,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
             let index = meta.last_log_id.map(|last| last.index);
             tracing::info!(index, bytes = length, "installed a snapshot from the leader");
         }
-        points::pass(&self.env, points::SNAPSHOT_INSTALL_BEFORE_PURGE);
+        points::maybe_crash(&self.env, points::SNAPSHOT_INSTALL_BEFORE_PURGE);
         Ok(())
     }
 
@@ -490,12 +490,12 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         let Some(stored) = self.snapshots.current() else {
             return Ok(None);
         };
-        Ok(Some(as_snapshot(stored)?))
+        Ok(Some(to_raft_snapshot(stored)?))
     }
 }
 
 /// Wraps a stored snapshot for openraft.
-pub(in crate::consensus) fn as_snapshot<E: Env>(stored: StoredSnapshot<E>) -> Result<Snapshot<E>, io::Error> {
+pub(in crate::consensus) fn to_raft_snapshot<E: Env>(stored: StoredSnapshot<E>) -> Result<Snapshot<E>, io::Error> {
     Ok(Snapshot {
         meta: read_header(&stored)?.0.meta,
         snapshot: stored,
@@ -510,7 +510,7 @@ impl<E: Env> Machine<E> {
         let before = last.index.checked_sub(1).and_then(|index| self.log.position(index));
         let is_change = state.membership.log_id().as_ref() == Some(&last);
         match before {
-            Some(before) if !is_change => Some(log_id(before.term, before.index)),
+            Some(before) if !is_change => Some(to_log_id(before.term, before.index)),
             _ => Some(last),
         }
     }
@@ -519,7 +519,7 @@ impl<E: Env> Machine<E> {
     /// consensus.
     pub(in crate::consensus) async fn install_stale_snapshot(&self, snapshot: &Snapshot<E>) -> Result<(), io::Error> {
         if self.lock().applied > snapshot.meta.last_log_id {
-            let kv = self.load(&snapshot.snapshot).await?;
+            let kv = self.load_snapshot_state(&snapshot.snapshot).await?;
             let (header, extensions) = read_header(&snapshot.snapshot)?;
             self.replace_state(&snapshot.meta, kv, header.removed, extensions.quota_alarms)
                 .await;
@@ -528,7 +528,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// Reads the state from a snapshot.
-    async fn load(&self, stored: &StoredSnapshot<E>) -> Result<Kv, io::Error> {
+    async fn load_snapshot_state(&self, stored: &StoredSnapshot<E>) -> Result<Kv, io::Error> {
         let mut decoder = Decoder::default();
         let mut chunks = stored.chunks();
         loop {
@@ -545,9 +545,11 @@ impl<E: Env> Machine<E> {
             } else {
                 self.env.offload(add).await
             };
-            decoder = added.map_err(|error| invalid("state", &error))?;
+            decoder = added.map_err(|error| invalid_snapshot_error("state", &error))?;
         }
-        let mut kv = decoder.finish().map_err(|error| invalid("state", &error))?;
+        let mut kv = decoder
+            .finish()
+            .map_err(|error| invalid_snapshot_error("state", &error))?;
         if self.defects.contains(&Defect::ReusedRevision) {
             kv.forget_deleted_keys();
         }
@@ -576,7 +578,7 @@ impl<E: Env> Machine<E> {
         }
     }
 
-    async fn keep_snapshot(&self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<bool, io::Error> {
+    async fn make_snapshot_current(&self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<bool, io::Error> {
         let (term, index) = meta.last_log_id.map_or((Term(0), LogIndex(0)), |last| {
             (Term(last.leader_id.term), LogIndex(last.index))
         });
@@ -584,7 +586,7 @@ impl<E: Env> Machine<E> {
         let batch = self.log.wal().durable_batch();
         let is_kept = self.snapshots.keep_after(term, index, batch, stored).await?;
         if is_kept && meta.last_log_id.is_some() {
-            self.log.covered(index).await?;
+            self.log.record_durable_snapshot(index).await?;
         }
         Ok(is_kept)
     }
@@ -605,7 +607,7 @@ impl<E: Env> Machine<E> {
             digest,
             revision,
             configured: membership.log_id().map(|log_id| LogIndex(log_id.index)),
-            configuration: configuration(membership.membership()),
+            configuration: membership_to_configuration(membership.membership()),
         });
     }
 }
@@ -643,7 +645,7 @@ impl<E: Env> FrozenState<E> {
     /// Returns the next part, not encoded.
     pub(in crate::consensus) fn next_part(&mut self) -> Result<Option<Part>, StateReplaced> {
         let state = self.machine.lock();
-        if !self.content.is_of(&state.kv) {
+        if !self.content.was_frozen_from(&state.kv) {
             return Err(StateReplaced);
         }
         Ok(self.content.next(&state.kv))
@@ -691,7 +693,7 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
     type SnapshotData = StoredSnapshot<E>;
 
     async fn build_snapshot(&mut self) -> Result<Snapshot<E>, io::Error> {
-        points::linger(&self.machine.env, points::SNAPSHOT_BUILD_FROZEN).await;
+        points::maybe_crash_or_delay(&self.machine.env, points::SNAPSHOT_BUILD_FROZEN).await;
         if self.machine.defects.contains(&Defect::SnapshotWithoutLogTail) {
             self.label_with_latest_applied();
         }
@@ -707,7 +709,10 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             // Only a temporary file was affected, and the log still has every entry. openraft would stop after an
             // error, but it ignores a snapshot that is no newer than its last one.
             Err(error @ WalError::Io { .. }) => {
-                tracing::error!("cannot save a snapshot, so the log is kept: {}", error.with_advice());
+                tracing::error!(
+                    "cannot save a snapshot, so the log is kept: {}",
+                    error.message_with_advice()
+                );
                 self.machine.note_snapshot_error(&error);
                 return Ok(Snapshot {
                     meta: SnapshotMeta::default(),
@@ -717,11 +722,11 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
             Err(error) => return Err(error.into()),
         };
 
-        let is_kept = self.machine.keep_snapshot(&meta, stored.clone()).await?;
+        let is_kept = self.machine.make_snapshot_current(&meta, stored.clone()).await?;
         if let Some(last) = meta.last_log_id
             && is_kept
         {
-            let last = position(last, chain);
+            let last = log_id_to_position(last, chain);
             // The entries that its checkpoints list may be purged from here on.
             self.machine
                 .log
@@ -732,7 +737,7 @@ impl<E: Env> RaftSnapshotBuilder<Types<E>> for FrozenState<E> {
                 .record_snapshot(SnapshotOrigin::Built, last, content, &meta);
             self.machine.sizes.snapshot.store(stored.length(), Ordering::Relaxed);
             if self.machine.purge_point().is_some() {
-                self.machine.signal_space();
+                self.machine.signal_reclaimable_space();
             }
         }
         Ok(Snapshot { meta, snapshot: stored })
@@ -757,7 +762,7 @@ impl<E: Env> Clone for Machine<E> {
     }
 }
 
-fn position(last: LogId, chain: Chain) -> Position {
+fn log_id_to_position(last: LogId, chain: Chain) -> Position {
     Position {
         index: LogIndex(last.index),
         term: Term(last.leader_id.term),

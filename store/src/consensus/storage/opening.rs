@@ -4,7 +4,7 @@
 use tribunal_env::{Env, Transport as _};
 use tribunal_history::{LogIndex, MemberId, Term};
 
-use super::machine::as_snapshot;
+use super::machine::to_raft_snapshot;
 use crate::consensus::cluster::identity::{Identity, Peer, member_id};
 use crate::consensus::settings::{NodeSettings, StartError};
 use crate::defect::Defect;
@@ -91,7 +91,7 @@ fn snapshot_last_index<E: Env>(snapshots: &SnapshotStore<E>) -> Result<Option<Lo
         return Ok(None);
     };
     let name = stored.name().to_owned();
-    let kept = as_snapshot(stored).map_err(|error| WalError::io("read", "the snapshot", &error))?;
+    let kept = to_raft_snapshot(stored).map_err(|error| WalError::io("read", "the snapshot", &error))?;
     let last = kept.meta.last_log_id;
     let last_entry = last.map_or((LogIndex(0), Term(0)), |last| {
         (LogIndex(last.index), Term(last.leader_id.term))
@@ -112,7 +112,7 @@ impl NodeSettings {
         self.peers.iter().map(|peer| (member_id(peer, &self.token), peer))
     }
 
-    pub(in crate::consensus) fn introduce_founders<E: Env>(&self, env: &E) {
+    pub(in crate::consensus) fn register_initial_peers<E: Env>(&self, env: &E) {
         if self.joining.is_none() {
             for (id, peer) in self.initial_members() {
                 env.transport().learn(id, &peer.peer_urls);
@@ -123,11 +123,11 @@ impl NodeSettings {
     /// Returns whether the member checks its log against what is known of it from outside. It does not if a planted
     /// defect makes the log lose data.
     pub(in crate::consensus) fn detects_log_loss(&self) -> bool {
-        !self.defects.iter().any(|defect| defect.hides_losses())
+        !self.defects.iter().any(|defect| defect.hides_data_loss())
     }
 
     /// Returns advice for a member whose data are unusable. `own` is `None` if the directory's identity is lost.
-    pub(in crate::consensus) fn remedy(&self, own: Option<MemberId>) -> String {
+    pub(in crate::consensus) fn unusable_data_advice(&self, own: Option<MemberId>) -> String {
         let replace = self.replacement_advice(own);
         if self.peers.len() < 2 {
             return replace;
@@ -157,7 +157,7 @@ impl NodeSettings {
     }
 
     /// Returns advice for a member whose committed log differs from that of the others.
-    pub(in crate::consensus) fn divergence_remedy(&self, own: MemberId) -> String {
+    pub(in crate::consensus) fn divergence_advice(&self, own: MemberId) -> String {
         format!(
             "What only this member has is still in its folder: keep a copy. {}. To go on from its data instead, stop the \
              others and start this one with `--force-new-cluster`",
@@ -171,9 +171,13 @@ impl NodeSettings {
             OpenError::Unfit(DirectoryFault::Foreign { .. }) => {
                 Some("Start it with the folder of its own (`--data-dir`)".to_owned())
             }
-            OpenError::Unfit(DirectoryFault::Missing { path }) if *path == manifest::PATH => Some(self.remedy(None)),
-            OpenError::File(WalError::Corrupt { path, .. }) if path == manifest::PATH => Some(self.remedy(None)),
-            _ => Some(self.remedy(Some(own))),
+            OpenError::Unfit(DirectoryFault::Missing { path }) if *path == manifest::PATH => {
+                Some(self.unusable_data_advice(None))
+            }
+            OpenError::File(WalError::Corrupt { path, .. }) if path == manifest::PATH => {
+                Some(self.unusable_data_advice(None))
+            }
+            _ => Some(self.unusable_data_advice(Some(own))),
         };
         match (error, remedy) {
             (error, Some(remedy)) => StartError::Folder {

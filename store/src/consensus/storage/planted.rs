@@ -8,7 +8,7 @@ use crate::defect::{Defect, Defects};
 use crate::kv::Kv;
 
 /// Applies a command. `has_waiter` is true if a client's request waits for the reply on this member.
-pub(super) fn apply(kv: &mut Kv, command: &Command, has_waiter: bool, defects: &Defects) -> CommandReply {
+pub(super) fn apply_with_defects(kv: &mut Kv, command: &Command, has_waiter: bool, defects: &Defects) -> CommandReply {
     match &command.request {
         Some(command::Request::Txn(txn)) if !has_waiter && defects.contains(&Defect::RefusedByOneMember) => {
             kv.apply(&Command {

@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_env::Env;
 use tribunal_history::{LogIndex, Term};
 
-use super::log::{LogStore, log_id};
+use super::log::{LogStore, to_log_id};
 use super::machine::{HeaderExtensions, encode_header};
 use crate::consensus::cluster::identity::{Identity, Peer, member_id};
 use crate::consensus::divergence::log_digest::LogCheckpoints;
@@ -52,7 +52,7 @@ pub async fn restore<E: Env>(
     let voters: BTreeSet<u64> = members.keys().copied().collect();
     let io = |error| WalError::io("write", "the snapshot", &error);
     let membership = Membership::new(vec![voters], members).map_err(|error| io(std::io::Error::other(error)))?;
-    let last_log_id = Some(log_id(term, last));
+    let last_log_id = Some(to_log_id(term, last));
     let meta = SnapshotMeta {
         last_log_id,
         last_membership: StoredMembership::new(last_log_id, membership),
@@ -77,7 +77,7 @@ pub async fn restore<E: Env>(
     let stored = snapshots.write(&header, chunks).await?;
     let batch = log.wal().durable_batch();
     snapshots.keep_after(term, last, batch, stored).await?;
-    log.covered(last).await.map_err(io)?;
+    log.record_durable_snapshot(last).await.map_err(io)?;
     // From here on, a member can start from the directory.
     folder.begin().await?;
     Ok(())

@@ -54,14 +54,14 @@ impl<E: Env> Node<E> {
         let signal = self.inner.machine.space_signal();
         let memory = async {
             let mut seen = 0;
-            while let Ok(number) = signal.reaches(seen + 1).await {
+            while let Ok(number) = signal.wait_until_at_least(seen + 1).await {
                 seen = number;
-                self.reclaim(Duration::MAX).await;
+                self.reclaim_compacted(Duration::MAX).await;
             }
         };
         let disk = async {
             let mut seen = 0;
-            while let Ok(number) = signal.reaches(seen + 1).await {
+            while let Ok(number) = signal.wait_until_at_least(seen + 1).await {
                 seen = number;
                 self.trim_log().await;
             }
@@ -70,9 +70,9 @@ impl<E: Env> Node<E> {
     }
 
     /// Frees all compacted versions, in steps. Waits until `deadline` for views that still read them.
-    pub(in crate::consensus) async fn reclaim(&self, deadline: Duration) {
+    pub(in crate::consensus) async fn reclaim_compacted(&self, deadline: Duration) {
         loop {
-            match self.inner.machine.reclaim() {
+            match self.inner.machine.reclaim_compacted() {
                 ReclaimProgress::Part => self.env().yield_now().await,
                 ReclaimProgress::Blocked if self.now() < deadline => E::Runtime::sleep(POLL_PERIOD).await,
                 ReclaimProgress::Blocked | ReclaimProgress::All => return,

@@ -82,7 +82,7 @@ fn rejects_incomplete_checkpoint() {
 }
 
 #[test]
-fn a_checkpoint_with_a_flipped_bit_is_refused() {
+fn rejects_checkpoint_with_flipped_bit() {
     let chunks = filled().encode();
     for (index, chunk) in chunks.iter().enumerate() {
         for bit in 0..chunk.len() * 8 {

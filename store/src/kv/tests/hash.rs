@@ -23,7 +23,7 @@ fn hash_is_independent_of_compaction_progress() {
 }
 
 #[test]
-fn a_later_change_leaves_the_hash_of_earlier_revisions_alone() {
+fn later_write_does_not_change_hash_of_earlier_revision() {
     let mut one = filled();
     let mut other = filled();
     let before = one.revision().0;

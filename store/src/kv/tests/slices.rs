@@ -39,7 +39,7 @@ impl<F: Fn(&mut Kv) + Send + Sync> Shared<F> {
     }
 }
 
-impl<F: Fn(&mut Kv) + Send + Sync> Access for &Shared<F> {
+impl<F: Fn(&mut Kv) + Send + Sync> StateAccess for &Shared<F> {
     fn read<R>(&self, read: impl FnOnce(&Kv) -> R) -> R {
         read(&self.kv.lock().expect("unpoisoned"))
     }
@@ -55,7 +55,7 @@ impl<F: Fn(&mut Kv) + Send + Sync> Access for &Shared<F> {
     }
 }
 
-impl<F: Fn(&mut Kv) + Send + Sync> AccessMut for &Shared<F> {
+impl<F: Fn(&mut Kv) + Send + Sync> StateAccessMut for &Shared<F> {
     fn write<R>(&mut self, write: impl FnOnce(&mut Kv) -> R) -> R {
         write(&mut self.kv.lock().expect("unpoisoned"))
     }
@@ -94,7 +94,7 @@ fn interfere(kv: &mut Kv) {
 }
 
 #[test]
-fn a_large_range_reads_one_revision_in_slices() {
+fn large_range_yields_but_reads_single_revision() {
     let kv = many_keys();
     let all = get("k", "l");
     let sorted = RangeRequest {
@@ -119,7 +119,7 @@ fn a_large_range_reads_one_revision_in_slices() {
         let shared = Shared::new(&kv, interfere);
         let mut session = Session::new(&shared);
         let response = run_without_pausing(session.range(&request)).expect("reads");
-        assert!(session.is_intact());
+        assert!(session.is_view_valid());
         assert_eq!(response.count, KEYS as i64);
         assert!(Ok(response) == kv.range(&request), "{request:?}");
         assert_eq!(shared.counts(), (SLICES, offloads), "{request:?}");
@@ -127,14 +127,14 @@ fn a_large_range_reads_one_revision_in_slices() {
 }
 
 #[test]
-fn a_small_request_never_pauses() {
+fn small_range_never_yields() {
     let shared = Shared::new(&many_keys(), interfere);
     let response = run_without_pausing(Session::new(&shared).range(&get("k00100", "k00200")));
     assert_eq!((response.expect("reads").count, shared.counts()), (100, (0, 0)));
 }
 
 #[test]
-fn the_conditions_and_ranges_of_a_transaction_share_their_slices() {
+fn txn_compares_and_ranges_share_yield_budget() {
     let kv = many_keys();
     let unchanged = Compare {
         key: bytes("k"),
@@ -159,7 +159,7 @@ fn the_conditions_and_ranges_of_a_transaction_share_their_slices() {
 }
 
 #[test]
-fn a_hash_pauses_between_keys_and_within_a_history() {
+fn hashing_yields_between_keys_and_between_versions() {
     let mut one_key = Kv::new();
     for number in 0..KEYS {
         do_put(&mut one_key, put("k", &number.to_string()));
@@ -172,11 +172,11 @@ fn a_hash_pauses_between_keys_and_within_a_history() {
 }
 
 #[test]
-fn a_read_notices_that_a_snapshot_replaced_the_state() {
+fn read_detects_concurrent_snapshot_install() {
     let shared = Shared::new(&many_keys(), |kv| *kv = Kv::new());
     let mut session = Session::new(&shared);
     let _ = run_without_pausing(session.hash(0));
-    assert!(!session.is_intact());
+    assert!(!session.is_view_valid());
 }
 
 #[test]
@@ -211,7 +211,7 @@ fn a_large_write_is_invisible_until_it_is_complete() {
 }
 
 #[test]
-fn compacted_versions_are_freed_in_small_steps_once_no_view_needs_them() {
+fn compacted_versions_are_freed_incrementally_after_views_drop() {
     let mut kv = Kv::new();
     for _ in 0..KEYS {
         do_put(&mut kv, put("k", "v"));

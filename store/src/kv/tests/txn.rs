@@ -193,7 +193,7 @@ fn evaluates_every_kind_of_compare() {
 }
 
 #[test]
-fn a_transaction_is_one_revision() {
+fn transaction_writes_share_one_revision() {
     let mut kv = filled();
     let request = success(vec![
         op_get("a"),
@@ -237,7 +237,7 @@ fn a_transaction_is_one_revision() {
 }
 
 #[test]
-fn a_transaction_that_changes_nothing_makes_no_revision() {
+fn no_op_transaction_does_not_increment_revision() {
     let mut kv = filled();
     for request in [
         TxnRequest::default(),
@@ -309,7 +309,7 @@ fn identifies_read_only_transactions() {
 }
 
 #[test]
-fn a_command_without_a_request_is_refused() {
+fn rejects_command_without_request() {
     let mut kv = filled();
     let reply = kv.apply(&Command::default());
     assert!(
@@ -321,7 +321,7 @@ fn a_command_without_a_request_is_refused() {
 
 /// All members apply the transaction alike, even if its response does not fit, or no client waits for it.
 #[test]
-fn a_transaction_whose_answer_is_too_large_takes_effect() {
+fn transaction_with_oversized_response_takes_effect() {
     let mut kv = Kv::new();
     let value = "x".repeat(1 << 20);
     do_put(&mut kv, put("long", &value));

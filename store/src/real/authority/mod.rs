@@ -65,7 +65,7 @@ enum Phase {
 }
 
 /// The fate of the next bytes of a stream.
-enum Step {
+enum ScanAction {
     Keep(usize),
     Replace(usize, Vec<u8>),
     NeedsMore,
@@ -86,7 +86,7 @@ impl<T> AuthorityRepair<T> {
         let mut kept = 0;
         while self.held.is_empty() && kept < bytes.len() {
             let mut scanner = self.scanner;
-            let Step::Keep(length) = scanner.step(&bytes[kept..]) else {
+            let ScanAction::Keep(length) = scanner.scan_next(&bytes[kept..]) else {
                 break;
             };
             self.scanner = scanner;
@@ -95,13 +95,13 @@ impl<T> AuthorityRepair<T> {
 
         self.held.extend_from_slice(&bytes[kept..]);
         while !self.held.is_empty() {
-            match self.scanner.step(&self.held) {
-                Step::Keep(length) => self.inspected.extend_from_slice(&self.held.split_to(length)),
-                Step::Replace(length, frames) => {
+            match self.scanner.scan_next(&self.held) {
+                ScanAction::Keep(length) => self.inspected.extend_from_slice(&self.held.split_to(length)),
+                ScanAction::Replace(length, frames) => {
                     self.held.advance(length);
                     self.inspected.extend_from_slice(&frames);
                 }
-                Step::NeedsMore => break,
+                ScanAction::NeedsMore => break,
             }
         }
         kept
@@ -110,37 +110,37 @@ impl<T> AuthorityRepair<T> {
 
 impl Scanner {
     /// Inspects the start of `bytes`, and moves past it unless it needs more.
-    fn step(&mut self, bytes: &[u8]) -> Step {
+    fn scan_next(&mut self, bytes: &[u8]) -> ScanAction {
         match self.phase {
             Phase::Frames => {}
             Phase::Preface if bytes.starts_with(PREFACE) => {
                 self.phase = Phase::Frames;
-                return Step::Keep(PREFACE.len());
+                return ScanAction::Keep(PREFACE.len());
             }
-            Phase::Preface if PREFACE.starts_with(bytes) => return Step::NeedsMore,
+            Phase::Preface if PREFACE.starts_with(bytes) => return ScanAction::NeedsMore,
             Phase::Preface | Phase::PassThrough => return self.pass_through(bytes),
         }
 
         if self.skipped == 0 {
-            match frame_header(bytes) {
-                None => return Step::NeedsMore,
-                Some((_, HEADERS_FRAME, _)) => return self.header_block(bytes),
+            match parse_frame_header(bytes) {
+                None => return ScanAction::NeedsMore,
+                Some((_, HEADERS_FRAME, _)) => return self.scan_header_block(bytes),
                 Some((length, ..)) => self.skipped = FRAME_HEADER_BYTES + length,
             }
         }
         let length = self.skipped.min(bytes.len());
         self.skipped -= length;
-        Step::Keep(length)
+        ScanAction::Keep(length)
     }
 
     /// Inspects a HEADERS frame with its CONTINUATION frames.
-    fn header_block(&mut self, bytes: &[u8]) -> Step {
+    fn scan_header_block(&mut self, bytes: &[u8]) -> ScanAction {
         let mut priority: &[u8] = &[];
         let mut block = Cow::Borrowed(&[][..]);
         let mut end = 0;
         for number in 0..BLOCK_FRAMES_MAX {
-            let Some((length, kind, flags)) = frame_header(&bytes[end..]) else {
-                return Step::NeedsMore;
+            let Some((length, kind, flags)) = parse_frame_header(&bytes[end..]) else {
+                return ScanAction::NeedsMore;
             };
             if length > FRAME_BYTES_MAX || number > 0 && kind != CONTINUATION_FRAME {
                 break;
@@ -148,7 +148,7 @@ impl Scanner {
             let start = end + FRAME_HEADER_BYTES;
             end = start + length;
             let Some(payload) = bytes.get(start..end) else {
-                return Step::NeedsMore;
+                return ScanAction::NeedsMore;
             };
 
             if number > 0 {
@@ -161,22 +161,22 @@ impl Scanner {
             }
             if flags & END_HEADERS_FLAG != 0 {
                 return match self.entries.repair(&block) {
-                    Some(block) => Step::Replace(end, encode_frames(bytes, &[priority, &block].concat())),
-                    None => Step::Keep(end),
+                    Some(block) => ScanAction::Replace(end, encode_frames(bytes, &[priority, &block].concat())),
+                    None => ScanAction::Keep(end),
                 };
             }
         }
         self.pass_through(bytes)
     }
 
-    fn pass_through(&mut self, bytes: &[u8]) -> Step {
+    fn pass_through(&mut self, bytes: &[u8]) -> ScanAction {
         self.phase = Phase::PassThrough;
-        Step::Keep(bytes.len())
+        ScanAction::Keep(bytes.len())
     }
 }
 
 /// Returns the payload's length, the type and the flags of the frame at the start of `bytes`.
-fn frame_header(bytes: &[u8]) -> Option<(usize, u8, u8)> {
+fn parse_frame_header(bytes: &[u8]) -> Option<(usize, u8, u8)> {
     let &[high, middle, low, kind, flags, ..] = bytes.first_chunk::<FRAME_HEADER_BYTES>()?;
     Some((u32::from_be_bytes([0, high, middle, low]) as usize, kind, flags))
 }

@@ -186,7 +186,7 @@ proptest! {
     }
 
     #[test]
-    fn malformed_frames_are_independent_of_chunks(payload: Vec<u8>, flags: u8, rest: Vec<u8>, chunk_bytes in 1..40_usize) {
+    fn malformed_frame_handling_is_independent_of_chunk_size(payload: Vec<u8>, flags: u8, rest: Vec<u8>, chunk_bytes in 1..40_usize) {
         let input = [PREFACE, &frame(HEADERS_FRAME, flags, 1, &payload), &rest].concat();
         prop_assert_eq!(received(&input, chunk_bytes), received(&input, input.len()));
     }

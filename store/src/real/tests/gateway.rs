@@ -3,7 +3,7 @@
 use super::*;
 
 #[tokio::test]
-async fn a_renewal_ends_with_its_request_under_every_prefix() {
+async fn keepalive_stream_ends_with_request_in_every_api_version() {
     let member = Member(4);
     let test = async {
         member
@@ -21,7 +21,7 @@ async fn a_renewal_ends_with_its_request_under_every_prefix() {
 }
 
 #[tokio::test]
-async fn an_error_before_the_first_message_of_a_stream_sets_the_status() {
+async fn early_stream_error_sets_http_status() {
     let member = Member(5);
     let test = async {
         member.enable_auth().await;

@@ -3,7 +3,7 @@
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::real::transport::ask_to_join;
+use crate::real::transport::request_join;
 use crate::service::RequestLimits;
 
 /// Adds members that never start, and returns how many of three were accepted.
@@ -20,7 +20,7 @@ async fn accepted_members(member: Member, limits: RequestLimits, is_learner: boo
 }
 
 #[tokio::test]
-async fn the_number_of_learners_and_the_strict_check_are_configurable() {
+async fn learner_limit_and_strict_reconfig_check_are_configurable() {
     let usual = RequestLimits::default();
     let changed = RequestLimits {
         learners: 2,
@@ -37,7 +37,7 @@ async fn the_number_of_learners_and_the_strict_check_are_configurable() {
 }
 
 #[tokio::test]
-async fn a_peer_that_responds_like_etcd_is_named_as_such() {
+async fn join_error_identifies_etcd_peer() {
     let peer = Member(35);
     let listener = TcpListener::bind(peer.address(PEER)).await.expect("listens");
     let serve = async {
@@ -51,7 +51,7 @@ async fn a_peer_that_responds_like_etcd_is_named_as_such() {
     let url = peer.urls(PEER).remove(0);
     let error = tokio::select! {
         () = serve => unreachable!(),
-        joined = ask_to_join(&url, &[], TIMEOUT, None) => joined.expect_err("it is no member").to_string(),
+        joined = request_join(&url, &[], TIMEOUT, None) => joined.expect_err("it is no member").to_string(),
     };
     assert!(error.contains("looks like an etcd member"), "{error}");
 }

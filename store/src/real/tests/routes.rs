@@ -125,7 +125,7 @@ async fn check_listener(member: Member, port: u16, has_grpc: bool, has_gateway: 
 }
 
 #[tokio::test]
-async fn no_route_of_any_listener_is_open_without_credentials() {
+async fn all_listeners_require_credentials_for_api_routes() {
     let member = Member(1);
     let test = async {
         member
@@ -143,7 +143,7 @@ async fn no_route_of_any_listener_is_open_without_credentials() {
 }
 
 #[tokio::test]
-async fn http_can_have_its_own_listener_and_no_gateway() {
+async fn separate_http_listener_works_with_gateway_disabled() {
     let member = Member(2);
     let options = member.options().listen_client_http_urls(member.urls(HTTP));
     let test = async {

@@ -72,7 +72,7 @@ async fn change_password_under_streams(member: Member, expected: &str) {
 }
 
 #[tokio::test]
-async fn a_stream_does_not_survive_a_password_change() {
+async fn password_change_invalidates_open_streams() {
     let member = Member(6);
     member
         .run(member.options(), change_password_under_streams(member, INVALID))

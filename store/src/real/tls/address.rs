@@ -13,7 +13,7 @@ use tokio::task::spawn_blocking;
 use super::name::{AlternativeNames, alternative_names};
 
 /// Rejects a certificate that does not name the address.
-pub(super) async fn check(certificate: &[u8], from: IpAddr) -> io::Result<()> {
+pub(super) async fn verify_peer_address(certificate: &[u8], from: IpAddr) -> io::Result<()> {
     let names = alternative_names(certificate);
     let AlternativeNames { addresses, hosts } =
         names.ok_or_else(|| io::Error::other("the names in its certificate cannot be read"))?;
@@ -23,7 +23,7 @@ pub(super) async fn check(certificate: &[u8], from: IpAddr) -> io::Result<()> {
     }
     let all: Vec<String> = addresses.iter().map(IpAddr::to_string).chain(hosts.clone()).collect();
     let reverse = |address| dns_lookup::lookup_addr(&address).ok();
-    if spawn_blocking(move || belongs_to(&hosts, from, resolve_host, reverse)).await? {
+    if spawn_blocking(move || address_matches_hosts(&hosts, from, resolve_host, reverse)).await? {
         return Ok(());
     }
     Err(io::Error::other(format!(
@@ -38,7 +38,7 @@ fn resolve_host(host: &str) -> Vec<IpAddr> {
 }
 
 /// Returns true if an address belongs to one of the hosts, which may begin with `*.`.
-fn belongs_to(
+fn address_matches_hosts(
     hosts: &[String],
     address: IpAddr,
     forward: impl Fn(&str) -> Vec<IpAddr>,
@@ -76,7 +76,7 @@ mod tests {
             ("*", false),
         ] {
             assert_eq!(
-                belongs_to(&[host.to_owned()], address, forward, reverse),
+                address_matches_hosts(&[host.to_owned()], address, forward, reverse),
                 expected,
                 "{host}"
             );
@@ -84,18 +84,24 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_certificate_with_addresses_is_accepted_only_from_them() {
+    async fn certificate_ip_sans_must_match_peer_address() {
         let certificate = |names: &[&str]| {
             let names: Vec<String> = names.iter().map(|&name| name.to_owned()).collect();
             rcgen::generate_simple_self_signed(names).expect("signed").cert
         };
         let named = certificate(&["127.0.0.2", "::1"]);
         for from in ["127.0.0.2", "::ffff:127.0.0.2", "::1"] {
-            check(named.der(), from.parse().expect("an address")).await.expect(from);
+            verify_peer_address(named.der(), from.parse().expect("an address"))
+                .await
+                .expect(from);
         }
         let other = IpAddr::from([127, 0, 0, 3]);
-        let error = check(named.der(), other).await.expect_err("another address");
+        let error = verify_peer_address(named.der(), other)
+            .await
+            .expect_err("another address");
         assert!(error.to_string().contains("not for 127.0.0.3"), "{error}");
-        check(certificate(&[]).der(), other).await.expect("it names nothing");
+        verify_peer_address(certificate(&[]).der(), other)
+            .await
+            .expect("it names nothing");
     }
 }

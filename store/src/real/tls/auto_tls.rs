@@ -6,11 +6,14 @@ use std::path::{Path, PathBuf};
 
 use rcgen::{CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, KeyPair, KeyUsagePurpose};
 
-use super::files::{TlsError, unreadable, unusable_file_error};
+use super::files::{TlsError, read_error, unusable_file_error};
 use crate::real::privacy;
 
 /// Returns the certificate and key in a directory, generated for these hosts if missing.
-pub(super) fn certificate(folder: &Path, hosts: impl Iterator<Item = String>) -> Result<(PathBuf, PathBuf), TlsError> {
+pub(super) fn ensure_certificate(
+    folder: &Path,
+    hosts: impl Iterator<Item = String>,
+) -> Result<(PathBuf, PathBuf), TlsError> {
     let cert = folder.join("cert.pem");
     let key = folder.join("key.pem");
     if cert.exists() && key.exists() {
@@ -38,6 +41,6 @@ pub(super) fn certificate(folder: &Path, hosts: impl Iterator<Item = String>) ->
         }
         Ok(())
     };
-    write().map_err(|source| unreadable(folder, source))?;
+    write().map_err(|source| read_error(folder, source))?;
     Ok((cert, key))
 }

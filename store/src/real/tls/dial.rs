@@ -16,8 +16,8 @@ use tokio_rustls::client::TlsStream;
 use super::files::{self, Reloadable, TlsError};
 use super::name::host_of;
 use super::rejection_log::RejectionLog;
-use super::trusted::{AnyCertificate, OrTrusted};
-use super::{Side, TlsFiles, TlsLimits, TlsPolicy, own_files, roots};
+use super::trusted::{AnyCertificateVerifier, CaAcceptingVerifier};
+use super::{Side, TlsFiles, TlsLimits, TlsPolicy, cert_and_key_paths, read_root_certificates};
 
 /// Opens connections to members with `https` URLs.
 #[derive(Clone)]
@@ -33,13 +33,13 @@ impl TlsDialer {
     /// # Errors
     /// A file is missing or unusable; no authority is given.
     pub fn open(files: &TlsFiles, policy: TlsPolicy) -> Result<Self, TlsError> {
-        let own = own_files(Side::Peer, files)?;
+        let own = cert_and_key_paths(Side::Peer, files)?;
         let authorities = files.trusted_ca_file.clone();
         // As in etcd: self-signed certificates protect against eavesdroppers, not against active attackers.
         let trusts_all = own.is_none() && files.auto;
         if authorities.is_none() && !trusts_all {
             return Err(TlsError::NoAuthority {
-                flags: Side::Peer.prefix(),
+                flags: Side::Peer.flag_prefix(),
             });
         }
         let paths: Vec<PathBuf> = own
@@ -49,7 +49,7 @@ impl TlsDialer {
             .collect();
         let limits = Arc::new(files.limits.clone());
         let chosen = Arc::clone(&limits);
-        let read = move || config(own.as_ref(), authorities.as_deref(), &chosen, policy);
+        let read = move || build_client_config(own.as_ref(), authorities.as_deref(), &chosen, policy);
         Ok(Self {
             limits,
             config: Arc::new(Reloadable::new(paths, read)?),
@@ -74,17 +74,17 @@ impl TlsDialer {
         tcp.set_nodelay(true)?;
         let stream = TlsConnector::from(self.config.get()).connect(name, tcp).await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-        self.limits.admit(shown).map_err(io::Error::other)?;
+        self.limits.check_allowed_names(shown).map_err(io::Error::other)?;
         Ok(TokioIo::new(stream))
     }
 
     /// Logs why a connection to a member failed, if TLS is the reason.
-    pub fn tell(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
-        self.refusals.outgoing(url, error);
+    pub fn log_tls_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
+        self.refusals.log_outgoing_failure(url, error);
     }
 }
 
-fn config(
+fn build_client_config(
     own: Option<&(PathBuf, PathBuf)>,
     authorities: Option<&Path>,
     limits: &TlsLimits,
@@ -95,21 +95,22 @@ fn config(
         .map_err(|error| files::unusable_file_error(Path::new("TLS"), &error))?;
     let verifier: Arc<dyn ServerCertVerifier> = match authorities {
         Some(path) => {
-            let verifier = WebPkiServerVerifier::builder_with_provider(roots(path)?, limits.provider()?).build();
+            let verifier =
+                WebPkiServerVerifier::builder_with_provider(read_root_certificates(path)?, limits.provider()?).build();
             let verifier: Arc<dyn ServerCertVerifier> =
                 verifier.map_err(|error| files::unusable_file_error(path, &error))?;
-            Arc::new(OrTrusted {
-                authorities: files::certificates(path)?,
+            Arc::new(CaAcceptingVerifier {
+                authorities: files::read_certificates(path)?,
                 verifier,
             })
         }
-        None => Arc::new(AnyCertificate),
+        None => Arc::new(AnyCertificateVerifier),
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
     let mut config = match own {
         None => builder.with_no_client_auth(),
         Some((cert, key)) => {
-            let (chain, private) = files::identity(cert, key)?;
+            let (chain, private) = files::read_cert_and_key(cert, key)?;
             builder
                 .with_client_auth_cert(chain, private)
                 .map_err(|error| files::key_mismatch_error(cert, key, &error))?

@@ -89,7 +89,7 @@ pub(super) fn key_mismatch_error(cert: &Path, key: &Path, error: &rustls::Error)
 }
 
 /// Reads the certificates in a file, at least one.
-pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let text = read(path)?;
     let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&text).collect();
     match certificates {
@@ -102,7 +102,7 @@ pub(super) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, 
 }
 
 /// Reads the certificate revocation lists in a file; a file without PEM is one list, as in etcd.
-pub(super) fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
+pub(super) fn read_revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
     let text = read(path)?;
     let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&text).collect();
     match lists {
@@ -113,11 +113,11 @@ pub(super) fn revocations(path: &Path) -> Result<Vec<CertificateRevocationListDe
 }
 
 /// Reads a certificate with its chain, and its key.
-pub(super) fn identity(
+pub(super) fn read_cert_and_key(
     cert: &Path,
     key: &Path,
 ) -> Result<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>), TlsError> {
-    let chain = certificates(cert)?;
+    let chain = read_certificates(cert)?;
     if let Some(warning) = readable_key_warning(key) {
         tracing::warn!("{warning}");
     }
@@ -126,10 +126,10 @@ pub(super) fn identity(
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    fs::read(path).map_err(|source| unreadable(path, source))
+    fs::read(path).map_err(|source| read_error(path, source))
 }
 
-pub(super) fn unreadable(path: &Path, source: io::Error) -> TlsError {
+pub(super) fn read_error(path: &Path, source: io::Error) -> TlsError {
     TlsError::Read {
         path: path.to_owned(),
         source,
@@ -179,7 +179,7 @@ impl<T: Clone> Reloadable<T> {
             match (self.read)() {
                 Ok(value) => {
                     present.1 = value;
-                    tracing::info!("read again: {}", self.names());
+                    tracing::info!("read again: {}", self.format_paths());
                 }
                 // They may not match while both are being replaced.
                 Err(error) => tracing::warn!("the certificate before stays in use: {error}"),
@@ -189,7 +189,7 @@ impl<T: Clone> Reloadable<T> {
         present.1.clone()
     }
 
-    fn names(&self) -> String {
+    fn format_paths(&self) -> String {
         let names = self.paths.iter().map(|path| path.display().to_string());
         names.collect::<Vec<_>>().join(", ")
     }

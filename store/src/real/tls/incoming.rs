@@ -29,7 +29,7 @@ const HANDSHAKES_MAX: usize = 1024;
 const NO_TLS: &[u8] = b"HTTP/1.0 400 Bad Request\r\n\r\nClient sent an HTTP request to an HTTPS server.\n";
 
 /// Returns the connections of a listener, with TLS if there is an acceptor.
-pub(in crate::real) fn incoming(
+pub(in crate::real) fn accept_connections(
     listener: Listener,
     side: Side,
     acceptor: Option<Acceptor>,
@@ -44,7 +44,7 @@ pub(in crate::real) fn incoming(
                 Some(finished) = handshakes.next(), if !handshakes.is_empty() => {
                     match finished {
                         (_, Ok(connection)) => return Some((Ok(connection), (listener, acceptor, refusals, handshakes))),
-                        (from, Err(error)) => refusals.incoming(from, &error),
+                        (from, Err(error)) => refusals.log_incoming_failure(from, &error),
                     }
                     continue;
                 }
@@ -84,9 +84,9 @@ async fn handshake(acceptor: &Acceptor, mut socket: Socket) -> io::Result<TlsStr
     }
     let stream = TlsAcceptor::from(acceptor.config()).accept(socket).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    acceptor.limits.admit(shown).map_err(io::Error::other)?;
+    acceptor.limits.check_allowed_names(shown).map_err(io::Error::other)?;
     if let Some(certificate) = shown.filter(|_| acceptor.checks_address) {
-        address::check(certificate, from.ip()).await?;
+        address::verify_peer_address(certificate, from.ip()).await?;
     }
     Ok(stream)
 }

@@ -72,7 +72,7 @@ impl TlsLimits {
     }
 
     /// Refuses a certificate whose names are not allowed.
-    pub(super) fn admit(&self, certificate: Option<&CertificateDer<'_>>) -> Result<(), Error> {
+    pub(super) fn check_allowed_names(&self, certificate: Option<&CertificateDer<'_>>) -> Result<(), Error> {
         if self.allowed_names.is_empty() && self.allowed_hosts.is_empty() {
             return Ok(());
         }

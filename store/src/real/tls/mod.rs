@@ -27,12 +27,12 @@ use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 
 use files::Reloadable;
 use name::host_of;
-use trusted::OrTrusted;
+use trusted::CaAcceptingVerifier;
 
 pub use connection::Connection;
 pub use dial::TlsDialer;
 pub use files::TlsError;
-pub(super) use incoming::incoming;
+pub(super) use incoming::accept_connections;
 pub use limits::{TlsLimits, TlsPolicy};
 
 /// The certificates of one side; the fields have the meaning of etcd's flags, which have the prefix `peer-` between
@@ -73,7 +73,7 @@ pub enum Side {
 
 impl Side {
     /// Returns the prefix of the flags' names.
-    fn prefix(self) -> &'static str {
+    fn flag_prefix(self) -> &'static str {
         match self {
             Self::Client => "--",
             Self::Peer => "--peer-",
@@ -105,18 +105,24 @@ impl Acceptor {
         folder: &Path,
         urls: &[String],
     ) -> Result<Self, TlsError> {
-        let (cert, key) = match own_files(side, files)? {
+        let (cert, key) = match cert_and_key_paths(side, files)? {
             Some(own) => own,
             None if files.auto => {
                 let hosts = urls.iter().filter_map(|url| host_of(url));
-                auto_tls::certificate(folder, hosts)?
+                auto_tls::ensure_certificate(folder, hosts)?
             }
-            None => return Err(TlsError::NoCertificate { flags: side.prefix() }),
+            None => {
+                return Err(TlsError::NoCertificate {
+                    flags: side.flag_prefix(),
+                });
+            }
         };
         let authorities = files.trusted_ca_file.clone();
         let revoked = files.crl_file.clone();
         if (files.client_cert_auth || revoked.is_some()) && authorities.is_none() {
-            return Err(TlsError::NoAuthority { flags: side.prefix() });
+            return Err(TlsError::NoAuthority {
+                flags: side.flag_prefix(),
+            });
         }
         let paths = [Some(&cert), Some(&key), authorities.as_ref(), revoked.as_ref()];
         let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
@@ -124,7 +130,7 @@ impl Acceptor {
         let provider = limits.provider()?;
         let versions = limits.versions(policy);
         let read = move || {
-            let (chain, private) = files::identity(&cert, &key)?;
+            let (chain, private) = files::read_cert_and_key(&cert, &key)?;
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(versions)
                 .map_err(|error| files::unusable_file_error(&cert, &error))?;
@@ -133,15 +139,22 @@ impl Acceptor {
                 None => builder.with_no_client_auth(),
                 Some(path) => {
                     // As in etcd, only certificates on a revocation list are refused.
-                    let verifier = WebPkiClientVerifier::builder_with_provider(roots(path)?, Arc::clone(&provider))
-                        .with_crls(revoked.as_deref().map_or(Ok(Vec::new()), files::revocations)?)
-                        .only_check_end_entity_revocation()
-                        .allow_unknown_revocation_status()
-                        .build();
+                    let verifier = WebPkiClientVerifier::builder_with_provider(
+                        read_root_certificates(path)?,
+                        Arc::clone(&provider),
+                    )
+                    .with_crls(
+                        revoked
+                            .as_deref()
+                            .map_or(Ok(Vec::new()), files::read_revocation_lists)?,
+                    )
+                    .only_check_end_entity_revocation()
+                    .allow_unknown_revocation_status()
+                    .build();
                     let verifier: Arc<dyn ClientCertVerifier> =
                         verifier.map_err(|error| files::unusable_file_error(path, &error))?;
-                    builder.with_client_cert_verifier(Arc::new(OrTrusted {
-                        authorities: files::certificates(path)?,
+                    builder.with_client_cert_verifier(Arc::new(CaAcceptingVerifier {
+                        authorities: files::read_certificates(path)?,
                         verifier,
                     }))
                 }
@@ -169,18 +182,20 @@ impl Acceptor {
 }
 
 /// Returns certificate and key, or `None` if neither is given.
-fn own_files(side: Side, files: &TlsFiles) -> Result<Option<(PathBuf, PathBuf)>, TlsError> {
+fn cert_and_key_paths(side: Side, files: &TlsFiles) -> Result<Option<(PathBuf, PathBuf)>, TlsError> {
     match (&files.cert_file, &files.key_file) {
         (Some(cert), Some(key)) => Ok(Some((cert.clone(), key.clone()))),
         (None, None) => Ok(None),
-        _ => Err(TlsError::HalfCertificate { flags: side.prefix() }),
+        _ => Err(TlsError::HalfCertificate {
+            flags: side.flag_prefix(),
+        }),
     }
 }
 
 /// Reads the authorities in a file.
-fn roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+fn read_root_certificates(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
     let mut roots = RootCertStore::empty();
-    for certificate in files::certificates(path)? {
+    for certificate in files::read_certificates(path)? {
         roots
             .add(certificate)
             .map_err(|error| files::unusable_file_error(path, &error))?;

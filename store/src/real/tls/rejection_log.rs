@@ -42,11 +42,11 @@ impl RejectionLog {
     }
 
     /// Logs a connection that failed in its handshake. One that sends nothing at all is a probe, and is not logged.
-    pub fn incoming(&self, from: SocketAddr, error: &io::Error) {
+    pub fn log_incoming_failure(&self, from: SocketAddr, error: &io::Error) {
         if error.kind() == io::ErrorKind::UnexpectedEof || error.kind() == io::ErrorKind::ConnectionReset {
             return;
         }
-        let why = of(error, self.side);
+        let why = describe_handshake_error(error, self.side);
         if self.should_log(from.ip().to_string(), &why) {
             let who = match self.side {
                 Side::Client => "client",
@@ -57,8 +57,8 @@ impl RejectionLog {
     }
 
     /// Logs a failed connection to a member, if TLS is the reason.
-    pub fn outgoing(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
-        if let Some(why) = cause(error).map(|cause| describe_tls_error(cause, self.side))
+    pub fn log_outgoing_failure(&self, url: &str, error: &(dyn std::error::Error + 'static)) {
+        if let Some(why) = find_tls_error(error).map(|cause| describe_tls_error(cause, self.side))
             && self.should_log(url.to_owned(), &why)
         {
             tracing::warn!("no connection to the member at {url}: {why}");
@@ -83,8 +83,8 @@ impl RejectionLog {
 }
 
 /// Describes a handshake error in plain words.
-pub(super) fn of(error: &io::Error, side: Side) -> String {
-    match cause(error) {
+pub(super) fn describe_handshake_error(error: &io::Error, side: Side) -> String {
+    match find_tls_error(error) {
         Some(cause) => describe_tls_error(cause, side),
         None if error.kind() == io::ErrorKind::TimedOut => "the handshake of TLS took too long".to_owned(),
         None => error.to_string(),
@@ -92,7 +92,7 @@ pub(super) fn of(error: &io::Error, side: Side) -> String {
 }
 
 /// Returns the TLS error that caused another one.
-fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> {
+fn find_tls_error<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> {
     let mut next = Some(error);
     while let Some(error) = next {
         let inner = error.downcast_ref::<io::Error>().and_then(io::Error::get_ref);
@@ -106,7 +106,7 @@ fn cause<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a Error> 
 }
 
 /// Formats only the date: with the time, the reason would differ each time.
-fn date(time: UnixTime) -> String {
+fn format_date(time: UnixTime) -> String {
     let seconds = i64::try_from(time.as_secs()).unwrap_or(i64::MAX);
     jiff::Timestamp::from_second(seconds).map_or_else(
         |_| "a day that no calendar has".to_owned(),
@@ -116,7 +116,7 @@ fn date(time: UnixTime) -> String {
 
 /// Describes a TLS error in plain words.
 fn describe_tls_error(cause: &Error, side: Side) -> String {
-    let flags = side.prefix();
+    let flags = side.flag_prefix();
     match cause {
         _ if is_x509_v1_error(cause) => format!("it shows {VERSION_1}"),
         _ if format!("{cause:?}").contains("CaUsedAsEndEntity") => {
@@ -128,11 +128,11 @@ fn describe_tls_error(cause: &Error, side: Side) -> String {
         Error::InvalidCertificate(error) => match error {
             CertificateError::Expired => "its certificate has expired".to_owned(),
             CertificateError::ExpiredContext { not_after, .. } => {
-                format!("its certificate has expired on {}", date(*not_after))
+                format!("its certificate has expired on {}", format_date(*not_after))
             }
             CertificateError::NotValidYet => "its certificate is not valid yet".to_owned(),
             CertificateError::NotValidYetContext { not_before, .. } => {
-                format!("its certificate is not valid before {}", date(*not_before))
+                format!("its certificate is not valid before {}", format_date(*not_before))
             }
             CertificateError::ApplicationVerificationFailure => {
                 "its certificate has none of the names that are allowed".to_owned()

@@ -116,7 +116,7 @@ async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName
     match (served, dialled) {
         (Ok(name), Ok(_)) => Ok(name),
         (served, dialled) => {
-            let describe = |error: std::io::Error| rejection_log::of(&error, Side::Peer);
+            let describe = |error: std::io::Error| rejection_log::describe_handshake_error(&error, Side::Peer);
             let [here, there] = [served.map(drop), dialled.map(drop)].map(|end| end.err().map(describe));
             Err(format!("{} | {}", here.unwrap_or_default(), there.unwrap_or_default()))
         }
@@ -189,7 +189,11 @@ async fn accepts_only_certificates_from_trusted_ca() {
             ..TlsLimits::default()
         };
         let alice = authority.sign("alice", 2999);
-        assert_eq!(limits.admit(Some(alice.der())).is_ok(), is_let_in, "{names} {hosts}");
+        assert_eq!(
+            limits.check_allowed_names(Some(alice.der())).is_ok(),
+            is_let_in,
+            "{names} {hosts}"
+        );
     }
 
     let old = open(&authority.files("late")).expect("nobody looks at the time yet");
@@ -246,7 +250,7 @@ fn rejects_unusable_tls_settings_with_advice() {
 
 /// Uses one certificate for everything, as from `openssl req -x509`.
 #[tokio::test]
-async fn a_certificate_can_be_its_own_authority() {
+async fn self_signed_certificate_works_as_its_own_ca() {
     let authority = Authority::new();
     let make = |name: &str, until: i32| {
         let mut params = CertificateParams::new(["127.0.0.1".to_owned()]).expect("names");
@@ -344,7 +348,7 @@ fn the_common_name_is_read_from_the_subject_alone() {
 }
 
 #[test]
-fn a_key_that_all_users_can_read_is_only_a_warning() {
+fn world_readable_key_is_accepted_with_warning() {
     let authority = Authority::new();
     authority.sign("server", 2999);
     let key = authority.path("server.key");
@@ -356,7 +360,7 @@ fn a_key_that_all_users_can_read_is_only_a_warning() {
 }
 
 #[test]
-fn a_version_1_certificate_is_rejected_with_the_command_that_reissues_it() {
+fn rejects_x509_v1_certificate_with_reissue_hint() {
     use base64::Engine as _;
 
     let authority = Authority::new();
@@ -374,7 +378,8 @@ fn a_version_1_certificate_is_rejected_with_the_command_that_reissues_it() {
 
     let own = open(&authority.files("old")).map(drop).expect_err("version 1");
     let shown = rustls::server::ParsedCertificate::try_from(&certificate).map(drop);
-    let shown = rejection_log::of(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
+    let shown =
+        rejection_log::describe_handshake_error(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
     for message in [own.to_string(), shown] {
         assert!(
             message.contains("version 1") && message.contains("-extfile"),

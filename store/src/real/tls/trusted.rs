@@ -48,12 +48,12 @@ macro_rules! verify_signatures {
 
 /// Accepts the certificates that another verifier accepts, and those of the authorities.
 #[derive(Debug)]
-pub(super) struct OrTrusted<V: ?Sized> {
+pub(super) struct CaAcceptingVerifier<V: ?Sized> {
     pub authorities: Vec<CertificateDer<'static>>,
     pub verifier: Arc<V>,
 }
 
-impl<V: ?Sized> OrTrusted<V> {
+impl<V: ?Sized> CaAcceptingVerifier<V> {
     /// Returns true for a trusted authority that was refused only for being one. The error has no public type.
     fn trusts(&self, shown: &CertificateDer<'_>, error: &Error) -> bool {
         let is_authority =
@@ -62,7 +62,7 @@ impl<V: ?Sized> OrTrusted<V> {
     }
 }
 
-impl ClientCertVerifier for OrTrusted<dyn ClientCertVerifier> {
+impl ClientCertVerifier for CaAcceptingVerifier<dyn ClientCertVerifier> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
         self.verifier.root_hint_subjects()
     }
@@ -82,7 +82,7 @@ impl ClientCertVerifier for OrTrusted<dyn ClientCertVerifier> {
     verify_signatures!();
 }
 
-impl ServerCertVerifier for OrTrusted<dyn ServerCertVerifier> {
+impl ServerCertVerifier for CaAcceptingVerifier<dyn ServerCertVerifier> {
     fn verify_server_cert(
         &self,
         shown: &CertificateDer<'_>,
@@ -105,9 +105,9 @@ impl ServerCertVerifier for OrTrusted<dyn ServerCertVerifier> {
 
 /// Accepts every certificate whose owner has its key; for `--peer-auto-tls`.
 #[derive(Debug)]
-pub(super) struct AnyCertificate;
+pub(super) struct AnyCertificateVerifier;
 
-impl ServerCertVerifier for AnyCertificate {
+impl ServerCertVerifier for AnyCertificateVerifier {
     fn verify_server_cert(
         &self,
         _: &CertificateDer<'_>,

@@ -12,7 +12,7 @@ use std::task::{Poll, Waker};
 use bytes::Bytes;
 use tribunal_history::Revision;
 
-use super::intervals::Intervals;
+use super::intervals::IntervalTree;
 use crate::kv::{Kv, SLICE};
 use crate::service::consensus::Consensus;
 
@@ -27,13 +27,13 @@ struct State {
     /// True if the task is running.
     is_followed: bool,
     next: u64,
-    streams: BTreeMap<u64, Stream>,
+    streams: BTreeMap<u64, StreamState>,
     /// The watches, by the number of their stream and their own id.
-    watches: Intervals<(u64, i64)>,
+    watches: IntervalTree<(u64, i64)>,
 }
 
 #[derive(Default)]
-struct Stream {
+struct StreamState {
     /// The revision of the first change that concerns the stream, since it last asked.
     changed: Option<i64>,
     waker: Option<Waker>,
@@ -68,7 +68,7 @@ impl WatchedRanges {
             let mut state = self.state();
             let number = state.next;
             state.next += 1;
-            state.streams.insert(number, Stream::default());
+            state.streams.insert(number, StreamState::default());
             let is_followed = std::mem::replace(&mut state.is_followed, true);
             if !is_followed {
                 state.seen = newest;
@@ -76,7 +76,7 @@ impl WatchedRanges {
             (number, is_followed)
         };
         if !is_followed {
-            consensus.spawn(Box::pin(self.clone().follow(consensus.clone())));
+            consensus.spawn(Box::pin(self.clone().follow_changes(consensus.clone())));
         }
         Subscription {
             interests: self.clone(),
@@ -86,7 +86,7 @@ impl WatchedRanges {
     }
 
     /// Examines all changes, until no stream is left.
-    async fn follow<C: Consensus>(self, consensus: C) {
+    async fn follow_changes<C: Consensus>(self, consensus: C) {
         // Changes of the revision after `seen` that earlier slices have examined.
         let mut examined = 0;
         loop {
@@ -102,16 +102,16 @@ impl WatchedRanges {
             let step = consensus.with_state(|kv| self.state().notify_interested_streams(kv, &mut examined, &mut woken));
             woken.into_iter().for_each(Waker::wake);
             match step {
-                Step::Idle => consensus.revised(Revision(seen)).await,
-                Step::Paused => consensus.yield_now().await,
-                Step::Done => {}
+                ScanProgress::Idle => consensus.revised(Revision(seen)).await,
+                ScanProgress::Paused => consensus.yield_now().await,
+                ScanProgress::Done => {}
             }
         }
     }
 }
 
 /// The result of examining one slice of changes.
-enum Step {
+enum ScanProgress {
     /// There were no new changes.
     Idle,
     /// More changes are waiting.
@@ -121,13 +121,13 @@ enum Step {
 
 impl State {
     /// Marks the streams that the next changes concern, and collects their wakers.
-    fn notify_interested_streams(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> Step {
+    fn notify_interested_streams(&mut self, kv: &Kv, examined: &mut i64, woken: &mut Vec<Waker>) -> ScanProgress {
         let newest = kv.revision().0;
         let next = self.seen + 1;
         if newest < next {
-            return Step::Idle;
+            return ScanProgress::Idle;
         }
-        let mut wake = |stream: &mut Stream, revision: i64| {
+        let mut wake = |stream: &mut StreamState, revision: i64| {
             stream.changed.get_or_insert(revision);
             woken.extend(stream.waker.take());
         };
@@ -140,9 +140,9 @@ impl State {
                 if work >= SLICE {
                     self.seen = change.main - 1;
                     *examined = change.sub;
-                    return Step::Paused;
+                    return ScanProgress::Paused;
                 }
-                work += 1 + self.watches.find(&change.key, |(number, _)| {
+                work += 1 + self.watches.for_each_containing(&change.key, |(number, _)| {
                     if let Some(stream) = self.streams.get_mut(&number) {
                         wake(stream, change.main);
                     }
@@ -151,7 +151,7 @@ impl State {
         }
         self.seen = newest;
         *examined = 0;
-        Step::Done
+        ScanProgress::Done
     }
 }
 
@@ -170,7 +170,7 @@ impl Subscription {
     }
 
     /// Returns the changes since the stream last asked.
-    pub fn news(&self) -> PendingChanges {
+    pub fn take_pending_changes(&self) -> PendingChanges {
         let mut state = self.interests.state();
         let changed = state.streams.get_mut(&self.number);
         PendingChanges {
@@ -180,7 +180,7 @@ impl Subscription {
     }
 
     /// Waits for a change that concerns the stream.
-    pub fn changed(&self) -> impl Future<Output = ()> + Send + use<'_> {
+    pub fn wait_for_change(&self) -> impl Future<Output = ()> + Send + use<'_> {
         poll_fn(|context| {
             let mut state = self.interests.state();
             match state.streams.get_mut(&self.number) {

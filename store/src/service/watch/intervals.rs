@@ -13,12 +13,12 @@ use crate::kv::KeyRange;
 
 /// The end of a range, which is not part of it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum End {
+enum RangeEnd {
     Before(Bytes),
     Unbounded,
 }
 
-impl End {
+impl RangeEnd {
     fn is_after(&self, key: &[u8]) -> bool {
         match self {
             Self::Before(end) => key < &end[..],
@@ -32,21 +32,21 @@ type Tree<T> = Option<Box<Node<T>>>;
 struct Node<T> {
     start: Bytes,
     id: T,
-    end: End,
+    end: RangeEnd,
     /// The greatest end in this subtree.
-    end_max: End,
+    end_max: RangeEnd,
     priority: u64,
     left: Tree<T>,
     right: Tree<T>,
 }
 
 /// Key ranges, each with a unique id.
-pub(super) struct Intervals<T> {
+pub(super) struct IntervalTree<T> {
     root: Tree<T>,
     inserted: u64,
 }
 
-impl<T> Default for Intervals<T> {
+impl<T> Default for IntervalTree<T> {
     fn default() -> Self {
         Self {
             root: None,
@@ -55,13 +55,13 @@ impl<T> Default for Intervals<T> {
     }
 }
 
-impl<T: Copy + Ord> Intervals<T> {
+impl<T: Copy + Ord> IntervalTree<T> {
     /// Adds the range that `key` and `range_end` select in a request.
     pub fn insert(&mut self, key: &Bytes, range_end: &Bytes, id: T) {
         let end = match KeyRange::new(key, range_end) {
-            KeyRange::One(key) => End::Before([key, &[0]].concat().into()),
-            KeyRange::From(_) => End::Unbounded,
-            KeyRange::Between(..) => End::Before(range_end.clone()),
+            KeyRange::One(key) => RangeEnd::Before([key, &[0]].concat().into()),
+            KeyRange::From(_) => RangeEnd::Unbounded,
+            KeyRange::Between(..) => RangeEnd::Before(range_end.clone()),
         };
         self.inserted += 1;
         let node = Node {
@@ -83,18 +83,18 @@ impl<T: Copy + Ord> Intervals<T> {
     }
 
     /// Calls `found` for each range that contains `key`. Returns the number of ranges that it examined.
-    pub fn find(&self, key: &[u8], mut found: impl FnMut(T)) -> usize {
-        find(&self.root, key, &mut found)
+    pub fn for_each_containing(&self, key: &[u8], mut found: impl FnMut(T)) -> usize {
+        for_each_containing(&self.root, key, &mut found)
     }
 }
 
 impl<T: Copy + Ord> Node<T> {
-    fn place(&self) -> (&Bytes, T) {
+    fn sort_key(&self) -> (&Bytes, T) {
         (&self.start, self.id)
     }
 
     /// Recomputes `end_max` after a child has changed.
-    fn update(&mut self) {
+    fn update_end_max(&mut self) {
         let children = self.left.iter().chain(&self.right);
         self.end_max = children.map(|child| &child.end_max).fold(&self.end, Ord::max).clone();
     }
@@ -103,15 +103,15 @@ impl<T: Copy + Ord> Node<T> {
 /// Splits a tree into the nodes before `place` and the others.
 fn split<T: Copy + Ord>(tree: Tree<T>, place: (&Bytes, T)) -> (Tree<T>, Tree<T>) {
     let Some(mut node) = tree else { return (None, None) };
-    if node.place() < place {
+    if node.sort_key() < place {
         let (before, after) = split(node.right.take(), place);
         node.right = before;
-        node.update();
+        node.update_end_max();
         (Some(node), after)
     } else {
         let (before, after) = split(node.left.take(), place);
         node.left = after;
-        node.update();
+        node.update_end_max();
         (before, Some(node))
     }
 }
@@ -129,13 +129,13 @@ fn merge<T: Copy + Ord>(first: Tree<T>, second: Tree<T>) -> Tree<T> {
             second
         }
     };
-    root.update();
+    root.update_end_max();
     Some(root)
 }
 
 fn remove<T: Copy + Ord>(tree: &mut Tree<T>, place: (&Bytes, T)) {
     let Some(node) = tree else { return };
-    match place.cmp(&node.place()) {
+    match place.cmp(&node.sort_key()) {
         Ordering::Less => remove(&mut node.left, place),
         Ordering::Greater => remove(&mut node.right, place),
         Ordering::Equal => {
@@ -143,21 +143,21 @@ fn remove<T: Copy + Ord>(tree: &mut Tree<T>, place: (&Bytes, T)) {
             return;
         }
     }
-    node.update();
+    node.update_end_max();
 }
 
-fn find<T: Copy>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(T)) -> usize {
+fn for_each_containing<T: Copy>(tree: &Tree<T>, key: &[u8], found: &mut impl FnMut(T)) -> usize {
     let Some(node) = tree.as_ref().filter(|node| node.end_max.is_after(key)) else {
         return 0;
     };
-    let examined = 1 + find(&node.left, key, found);
+    let examined = 1 + for_each_containing(&node.left, key, found);
     if key < &node.start[..] {
         return examined;
     }
     if node.end.is_after(key) {
         found(node.id);
     }
-    examined + find(&node.right, key, found)
+    examined + for_each_containing(&node.right, key, found)
 }
 
 #[cfg(test)]
@@ -169,9 +169,9 @@ mod tests {
 
     use super::*;
 
-    fn found(index: &Intervals<u32>, key: &[u8]) -> (Vec<u32>, usize) {
+    fn found(index: &IntervalTree<u32>, key: &[u8]) -> (Vec<u32>, usize) {
         let mut ids = Vec::new();
-        let examined = index.find(key, |id| ids.push(id));
+        let examined = index.for_each_containing(key, |id| ids.push(id));
         ids.sort_unstable();
         (ids, examined)
     }
@@ -181,7 +181,7 @@ mod tests {
         let mut rng = ChaCha8Rng::seed_from_u64(1);
         let key =
             |rng: &mut ChaCha8Rng| -> Bytes { (0..rng.next_u32() % 4).map(|_| rng.next_u32() as u8 % 3).collect() };
-        let mut index = Intervals::default();
+        let mut index = IntervalTree::default();
         let mut ranges = BTreeMap::new();
         for _ in 0..3_000 {
             let id = rng.next_u32() % 100;
@@ -203,8 +203,8 @@ mod tests {
     }
 
     #[test]
-    fn a_search_examines_few_of_five_thousand_prefixes() {
-        let mut index = Intervals::default();
+    fn lookup_examines_few_ranges_in_large_index() {
+        let mut index = IntervalTree::default();
         for id in 0..5_000 {
             index.insert(&format!("/{id:04}/").into(), &format!("/{id:04}0").into(), id);
         }

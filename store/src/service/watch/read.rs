@@ -18,7 +18,7 @@ const BYTES_MAX: usize = 1 << 20;
 const EVENT_UNITS: usize = 2;
 
 /// The result of reading changes.
-pub(super) enum Read {
+pub(super) enum ReadOutcome {
     /// The first revision does not exist yet.
     Nothing,
     /// The watches' permissions must be checked again first.
@@ -37,11 +37,11 @@ pub(super) async fn read_events(
     users: AuthVersion,
     (first, last): (i64, i64),
     find: impl Fn(&[u8], &mut dyn FnMut(i64)) -> usize,
-) -> Read {
+) -> ReadOutcome {
     let begin = |kv: &Kv| match kv.revision().0 {
-        newest if newest < first => Err(Read::Nothing),
-        _ if AuthVersion::of(kv) != users => Err(Read::UsersChanged),
-        _ if first < kv.compacted() => Err(Read::Compacted(kv.compacted())),
+        newest if newest < first => Err(ReadOutcome::Nothing),
+        _ if AuthVersion::from_kv(kv) != users => Err(ReadOutcome::UsersChanged),
+        _ if first < kv.compacted() => Err(ReadOutcome::Compacted(kv.compacted())),
         newest => Ok((kv.view(), last.min(newest))),
     };
     'read: loop {
@@ -56,24 +56,24 @@ pub(super) async fn read_events(
         let mut revision = first;
         loop {
             let slice = consensus.with_state(|kv| {
-                if !kv.holds(&view) {
-                    return Slice::Replaced;
+                if !kv.owns_view(&view) {
+                    return SliceOutcome::Replaced;
                 }
                 let mut work = 0;
                 for change in kv.changes_from(next).take_while(|change| change.main <= last) {
                     if change.main > revision && (count >= EVENTS_MAX || bytes >= BYTES_MAX) {
-                        return Slice::Done(revision);
+                        return SliceOutcome::Done(revision);
                     }
                     if work >= SLICE {
                         next = (change.main, change.sub);
-                        return Slice::Paused;
+                        return SliceOutcome::Paused;
                     }
                     revision = change.main;
                     let before = count;
                     let examined = find(&change.key, &mut |id| {
                         let watch = &watches[&id];
                         let event = (watch.next <= change.main).then(|| kv.event(change, watch.with_previous));
-                        if let Some(event) = event.filter(|event| watch.wants(event)) {
+                        if let Some(event) = event.filter(|event| watch.passes_filters(event)) {
                             bytes += event
                                 .kv
                                 .iter()
@@ -86,19 +86,19 @@ pub(super) async fn read_events(
                     });
                     work += 1 + examined + EVENT_UNITS * (count - before);
                 }
-                Slice::Done(last)
+                SliceOutcome::Done(last)
             });
             match slice {
-                Slice::Done(to) => return Read::Events(to, events),
-                Slice::Paused => consensus.yield_now().await,
-                Slice::Replaced => continue 'read,
+                SliceOutcome::Done(to) => return ReadOutcome::Events(to, events),
+                SliceOutcome::Paused => consensus.yield_now().await,
+                SliceOutcome::Replaced => continue 'read,
             }
         }
     }
 }
 
 /// The result of one slice.
-enum Slice {
+enum SliceOutcome {
     /// Everything up to this revision is read.
     Done(i64),
     Paused,

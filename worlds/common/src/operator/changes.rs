@@ -23,7 +23,7 @@ use tribunal_proto::etcdserverpb::{
 use tribunal_proto::{error::ApiError, method};
 
 use super::requests::{AdminError, PendingEffect};
-use super::{AdminApi, RETRY_INTERVAL, RemovalPermit, names};
+use super::{AdminApi, RETRY_INTERVAL, RemovalPermit, format_nodes};
 
 /// Maximum number of election timeouts after the heal until pending changes are complete. Removals, catching up and
 /// promotions take a few elections each, and the phase after the heal waits for them.
@@ -76,7 +76,7 @@ impl ChangeHandle {
         self.is_over.store(true, Ordering::Relaxed);
     }
 
-    fn is_over(&self) -> bool {
+    fn is_cancelled(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 }
@@ -116,7 +116,7 @@ impl<H: AdminApi> Operator<H> {
                 ticket,
                 order: &given,
             };
-            let effect = match work.change(change, node).await {
+            let effect = match work.apply_change(change, node).await {
                 Ok(proof) => Effect::Proved(proof),
                 Err(ChangeAbandoned(why)) => Effect::NotYet(why),
             };
@@ -169,9 +169,9 @@ struct ChangeTask<'a, H> {
 }
 
 impl<H: AdminApi> ChangeTask<'_, H> {
-    async fn change(&self, change: Change, node: NodeId) -> Result<String, ChangeAbandoned> {
+    async fn apply_change(&self, change: Change, node: NodeId) -> Result<String, ChangeAbandoned> {
         let membership = self.admin.membership();
-        if self.order.is_over() && change != Change::ReplaceLost {
+        if self.order.is_cancelled() && change != Change::ReplaceLost {
             return Err(ChangeAbandoned(
                 "earlier membership changes used up its time".to_owned(),
             ));
@@ -181,7 +181,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 if membership.member(node).is_some() {
                     return Err(ChangeAbandoned(format!("{node} is already a member")));
                 }
-                let member = self.add(node, true).await?;
+                let member = self.add_voter(node, true).await?;
                 Ok(format!("{node} is member {member}; {}", self.members_text()))
             }
             Change::Shrink => {
@@ -192,7 +192,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                         tribunal_history::text::plural(least, "member")
                     )));
                 }
-                let gone = self.remove(node).await?;
+                let gone = self.remove_and_wipe(node).await?;
                 Ok(format!(
                     "{node} (member ID {gone}) was removed; {}",
                     self.members_text()
@@ -202,8 +202,8 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 Err(ChangeAbandoned(format!("{node} was already replaced")))
             }
             Change::Replace | Change::ReplaceLost => {
-                let gone = self.remove(node).await?;
-                let member = self.add(node, false).await?;
+                let gone = self.remove_and_wipe(node).await?;
+                let member = self.add_voter(node, false).await?;
                 let members = self.members_text();
                 Ok(format!("{node} is member {member}, replacing {gone}; {members}"))
             }
@@ -212,11 +212,11 @@ impl<H: AdminApi> ChangeTask<'_, H> {
 
     fn members_text(&self) -> String {
         let nodes: Vec<NodeId> = self.admin.membership().members().into_keys().collect();
-        format!("members: {}", names(&nodes))
+        format!("members: {}", format_nodes(&nodes))
     }
 
     /// Removes a member, and wipes its node once the removal is certain.
-    async fn remove(&self, node: NodeId) -> Result<MemberId, ChangeAbandoned> {
+    async fn remove_and_wipe(&self, node: NodeId) -> Result<MemberId, ChangeAbandoned> {
         let admin = self.admin;
         let Some(member) = admin.membership().member(node) else {
             return Err(ChangeAbandoned(format!("{node} is not a member")));
@@ -233,14 +233,14 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         for attempt in 0.. {
             let request = MemberRemoveRequest { id: member.0 };
             let answer: Result<MemberRemoveResponse, AdminError> =
-                self.ask(attempt, method::MEMBER_REMOVE, request).await;
+                self.send_request(attempt, method::MEMBER_REMOVE, request).await;
             let refusal = match answer {
                 Ok(_) => break,
                 Err(refusal) => refusal,
             };
             if refusal.is(&ApiError::member_not_found()) {
                 // The removal may be appended but not committed; a linearizable read of the member list decides.
-                match self.list(attempt).await {
+                match self.list_members(attempt).await {
                     Ok(members) if members.iter().all(|known| known.id != member.0) => break,
                     _ => is_indeterminate = true,
                 }
@@ -265,7 +265,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
     }
 
     /// Adds a member on a node with an empty disk, and waits until it has a vote.
-    async fn add(&self, node: NodeId, may_give_up: bool) -> Result<MemberId, ChangeAbandoned> {
+    async fn add_voter(&self, node: NodeId, may_give_up: bool) -> Result<MemberId, ChangeAbandoned> {
         let admin = self.admin;
         let is_learner = admin.draws(self.ticket).random_bool(0.5);
         let member = self.add_member(node, is_learner, may_give_up).await?;
@@ -278,7 +278,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             let refusal = if is_learner {
                 let request = MemberPromoteRequest { id: member.0 };
                 let answer: Result<MemberPromoteResponse, AdminError> =
-                    self.ask(attempt, method::MEMBER_PROMOTE, request).await;
+                    self.send_request(attempt, method::MEMBER_PROMOTE, request).await;
                 match answer {
                     Ok(_) => break,
                     Err(refusal) => refusal,
@@ -287,7 +287,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 AdminError::from("it is still a learner".to_owned())
             };
             if !is_learner || refusal.is(&ApiError::member_not_learner()) {
-                let members = self.list(attempt).await.unwrap_or_default();
+                let members = self.list_members(attempt).await.unwrap_or_default();
                 if members.iter().any(|known| known.id == member.0 && !known.is_learner) {
                     break;
                 }
@@ -309,7 +309,8 @@ impl<H: AdminApi> ChangeTask<'_, H> {
                 peer_ur_ls: urls.clone(),
                 is_learner,
             };
-            let answer: Result<MemberAddResponse, AdminError> = self.ask(attempt, method::MEMBER_ADD, request).await;
+            let answer: Result<MemberAddResponse, AdminError> =
+                self.send_request(attempt, method::MEMBER_ADD, request).await;
             let refusal = match answer {
                 Ok(MemberAddResponse {
                     member: Some(added), ..
@@ -320,7 +321,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
             if refusal.is(&ApiError::peer_url_exists()) {
                 // An earlier attempt was appended after all; its id is known once it is committed.
                 is_indeterminate = true;
-                if let Ok(members) = self.list(attempt).await
+                if let Ok(members) = self.list_members(attempt).await
                     && let Some(added) = members.iter().find(is_it)
                 {
                     return Ok(MemberId(added.id));
@@ -339,14 +340,15 @@ impl<H: AdminApi> ChangeTask<'_, H> {
     }
 
     /// Returns the committed members.
-    async fn list(&self, attempt: u64) -> Result<Vec<Member>, AdminError> {
+    async fn list_members(&self, attempt: u64) -> Result<Vec<Member>, AdminError> {
         let request = MemberListRequest { linearizable: true };
-        let answer: Result<MemberListResponse, AdminError> = self.ask(attempt, method::MEMBER_LIST, request).await;
+        let answer: Result<MemberListResponse, AdminError> =
+            self.send_request(attempt, method::MEMBER_LIST, request).await;
         answer.map(|answer| answer.members)
     }
 
     /// Sends a request to the leader, or in every other attempt to the next member in turn.
-    async fn ask<M, R>(&self, attempt: u64, method: &'static str, request: R) -> Result<M, AdminError>
+    async fn send_request<M, R>(&self, attempt: u64, method: &'static str, request: R) -> Result<M, AdminError>
     where
         M: Message + Default + 'static,
         R: Message + 'static,
@@ -376,7 +378,7 @@ impl<H: AdminApi> ChangeTask<'_, H> {
         let text = format!("{what} did not complete; {why}");
         self.order.answer.set(Effect::NotYet(text.clone()));
         *self.operator.waits_for.lock().unwrap_or_else(PoisonError::into_inner) = text.clone();
-        if self.admin.is_closed() || self.order.is_over() && !is_indeterminate {
+        if self.admin.is_closed() || self.order.is_cancelled() && !is_indeterminate {
             return Err(ChangeAbandoned(text));
         }
         self.admin.sleep(RETRY_INTERVAL).await;

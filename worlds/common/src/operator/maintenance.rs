@@ -15,7 +15,7 @@ use tribunal_proto::etcdserverpb::{
 use tribunal_proto::method;
 
 use super::requests::{AdminError, PendingEffect};
-use super::{AdminApi, Operator, RETRY_INTERVAL, names};
+use super::{AdminApi, Operator, RETRY_INTERVAL, format_nodes};
 
 /// Maximum number of attempts; together they take about as long as a fault.
 const ATTEMPTS_MAX: u32 = 20;
@@ -46,14 +46,14 @@ impl<H: AdminApi> Operator<H> {
                     .copied()
                     .collect();
                 let Some(first) = nodes.first().copied() else {
-                    reported.set(Effect::NotYet(format!("none of {} is a member", names(&wanted))));
+                    reported.set(Effect::NotYet(format!("none of {} is a member", format_nodes(&wanted))));
                     admin.sleep(RETRY_INTERVAL).await;
                     continue;
                 };
                 let tried = match &fault {
                     Fault::Compact { keep, .. } => compact(admin, first, *keep).await,
-                    Fault::Snapshot { .. } => snapshot(admin, &nodes).await,
-                    _ => transfer(admin, first.0, &members).await,
+                    Fault::Snapshot { .. } => trigger_snapshots(admin, &nodes).await,
+                    _ => transfer_leadership(admin, first.0, &members).await,
                 };
                 match tried {
                     Ok(proof) => return reported.set(Effect::Proved(proof)),
@@ -90,15 +90,19 @@ async fn compact(admin: &impl AdminApi, member: (NodeId, MemberId), keep: u64) -
     ))
 }
 
-async fn snapshot(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result<String, AdminError> {
+async fn trigger_snapshots(admin: &impl AdminApi, nodes: &[(NodeId, MemberId)]) -> Result<String, AdminError> {
     for member in nodes {
         let _: DefragmentResponse = admin.ask(*member, method::DEFRAGMENT, DefragmentRequest {}).await?;
     }
     let nodes: Vec<NodeId> = nodes.iter().map(|(node, _)| *node).collect();
-    Ok(format!("{} took a snapshot", names(&nodes)))
+    Ok(format!("{} took a snapshot", format_nodes(&nodes)))
 }
 
-async fn transfer(admin: &impl AdminApi, wanted: NodeId, members: &[(NodeId, MemberId)]) -> Result<String, AdminError> {
+async fn transfer_leadership(
+    admin: &impl AdminApi,
+    wanted: NodeId,
+    members: &[(NodeId, MemberId)],
+) -> Result<String, AdminError> {
     let leader = admin.leader().await;
     let leader = leader.ok_or_else(|| AdminError::from("there is no leader".to_owned()))?;
     let index = |node| members.iter().position(|(known, _)| *known == node);

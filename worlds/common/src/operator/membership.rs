@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_spare_is_replaced_by_the_next_member_until_it_joins() {
+    fn spare_node_resolves_to_next_member_until_it_joins() {
         let node = NodeId;
         let founders = (1..=3)
             .map(|number| (node(number), MemberId(u64::from(number) * 10)))

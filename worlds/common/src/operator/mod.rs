@@ -112,7 +112,7 @@ pub enum RemovalPermit {
 }
 
 /// Formats nodes for people: `n1 n2 n3`.
-fn names(nodes: &[NodeId]) -> String {
+fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }

@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use tribunal_maelstrom::{Body, Message, Value, json};
 
-use super::{Node, Program, not_supported};
+use super::{Node, NodeProgram, not_supported};
 
 /// A node that keeps a list of the numbers that were added through each node, and sends its own list to the others until
 /// they acknowledge it. The buggy variant never sends it.
 #[derive(Default)]
-pub struct Gossip {
+pub struct GossipNode {
     is_wrong: bool,
     /// The field with the number in a request.
     number: &'static str,
@@ -20,7 +20,7 @@ pub struct Gossip {
     acknowledged: BTreeMap<String, usize>,
 }
 
-impl Gossip {
+impl GossipNode {
     pub fn new(number: &'static str, result: &'static str, is_wrong: bool) -> Self {
         Self {
             is_wrong,
@@ -31,7 +31,7 @@ impl Gossip {
     }
 }
 
-impl Program for Gossip {
+impl NodeProgram for GossipNode {
     fn answer(&mut self, node: &mut Node, request: &Body) -> Result<Body, Body> {
         let numbers = self.lists.values().flatten().copied();
         match request.kind() {

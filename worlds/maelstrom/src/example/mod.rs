@@ -10,7 +10,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 use tribunal_maelstrom::{Body, ErrorCode, Lines, Message, Value, from_value};
 use tribunal_workload::maelstrom::Kind;
 
-use self::gossip::Gossip;
+use self::gossip::GossipNode;
 
 mod gossip;
 mod stored;
@@ -22,7 +22,7 @@ const SERVICE_WITHIN: Duration = Duration::from_secs(1);
 const TICK: Duration = Duration::from_millis(100);
 
 /// The behavior of a node in a workload.
-trait Program {
+trait NodeProgram {
     /// Returns the fields of the response to a client's request, or an error message.
     fn answer(&mut self, node: &mut Node, request: &Body) -> Result<Body, Body>;
 
@@ -34,9 +34,9 @@ trait Program {
 }
 
 /// A program without state. Its last argument is true for the buggy variant.
-struct Stateless(fn(&mut Node, &Body, bool) -> Result<Body, Body>, bool);
+struct StatelessProgram(fn(&mut Node, &Body, bool) -> Result<Body, Body>, bool);
 
-impl Program for Stateless {
+impl NodeProgram for StatelessProgram {
     fn answer(&mut self, node: &mut Node, request: &Body) -> Result<Body, Body> {
         self.0(node, request, self.1)
     }
@@ -49,7 +49,7 @@ fn echo(_: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
 }
 
 /// Returns the node's name and a number as an id. The buggy variant returns only the number, counted from 1.
-fn generate(node: &mut Node, _: &Body, is_wrong: bool) -> Result<Body, Body> {
+fn generate_id(node: &mut Node, _: &Body, is_wrong: bool) -> Result<Body, Body> {
     let number = node.next_number();
     Ok(match is_wrong {
         true => Body::default().with("id", node.numbers_used),
@@ -59,20 +59,20 @@ fn generate(node: &mut Node, _: &Body, is_wrong: bool) -> Result<Body, Body> {
 
 /// Runs the node of a workload on standard input and output, until the input ends. With `is_wrong`, it has a bug.
 pub fn run(workload: Kind, is_wrong: bool) {
-    let mut program: Box<dyn Program> = match workload {
-        Kind::Broadcast => Box::new(Gossip::new("message", "messages", is_wrong)),
-        Kind::GSet => Box::new(Gossip::new("element", "value", is_wrong)),
-        Kind::GCounter | Kind::PnCounter => Box::new(Gossip::new("delta", "value", is_wrong)),
-        Kind::LinKv => Box::new(Stateless(stored::register, is_wrong)),
-        Kind::TxnListAppend | Kind::TxnRwRegister => Box::new(Stateless(stored::transaction, is_wrong)),
-        Kind::Kafka => Box::new(Stateless(stored::log, is_wrong)),
-        Kind::UniqueIds => Box::new(Stateless(generate, is_wrong)),
-        _ => Box::new(Stateless(echo, is_wrong)),
+    let mut program: Box<dyn NodeProgram> = match workload {
+        Kind::Broadcast => Box::new(GossipNode::new("message", "messages", is_wrong)),
+        Kind::GSet => Box::new(GossipNode::new("element", "value", is_wrong)),
+        Kind::GCounter | Kind::PnCounter => Box::new(GossipNode::new("delta", "value", is_wrong)),
+        Kind::LinKv => Box::new(StatelessProgram(stored::handle_register, is_wrong)),
+        Kind::TxnListAppend | Kind::TxnRwRegister => Box::new(StatelessProgram(stored::handle_transaction, is_wrong)),
+        Kind::Kafka => Box::new(StatelessProgram(stored::handle_log, is_wrong)),
+        Kind::UniqueIds => Box::new(StatelessProgram(generate_id, is_wrong)),
+        _ => Box::new(StatelessProgram(echo, is_wrong)),
     };
     let mut node = Node {
         name: String::new(),
         others: Vec::new(),
-        inbox: incoming(),
+        inbox: spawn_stdin_reader(),
         waiting: VecDeque::new(),
         started_us: UNIX_EPOCH.elapsed().map_or(0, |now| now.as_micros() as i64),
         numbers_used: 0,
@@ -114,7 +114,7 @@ pub fn run(workload: Kind, is_wrong: bool) {
 }
 
 /// Returns the incoming messages. The thread that reads them ends with standard input.
-fn incoming() -> Receiver<Message> {
+fn spawn_stdin_reader() -> Receiver<Message> {
     let (messages, inbox) = channel();
     std::thread::spawn(move || {
         let mut lines = Lines::default();

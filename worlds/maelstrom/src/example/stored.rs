@@ -53,34 +53,34 @@ fn update<T>(
 }
 
 /// Passes a request on to a key-value store. The buggy variant uses a store that may return old values.
-pub fn register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub fn handle_register(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     node.call_service(if is_wrong { "seq-kv" } else { "lin-kv" }, request.clone())
 }
 
 /// Runs a transaction over lists and registers, all of which are stored as one value.
-pub fn transaction(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub fn handle_transaction(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     let steps = request.get("txn").and_then(Value::as_array).ok_or_else(not_supported)?;
     let done = update(node, "database", is_wrong, |database| {
-        let done: Option<Vec<Value>> = steps.iter().map(|step| apply(database, step)).collect();
+        let done: Option<Vec<Value>> = steps.iter().map(|step| apply_step(database, step)).collect();
         done.ok_or_else(not_supported)
     })?;
     Ok(Body::default().with("txn", done))
 }
 
 /// Applies one step, and returns it with the value that was read.
-fn apply(database: &mut Value, step: &Value) -> Option<Value> {
+fn apply_step(database: &mut Value, step: &Value) -> Option<Value> {
     let [function, key, value] = step.as_array()?.as_array()?;
     match function.as_str()? {
         "r" => return Some(json!([function, key, database.get(key.to_string())])),
         "w" => database[key.to_string()] = value.clone(),
-        "append" => _ = push(&mut database[key.to_string()], value),
+        "append" => _ = append_element(&mut database[key.to_string()], value),
         _ => return None,
     }
     Some(step.clone())
 }
 
 /// Appends to a list, which may be null, and returns the index of the new element.
-fn push(list: &mut Value, element: &Value) -> usize {
+fn append_element(list: &mut Value, element: &Value) -> usize {
     let mut elements: Vec<Value> = from_value(list.take()).unwrap_or_default();
     let index = elements.len();
     elements.push(element.clone());
@@ -89,14 +89,16 @@ fn push(list: &mut Value, element: &Value) -> usize {
 }
 
 /// Serves logs. Each is a list in which the index of a message is its offset.
-pub fn log(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
+pub fn handle_log(node: &mut Node, request: &Body, is_wrong: bool) -> Result<Body, Body> {
     let offsets = request.get("offsets").and_then(Value::as_object).into_iter().flatten();
     let mut found = Map::new();
     match request.kind() {
         Some("send") => {
             let key = request.get("key").and_then(Value::as_str);
             let (key, message) = key.zip(request.get("msg")).ok_or_else(not_supported)?;
-            let offset = update(node, &format!("log {key}"), is_wrong, |log| Ok(push(log, message)))?;
+            let offset = update(node, &format!("log {key}"), is_wrong, |log| {
+                Ok(append_element(log, message))
+            })?;
             Ok(Body::default().with("offset", offset))
         }
         Some("poll") => {

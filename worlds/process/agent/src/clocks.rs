@@ -9,7 +9,7 @@ use nix::sys::signal::Signal;
 
 use crate::process::Process;
 use crate::tree::Tree;
-use crate::vdso::{Image, Patch, Skew};
+use crate::vdso::{Patch, Skew, VdsoImage};
 
 /// Time for all threads of a tree to stop, and to leave the code that is replaced.
 const STOP_WITHIN: Duration = Duration::from_secs(2);
@@ -23,7 +23,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 impl Tree {
     /// Skews the clocks of every process.
     pub(crate) fn skew_clocks(&mut self, skew: Skew) -> io::Result<()> {
-        let image = Image::read()?;
+        let image = VdsoImage::read()?;
         let patch = Patch::new(skew)?;
         let mut done = BTreeSet::new();
         self.while_stopped(|process| {
@@ -37,7 +37,7 @@ impl Tree {
 
     /// Restores the clocks of every process, including those that were forked since the clocks were skewed.
     pub(crate) fn restore_clocks(&mut self) -> io::Result<()> {
-        let image = Image::read()?;
+        let image = VdsoImage::read()?;
         self.while_stopped(|process| match image.is_skewed(process) {
             true => image.restore(process),
             false => Ok(()),
@@ -45,9 +45,12 @@ impl Tree {
     }
 
     /// Returns the pids of the processes with skewed clocks.
-    pub(crate) fn skewed(&self) -> io::Result<Vec<u32>> {
-        let image = Image::read()?;
-        let skewed = self.programs().into_iter().filter(|process| image.is_skewed(*process));
+    pub(crate) fn skewed_pids(&self) -> io::Result<Vec<u32>> {
+        let image = VdsoImage::read()?;
+        let skewed = self
+            .program_processes()
+            .into_iter()
+            .filter(|process| image.is_skewed(*process));
         Ok(skewed.map(|process| process.pid).collect())
     }
 
@@ -81,9 +84,9 @@ impl Tree {
     fn wait_until_stopped(&self) -> io::Result<Vec<Process>> {
         let deadline = Instant::now() + RETRY_AFTER;
         loop {
-            let processes = self.programs();
+            let processes = self.program_processes();
             // No process can have forked between the two listings.
-            if processes.iter().all(Process::is_halted) && processes == self.programs() {
+            if processes.iter().all(Process::is_halted) && processes == self.program_processes() {
                 return Ok(processes);
             }
             if Instant::now() > deadline {

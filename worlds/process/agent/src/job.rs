@@ -32,7 +32,7 @@ impl Job {
     pub fn new(words: impl IntoIterator<Item = impl Into<OsString>>, log: impl Into<PathBuf>) -> Self {
         Self {
             words: words.into_iter().map(Into::into).collect(),
-            log: absolute(log),
+            log: absolute_path(log),
             ..Self::default()
         }
     }
@@ -40,7 +40,7 @@ impl Job {
     /// Sets the working directory.
     #[must_use]
     pub fn directory(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.directory = Some(absolute(directory));
+        self.directory = Some(absolute_path(directory));
         self
     }
 
@@ -70,7 +70,7 @@ impl Job {
     /// Names the node's data directory, which is handed over to the job's user.
     #[must_use]
     pub fn data(mut self, directory: impl Into<PathBuf>) -> Self {
-        self.data = Some(absolute(directory));
+        self.data = Some(absolute_path(directory));
         self
     }
 
@@ -78,14 +78,14 @@ impl Job {
     /// `path` must exist and not be `/`.
     #[must_use]
     pub fn data_at(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_at = Some(absolute(path));
+        self.data_at = Some(absolute_path(path));
         self
     }
 
     /// Serves the data directory as a volatile disk. `control` is the directory with the disk's control files.
     #[must_use]
     pub fn disk(mut self, control: impl Into<PathBuf>) -> Self {
-        self.disk_control = Some(absolute(control));
+        self.disk_control = Some(absolute_path(control));
         self
     }
 
@@ -93,7 +93,7 @@ impl Job {
     /// the job counts as ended.
     #[must_use]
     pub fn assertions(mut self, inbox: impl Into<PathBuf>, file: impl Into<PathBuf>) -> Self {
-        self.assertions = Some((absolute(inbox), absolute(file)));
+        self.assertions = Some((absolute_path(inbox), absolute_path(file)));
         self
     }
 
@@ -106,7 +106,7 @@ impl Job {
     /// own variables, and inherits none.
     #[must_use]
     pub fn image<'a>(mut self, root: PathBuf, environment: impl Iterator<Item = (&'a str, &'a str)>) -> Self {
-        self.image = Some(absolute(root));
+        self.image = Some(absolute_path(root));
         let environment = environment.map(|(name, value)| (name.into(), value.into()));
         self.variables.splice(0..0, environment);
         self
@@ -186,7 +186,7 @@ impl Job {
 }
 
 /// Makes a path independent of the working directory.
-fn absolute(path: impl Into<PathBuf>) -> OsString {
+fn absolute_path(path: impl Into<PathBuf>) -> OsString {
     let path = path.into();
     std::path::absolute(&path).unwrap_or(path).into()
 }

@@ -30,8 +30,8 @@ use tribunal_disk::Control;
 
 use crate::job::Job;
 use crate::process::Process;
-use crate::user::{self, Ids};
-use crate::{FAILED, OWN_EXECUTABLE, exit_code, mounts, root, stage, with_context};
+use crate::user::{self, UidGid};
+use crate::{FAILED, OWN_EXECUTABLE, agent_subcommand, exit_code, mounts, root, with_context};
 
 /// Exit code if the program exists but cannot be executed, as in a shell.
 pub const CANNOT_EXECUTE: u8 = 126;
@@ -62,7 +62,7 @@ pub(crate) struct KeeperTask {
     /// True for a node's program, which may exit with 0 and leave a daemon to do the work.
     pub(crate) is_node: bool,
     /// The user's real ids, if the agent appears as root in a user namespace.
-    pub(crate) real_ids: Option<Ids>,
+    pub(crate) real_ids: Option<UidGid>,
     /// The pid of the process that starts this one.
     pub(crate) parent: u32,
     /// For a command, the pid of the process that serves the node's volatile disk, as the keeper sees it.
@@ -71,15 +71,15 @@ pub(crate) struct KeeperTask {
 
 impl KeeperTask {
     /// Returns the command that starts a process of the agent with this task.
-    pub(crate) fn command(mut self, name: &str) -> io::Result<Command> {
+    pub(crate) fn into_command(mut self, name: &str) -> io::Result<Command> {
         self.parent = process::id();
         let bytes = postcard::to_allocvec(&self).map_err(io::Error::other)?;
-        let mut command = stage(name);
+        let mut command = agent_subcommand(name);
         command.env(VARIABLE, hex::encode(bytes));
         Ok(command)
     }
 
-    fn read() -> io::Result<Self> {
+    fn from_env() -> io::Result<Self> {
         let text = std::env::var(VARIABLE).map_err(io::Error::other)?;
         postcard::from_bytes(&hex::decode(text).map_err(io::Error::other)?).map_err(io::Error::other)
     }
@@ -88,60 +88,61 @@ impl KeeperTask {
 /// Runs a program as its keeper, and returns the exit code. If a signal ended the program, it ends this process too.
 /// `parent` is the pid of the process that started this one.
 pub fn keep(parent: u32, words: &[OsString]) -> u8 {
-    exit_code(keep_command(parent, program(words), Leftovers::Killed).map(exit_like))
+    exit_code(supervise_command(parent, command_from_argv(words), LeftoverPolicy::Killed).map(propagate_exit_status))
 }
 
 /// Runs the keeper of a job.
-pub(crate) fn keep_job() -> io::Result<u8> {
-    let task = KeeperTask::read()?;
+pub(crate) fn run_job_keeper() -> io::Result<u8> {
+    let task = KeeperTask::from_env()?;
     let job = &task.job;
     let parent = task.parent;
     if let Some(server) = task.disk_server {
-        mounts::join(server, job).map_err(with_context("enter the node's volatile disk"))?;
+        mounts::join_disk_namespace(server, job).map_err(with_context("enter the node's volatile disk"))?;
     }
-    root::prepare(job)?;
+    root::prepare_image(job)?;
     if task.is_node || job.user.is_some() {
-        user::hand_over_data(job, task.is_node)?;
+        user::chown_data_directory(job, task.is_node)?;
     }
     if job.disk_control.is_some() {
-        return keep_command(parent, task.command("disk")?, Leftovers::Killed).map(exit_like);
+        return supervise_command(parent, task.into_command("disk")?, LeftoverPolicy::Killed)
+            .map(propagate_exit_status);
     }
     let receipts = io::stdin().as_fd().try_clone_to_owned()?;
-    let mut command = program(&job.words);
+    let mut command = command_from_argv(&job.words);
     command.stdin(File::open("/dev/null")?);
     mounts::protect_directory(job)?;
     mounts::mount_data(job)?;
     if let Some(image) = &job.image {
-        root::enter(Path::new(image), job)?;
+        root::enter_image(Path::new(image), job)?;
         command.env_clear();
     }
-    user::switch(job, task.real_ids, &mut command)?;
+    user::switch_user(job, task.real_ids, &mut command)?;
     // After the mounts, which may cover the directory.
     if let Some(directory) = job.image_options.working_directory.as_ref().or(job.directory.as_ref()) {
         std::env::set_current_dir(directory).map_err(with_context(format_args!("enter {directory:?}")))?;
     }
     command.env_remove(VARIABLE).envs(job.variables.iter().cloned());
     let leftovers = match (task.is_node, job.leaves_others) {
-        (true, _) => Leftovers::Awaited,
-        (false, true) => Leftovers::Released,
-        (false, false) => Leftovers::Killed,
+        (true, _) => LeftoverPolicy::Awaited,
+        (false, true) => LeftoverPolicy::Released,
+        (false, false) => LeftoverPolicy::Killed,
     };
-    let status = keep_command(parent, command, leftovers)?;
+    let status = supervise_command(parent, command, leftovers)?;
     write_receipt(receipts, KEEPER_RECEIPT);
-    Ok(exit_like(status))
+    Ok(propagate_exit_status(status))
 }
 
 /// Serves a job's volatile disk for as long as the job's second keeper runs.
 pub(crate) fn serve_disk() -> io::Result<u8> {
-    let mut task = KeeperTask::read()?;
+    let mut task = KeeperTask::from_env()?;
     let (Some(data), Some(control)) = (task.job.data.clone(), task.job.disk_control.take()) else {
         return Err(io::Error::other("a volatile disk needs a data directory"));
     };
     set_pdeathsig(Signal::SIGKILL)?;
-    let mut keeper = task.command("keep")?;
+    let mut keeper = task.into_command("keep")?;
     let status = tribunal_disk::run(Path::new(&data), Control::new(control), &mut keeper).map_err(io::Error::other)?;
     write_receipt(io::stdin(), DISK_RECEIPT);
-    Ok(exit_like(status))
+    Ok(propagate_exit_status(status))
 }
 
 fn write_receipt(pipe: impl AsFd, receipt: u8) {
@@ -151,7 +152,7 @@ fn write_receipt(pipe: impl AsFd, receipt: u8) {
 
 /// What happens to the processes that are left when the program exits.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Leftovers {
+enum LeftoverPolicy {
     Killed,
     /// If the program exited with 0, they take its place.
     Awaited,
@@ -159,7 +160,7 @@ enum Leftovers {
     Released,
 }
 
-fn program(words: &[OsString]) -> Command {
+fn command_from_argv(words: &[OsString]) -> Command {
     let name = words.first().cloned().unwrap_or_default();
     let mut command = Command::new(&name);
     command.args(words.iter().skip(1));
@@ -170,7 +171,7 @@ fn program(words: &[OsString]) -> Command {
     command
 }
 
-fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::Result<ExitStatus> {
+fn supervise_command(parent: u32, mut command: Command, leftovers: LeftoverPolicy) -> io::Result<ExitStatus> {
     let (mut wakeups, is_swept) = watch_signals()?;
     set_child_subreaper(true).map_err(with_context("become a subreaper"))?;
     set_pdeathsig(SWEEP).map_err(with_context("request a death signal"))?;
@@ -190,7 +191,7 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
                 command.get_program()
             );
             let is_missing = error.kind() == io::ErrorKind::NotFound;
-            return Ok(exited_with(if is_missing { NOT_FOUND } else { CANNOT_EXECUTE }));
+            return Ok(status_from_code(if is_missing { NOT_FOUND } else { CANNOT_EXECUTE }));
         }
     };
     // The other side of a pipe must notice when the program closes it.
@@ -222,18 +223,18 @@ fn keep_command(parent: u32, mut command: Command, leftovers: Leftovers) -> io::
         };
         if pid == main && status.is_none() {
             status = Some(ended);
-            is_daemon = leftovers == Leftovers::Awaited && ended.success();
-            if leftovers == Leftovers::Released {
+            is_daemon = leftovers == LeftoverPolicy::Awaited && ended.success();
+            if leftovers == LeftoverPolicy::Released {
                 break;
             }
         } else if is_daemon {
             status = Some(ended);
         }
     }
-    Ok(status.unwrap_or(exited_with(FAILED)))
+    Ok(status.unwrap_or(status_from_code(FAILED)))
 }
 
-fn exited_with(code: u8) -> ExitStatus {
+fn status_from_code(code: u8) -> ExitStatus {
     ExitStatus::from_raw(i32::from(code) << 8)
 }
 
@@ -250,7 +251,7 @@ fn watch_signals() -> io::Result<(UnixStream, Arc<AtomicBool>)> {
 }
 
 /// Returns the exit code of a program, or ends this process by the signal that ended the program.
-fn exit_like(status: ExitStatus) -> u8 {
+fn propagate_exit_status(status: ExitStatus) -> u8 {
     let Some(signal) = status.signal() else {
         return status.code().map_or(FAILED, |code| code as u8);
     };

@@ -77,12 +77,12 @@ pub fn main(words: &[OsString]) -> u8 {
     }));
     let words: Vec<&str> = words.iter().filter_map(|word| word.to_str()).collect();
     let result = match words[..] {
-        ["serve"] => serve::serve(sandbox::prepare()),
+        ["serve"] => serve::serve(sandbox::gain_namespace_privileges()),
         ["serve-open"] => serve::serve(Err(io::Error::other("the node is to have no namespaces"))),
         ["remote"] => remote::serve(),
-        ["probe"] => sandbox::probe(),
-        ["init"] => sandbox::init(),
-        ["keep"] => keeper::keep_job(),
+        ["probe"] => sandbox::probe_support(),
+        ["init"] => sandbox::run_init_process(),
+        ["keep"] => keeper::run_job_keeper(),
         ["disk"] => keeper::serve_disk(),
         _ => Err(io::Error::other("the agent is started by Tribunal, not by hand")),
     };
@@ -99,7 +99,7 @@ fn exit_code(result: io::Result<u8>) -> u8 {
 }
 
 /// Returns the command that starts another process of the agent.
-fn stage(name: &str) -> Command {
+fn agent_subcommand(name: &str) -> Command {
     let mut command = Command::new(OWN_EXECUTABLE);
     command.arg0("tribunal").args([VERB, name]);
     command

@@ -49,9 +49,9 @@ impl Mirror {
 
     fn read_files(&self) -> io::Result<BTreeMap<String, Vec<u8>>> {
         let mut files = BTreeMap::new();
-        for entry in if_exists(fs::read_dir(&self.directory))?.into_iter().flatten() {
+        for entry in none_if_not_found(fs::read_dir(&self.directory))?.into_iter().flatten() {
             if let Some(name) = entry?.file_name().to_str().filter(|name| is_mirrored(name))
-                && let Some(contents) = if_exists(fs::read(self.directory.join(name)))?
+                && let Some(contents) = none_if_not_found(fs::read(self.directory.join(name)))?
             {
                 files.insert(name.to_owned(), contents);
             }
@@ -81,7 +81,7 @@ impl Mirror {
                 self.known.insert(name, contents);
             }
             None => {
-                if_exists(fs::remove_file(path))?;
+                none_if_not_found(fs::remove_file(path))?;
                 self.known.remove(&name);
             }
         }
@@ -100,7 +100,7 @@ impl Mirror {
     }
 }
 
-fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
+fn none_if_not_found<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
         result => result.map(Some),
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_be_read_or_written_is_an_error_and_not_a_deletion() {
+    fn io_error_is_not_mirrored_as_deletion() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("traps");
         let mut mirror = Mirror::new(directory.path().into());

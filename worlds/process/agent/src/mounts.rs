@@ -13,13 +13,13 @@ use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::statvfs::{FsFlags, statvfs};
 
 use crate::job::Job;
-use crate::user::Ids;
+use crate::user::UidGid;
 use crate::with_context;
 
 const NOTHING: Option<&str> = None;
 
 /// Moves the calling thread into a new mount namespace, from which no mount propagates.
-pub(crate) fn make_private() -> io::Result<()> {
+pub(crate) fn enter_private_namespace() -> io::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS)?;
     Ok(mount(
         NOTHING,
@@ -32,13 +32,13 @@ pub(crate) fn make_private() -> io::Result<()> {
 
 /// Moves this process into the mount namespace of a disk server, so that a command sees the same files and sockets as
 /// the node. If the server has exited, the node is down, and the directory below the disk has all that is left.
-pub(crate) fn join(server: u32, job: &Job) -> io::Result<()> {
+pub(crate) fn join_disk_namespace(server: u32, job: &Job) -> io::Result<()> {
     let open = |kind| File::open(format!("/proc/{server}/ns/{kind}"));
     let (Ok(users), Ok(mounts)) = (open("user"), open("mnt")) else {
         return Ok(());
     };
     // The server of an ordinary user's node without namespaces has a user namespace of its own.
-    if Ids::own().user != 0 {
+    if UidGid::effective().user != 0 {
         // Fault commands often need `sudo`, which does not work there.
         if job.leaves_others {
             return Ok(());
@@ -69,13 +69,13 @@ pub(crate) fn mount_data(job: &Job) -> io::Result<()> {
         return Ok(());
     };
     let target = Path::new(target);
-    let mounted = make_private().and_then(|()| {
+    let mounted = enter_private_namespace().and_then(|()| {
         if let Some(parent) = target.parent().filter(|_| !target.exists()) {
             let entries = fs::read_dir(parent)?.flatten().map(|entry| entry.file_name());
             mask_directory(parent, "mode=755", entries.collect())?;
             fs::create_dir(target)?;
         }
-        bind(Path::new(data), target)
+        bind_mount(Path::new(data), target)
     });
     mounted.map_err(with_context(format_args!("mount the data directory at {target:?}")))
 }
@@ -90,9 +90,9 @@ pub(crate) fn protect_directory(job: &Job) -> io::Result<()> {
         let own = job.log().parent().into_iter().chain(job.data.as_deref().map(Path::new));
         // On an SSH host, the directory of the log does not exist.
         let own: Vec<PathBuf> = own.filter_map(|path| path.canonicalize().ok()).collect();
-        make_private()?;
+        enter_private_namespace()?;
         for path in own.iter().chain([&directory]) {
-            bind(path, path)?;
+            bind_mount(path, path)?;
         }
         make_read_only_except(&directory, &own)
     };
@@ -103,7 +103,7 @@ pub(crate) fn protect_directory(job: &Job) -> io::Result<()> {
 
 /// Lets a user pass through the directories above the job's paths that are closed to them, such as `/root`. Of such a
 /// directory, the user sees only the entries that lead to those paths.
-pub(crate) fn open_paths(job: &Job, ids: Ids) -> io::Result<()> {
+pub(crate) fn make_paths_traversable(job: &Job, ids: UidGid) -> io::Result<()> {
     let needed = &job.needed_paths();
     let is_data = |path: &&Path| {
         [&job.data, &job.data_at]
@@ -129,7 +129,7 @@ pub(crate) fn open_paths(job: &Job, ids: Ids) -> io::Result<()> {
         .filter(is_closed)
         .collect();
     if !closed.is_empty() {
-        make_private()?;
+        enter_private_namespace()?;
     }
     let working_directory = std::env::current_dir()?;
     for directory in closed {
@@ -167,8 +167,8 @@ fn mask_directory(directory: &Path, options: &str, entries: BTreeSet<OsString>) 
         let to = directory.join(&name);
         match fs::symlink_metadata(&from) {
             Ok(metadata) if metadata.is_symlink() => symlink(fs::read_link(&from)?, &to)?,
-            Ok(metadata) if metadata.is_dir() => fs::create_dir(&to).and_then(|()| bind(&from, &to))?,
-            Ok(_) => File::create(&to).and_then(|_| bind(&from, &to))?,
+            Ok(metadata) if metadata.is_dir() => fs::create_dir(&to).and_then(|()| bind_mount(&from, &to))?,
+            Ok(_) => File::create(&to).and_then(|_| bind_mount(&from, &to))?,
             Err(_) => {}
         }
     }
@@ -200,7 +200,7 @@ fn make_read_only_except(top: &Path, writable: &[PathBuf]) -> io::Result<()> {
     Ok(())
 }
 
-pub(crate) fn bind(from: &Path, to: &Path) -> io::Result<()> {
+pub(crate) fn bind_mount(from: &Path, to: &Path) -> io::Result<()> {
     Ok(mount(
         Some(from),
         to,

@@ -26,7 +26,7 @@ impl Process {
     /// # Errors
     /// Returns an error if there is none, or there is no `/proc`.
     pub fn with_pid(pid: u32) -> io::Result<Self> {
-        let started_ticks = Stat::read(format!("/proc/{pid}/stat"))?.started_ticks;
+        let started_ticks = ProcStat::read(format!("/proc/{pid}/stat"))?.started_ticks;
         Ok(Self { pid, started_ticks })
     }
 
@@ -40,7 +40,7 @@ impl Process {
     /// # Errors
     /// Returns an error if the process is gone.
     pub fn processor_time(&self) -> io::Result<Duration> {
-        let ticks = Stat::read(format!("/proc/{}/stat", self.pid))?.processor_ticks;
+        let ticks = ProcStat::read(format!("/proc/{}/stat", self.pid))?.processor_ticks;
         // Always 100 ticks per second, whatever the kernel uses internally.
         Ok(Duration::from_millis(ticks * 10))
     }
@@ -98,13 +98,13 @@ impl Process {
 
     /// Sends a signal, unless the process is gone.
     pub(crate) fn signal(&self, signal: Signal) -> io::Result<()> {
-        match self.is_current().then(|| kill(self.id(), signal)) {
+        match self.is_current().then(|| kill(self.nix_pid(), signal)) {
             None | Some(Ok(()) | Err(Errno::ESRCH)) => Ok(()),
             Some(Err(errno)) => Err(errno.into()),
         }
     }
 
-    pub(crate) fn id(&self) -> Pid {
+    pub(crate) fn nix_pid(&self) -> Pid {
         Pid::from_raw(self.pid.cast_signed())
     }
 
@@ -117,7 +117,7 @@ impl Process {
 
     /// Returns all descendants, parents before their children.
     pub fn descendants(&self) -> Vec<Self> {
-        let by_parent = (!Path::new("/proc/thread-self/children").exists()).then(all_by_parent);
+        let by_parent = (!Path::new("/proc/thread-self/children").exists()).then(pids_by_parent);
         let children = |parent: u32| match &by_parent {
             Some(all) => all.get(&parent).cloned().unwrap_or_default(),
             None => children(parent),
@@ -137,7 +137,7 @@ impl Process {
     fn thread_states(&self) -> io::Result<String> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid))?.flatten();
         // A thread may end between the listing and the read.
-        let stats = threads.filter_map(|thread| Stat::read(thread.path().join("stat")).ok());
+        let stats = threads.filter_map(|thread| ProcStat::read(thread.path().join("stat")).ok());
         Ok(stats.map(|stat| stat.state).collect())
     }
 
@@ -185,11 +185,11 @@ fn children(parent: u32) -> Vec<u32> {
 }
 
 /// Returns the pids of all processes by their parent, for kernels that do not list children.
-fn all_by_parent() -> BTreeMap<u32, Vec<u32>> {
+fn pids_by_parent() -> BTreeMap<u32, Vec<u32>> {
     let entries = fs::read_dir("/proc").into_iter().flatten().flatten();
     let mut all = BTreeMap::<_, Vec<_>>::new();
     for pid in entries.filter_map(|entry| entry.file_name().to_str()?.parse::<u32>().ok()) {
-        if let Ok(stat) = Stat::read(format!("/proc/{pid}/stat")) {
+        if let Ok(stat) = ProcStat::read(format!("/proc/{pid}/stat")) {
             all.entry(stat.parent).or_default().push(pid);
         }
     }
@@ -198,7 +198,7 @@ fn all_by_parent() -> BTreeMap<u32, Vec<u32>> {
 
 /// The fields of `/proc/PID/stat` that we use.
 #[derive(Debug, PartialEq, Eq)]
-struct Stat {
+struct ProcStat {
     state: char,
     parent: u32,
     /// User and system time.
@@ -206,7 +206,7 @@ struct Stat {
     started_ticks: u64,
 }
 
-impl Stat {
+impl ProcStat {
     fn read(path: impl AsRef<Path>) -> io::Result<Self> {
         let text = fs::read_to_string(path)?;
         Self::parse(&text).ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, text))
@@ -239,14 +239,14 @@ mod tests {
     fn parses_stat_with_spaces_and_parentheses_in_name() {
         let fields: Vec<String> = (4..=52).map(|field| field.to_string()).collect();
         let text = format!("7 (a ) b (c) T {}\n", fields.join(" "));
-        let expected = Stat {
+        let expected = ProcStat {
             state: 'T',
             parent: 4,
             processor_ticks: 14 + 15,
             started_ticks: 22,
         };
-        assert_eq!(Stat::parse(&text), Some(expected));
-        assert_eq!(Stat::parse("7 (cut) T 4 5"), None);
+        assert_eq!(ProcStat::parse(&text), Some(expected));
+        assert_eq!(ProcStat::parse("7 (cut) T 4 5"), None);
     }
 
     #[test]
@@ -264,11 +264,11 @@ mod tests {
     }
 
     #[test]
-    fn both_ways_to_list_children_find_a_child() {
+    fn descendant_list_and_proc_scan_both_find_child() {
         let mut child = std::process::Command::new("sleep").arg("100").spawn().expect("a child");
         let own = Process::with_pid(std::process::id()).expect("we run");
         let listed = own.descendants().iter().any(|process| process.pid == child.id());
-        let scanned = all_by_parent()[&own.pid].contains(&child.id());
+        let scanned = pids_by_parent()[&own.pid].contains(&child.id());
         child.kill().expect("killed");
         child.wait().expect("reaped");
         assert_eq!((listed, scanned), (true, true));

@@ -17,7 +17,7 @@ use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::sys::prctl::set_child_subreaper;
 
 use crate::mirror::Mirror;
-use crate::serve::{Agent, SpawnMethod, kill_descendants, send};
+use crate::serve::{Agent, SpawnMethod, kill_descendants, send_reply};
 use crate::wire::{self, DATA, DISK, FILES, GREETING, Id, LEASE, Order, Reply, Setup};
 use crate::{CAN_SKEW_CLOCKS, sandbox, with_context};
 
@@ -34,12 +34,12 @@ pub(crate) fn serve() -> io::Result<u8> {
         return Err(io::Error::other("the first order does not open the host"));
     };
     // The namespaces come first, because a process with threads cannot enter a user namespace.
-    let (directory, device) = match open(&setup) {
+    let (directory, device) = match set_up_node(&setup) {
         Ok(opened) => opened,
         Err(error) => return wire::write(&mut output, &(id, Reply::Failed(error.to_string()))).map(|()| 1),
     };
-    let mut agent = Agent::new(SpawnMethod::Keepers(sandbox::prepare()), output)?;
-    agent.remote = Some(Remote {
+    let mut agent = Agent::new(SpawnMethod::Keepers(sandbox::gain_namespace_privileges()), output)?;
+    agent.remote = Some(RemoteState {
         mirror: Mirror::new(directory.path.join(DISK)),
         files: directory.path.join(FILES),
     });
@@ -47,7 +47,7 @@ pub(crate) fn serve() -> io::Result<u8> {
         directory: directory.path.clone().into(),
         can_skew_clocks: CAN_SKEW_CLOCKS,
     };
-    send(&agent.replies, id, opened);
+    send_reply(&agent.replies, id, opened);
 
     let device = device.map(Arc::new);
     if let Some(device) = device.clone() {
@@ -84,12 +84,12 @@ pub(crate) fn serve() -> io::Result<u8> {
 }
 
 /// The state that only an agent on another machine has.
-pub(crate) struct Remote {
+pub(crate) struct RemoteState {
     pub(crate) mirror: Mirror,
     files: PathBuf,
 }
 
-impl Remote {
+impl RemoteState {
     /// Appends to an uploaded file, which is created with this mode.
     pub(crate) fn upload(&self, name: &Path, mode: u32, bytes: &[u8]) -> io::Result<()> {
         if !name.components().all(|part| matches!(part, Component::Normal(_))) {
@@ -105,12 +105,12 @@ impl Remote {
 }
 
 /// The directory of one node for one run. It is removed when this is dropped, unless it is to be kept.
-struct Directory {
+struct NodeDirectory {
     path: PathBuf,
     is_kept: bool,
 }
 
-impl Drop for Directory {
+impl Drop for NodeDirectory {
     fn drop(&mut self) {
         if !self.is_kept {
             // The connection has ended, so no one could receive an error.
@@ -120,7 +120,7 @@ impl Drop for Directory {
 }
 
 /// Creates the directory, and moves this process into the node's network if it has one.
-fn open(setup: &Setup) -> io::Result<(Directory, Option<File>)> {
+fn set_up_node(setup: &Setup) -> io::Result<(NodeDirectory, Option<File>)> {
     let path = std::path::absolute(&setup.directory)?;
     let private = |path: &Path| DirBuilder::new().mode(0o700).create(path);
     let created = path
@@ -128,7 +128,7 @@ fn open(setup: &Setup) -> io::Result<(Directory, Option<File>)> {
         .map_or(Ok(()), fs::create_dir_all)
         .and_then(|()| private(&path));
     created.map_err(with_context(format_args!("create {path:?}")))?;
-    let directory = Directory {
+    let directory = NodeDirectory {
         path: path.canonicalize()?,
         is_kept: setup.keeps_directory,
     };
@@ -155,7 +155,7 @@ fn send_frames(mut device: &File, replies: &SyncSender<(Id, Reply)>) {
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => {
                 let reason = format!("cannot read from the node's network device: {error}");
-                return send(replies, 0, Reply::Failed(reason));
+                return send_reply(replies, 0, Reply::Failed(reason));
             }
         }
     }

@@ -16,7 +16,7 @@ use nix::unistd::{getppid, pivot_root};
 use serde::{Deserialize, Serialize};
 
 use crate::job::Job;
-use crate::mounts::{bind, make_private, make_read_only};
+use crate::mounts::{bind_mount, enter_private_namespace, make_read_only};
 use crate::with_context;
 
 /// The parts of the node's host that every image needs.
@@ -47,34 +47,34 @@ pub struct ImageOptions {
 
 /// Creates the parts of an image that belong to the node, unless an earlier job has. This comes before a volatile disk
 /// is mounted, so that a kill cannot lose the directory of a volume.
-pub(crate) fn prepare(job: &Job) -> io::Result<()> {
+pub(crate) fn prepare_image(job: &Job) -> io::Result<()> {
     let Some(image) = job.image.as_deref().map(Path::new) else {
         return Ok(());
     };
     // The jobs of a node share its namespaces, which the agent is not in. A node without namespaces has no place for
     // lasting mounts, so each of its jobs gets new ones.
     if getppid().as_raw() != 0 {
-        make_private().map_err(with_context(
+        enter_private_namespace().map_err(with_context(
             "create a mount namespace for the image; run `tribunal doctor`",
         ))?;
     }
     // The node's commands may start at the same time.
     let lock = File::open(image)?;
     lock.lock()?;
-    let memory = node_memory(image);
+    let memory = node_tmpfs_path(image);
     if !memory.join("project").exists() {
         fs::create_dir_all(&memory)?;
-        mount_memory(&memory)?;
+        mount_and_enter_tmpfs(&memory)?;
         let project = Path::new(job.directory.as_deref().unwrap_or(image.as_os_str()));
         let view = memory.join("project");
         // Not every directory can be a layer: without root, one that contains a mount point cannot.
         let mounted = mount_overlay(&File::open(project)?, "project", 0o777)
-            .or_else(|_| bind(project, &view).and_then(|()| make_read_only(&view)));
+            .or_else(|_| bind_mount(project, &view).and_then(|()| make_read_only(&view)));
         mounted.map_err(with_context(format_args!("mount a private view of {project:?}")))?;
     }
     for (volume, storage) in volumes(image, job).filter(|(_, storage)| !storage.exists()) {
         fs::create_dir_all(&storage)?;
-        let contents = image.join(relative(volume));
+        let contents = image.join(strip_root(volume));
         if contents.is_dir() {
             copy_tree(&contents, &storage).map_err(with_context(format_args!("fill the volume {volume:?}")))?;
         }
@@ -84,13 +84,13 @@ pub(crate) fn prepare(job: &Job) -> io::Result<()> {
 
 /// Makes `image` the root directory of this process. The job's working directory and the directories of its log and
 /// its data stay at their paths.
-pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
+pub(crate) fn enter_image(image: &Path, job: &Job) -> io::Result<()> {
     let directory = job.directory.as_deref().map(Path::new);
     let data = job.data.as_deref().map(Path::new);
     let unmoved = SYSTEM_PATHS.iter().map(Path::new).chain(job.log().parent()).chain(data);
     let mounts = unmoved
         .map(|path| (path, path.to_owned()))
-        .chain(directory.map(|path| (path, node_memory(image).join("project"))))
+        .chain(directory.map(|path| (path, node_tmpfs_path(image).join("project"))))
         .chain(job.data_at.as_deref().map(Path::new).zip(data.map(Path::to_owned)))
         .chain(volumes(image, job));
     // Links must be resolved before the root changes. Parents sort before their children.
@@ -100,12 +100,12 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
     shared.sort();
     let hosts = fs::read(HOSTS).unwrap_or_default();
 
-    make_private().map_err(with_context(
+    enter_private_namespace().map_err(with_context(
         "create a mount namespace for the image; run `tribunal doctor`",
     ))?;
     // The new layer is mounted over the image, which stays reachable through its descriptor.
     let lower = File::open(image)?;
-    mount_memory(image)?;
+    mount_and_enter_tmpfs(image)?;
     mount_overlay(&lower, "root", 0o755).map_err(with_context(
         "mount the image, which needs overlayfs and Linux 5.11 or later",
     ))?;
@@ -117,12 +117,12 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
     fs::write(HOSTS, hosts).map_err(with_context("write /etc/hosts in the image"))?;
     fs::set_permissions(HOSTS, Permissions::from_mode(0o644))?;
     for (target, source) in shared {
-        let source = Path::new(OLD_ROOT).join(relative(&source));
-        let mounted = fs::create_dir_all(target).and_then(|()| bind(&source, target));
+        let source = Path::new(OLD_ROOT).join(strip_root(&source));
+        let mounted = fs::create_dir_all(target).and_then(|()| bind_mount(&source, target));
         mounted.map_err(with_context(format_args!("mount {target:?} in the image")))?;
     }
     for path in READ_ONLY_PATHS.map(Path::new).into_iter().filter(|path| path.is_dir()) {
-        let protected = bind(path, path).and_then(|()| make_read_only(path));
+        let protected = bind_mount(path, path).and_then(|()| make_read_only(path));
         protected.map_err(with_context(format_args!("make {path:?} read-only in the image")))?;
     }
     umount2(OLD_ROOT, MntFlags::MNT_DETACH)?;
@@ -134,7 +134,7 @@ pub(crate) fn enter(image: &Path, job: &Job) -> io::Result<()> {
 }
 
 /// Returns the mount point of the node's files in memory. Outside of the node, it is an empty directory.
-fn node_memory(image: &Path) -> PathBuf {
+fn node_tmpfs_path(image: &Path) -> PathBuf {
     image.with_file_name("node")
 }
 
@@ -142,15 +142,15 @@ fn node_memory(image: &Path) -> PathBuf {
 fn volumes<'a>(image: &Path, job: &'a Job) -> impl Iterator<Item = (&'a Path, PathBuf)> + use<'a> {
     let storage = match &job.data {
         Some(data) if job.image_options.has_volumes_in_data => PathBuf::from(data),
-        _ => node_memory(image).join("volumes"),
+        _ => node_tmpfs_path(image).join("volumes"),
     };
     let volumes = job.image_options.volumes.iter().map(Path::new);
     // `data_path` replaces a volume.
     let volumes = volumes.filter(|volume| job.data_at.as_ref().is_none_or(|data_at| !volume.starts_with(data_at)));
-    volumes.map(move |volume| (volume, storage.join(relative(volume))))
+    volumes.map(move |volume| (volume, storage.join(strip_root(volume))))
 }
 
-fn relative(path: &Path) -> &Path {
+fn strip_root(path: &Path) -> &Path {
     path.strip_prefix("/").unwrap_or(path)
 }
 
@@ -177,7 +177,7 @@ fn copy_tree(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Mounts an empty file system in memory, and enters it, because relative paths need no escaping in mount options.
-fn mount_memory(path: &Path) -> io::Result<()> {
+fn mount_and_enter_tmpfs(path: &Path) -> io::Result<()> {
     mount(Some("tmpfs"), path, Some("tmpfs"), MsFlags::empty(), None::<&str>)?;
     std::env::set_current_dir(path)
 }

@@ -16,8 +16,8 @@ use nix::sys::prctl::set_pdeathsig;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 
-use crate::user::Ids;
-use crate::{mounts, stage, with_context};
+use crate::user::UidGid;
+use crate::{agent_subcommand, mounts, with_context};
 
 /// The environment variable that turns the namespaces of nodes off, if it is `off`.
 pub const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
@@ -25,12 +25,12 @@ pub const NAMESPACES_VARIABLE: &str = "TRIBUNAL_NAMESPACES";
 /// The environment variable with the paths that a new `/dev/shm` must not hide.
 const NEEDED_VARIABLE: &str = "TRIBUNAL_AGENT_PATHS";
 
-type Request = (Command, mpsc::Sender<io::Result<Child>>);
+type SpawnRequest = (Command, mpsc::Sender<io::Result<Child>>);
 
 /// The thread that starts all jobs. They get their death signal when it ends, which is when this is dropped.
 #[derive(Debug)]
 pub(crate) struct Sandbox {
-    requests: mpsc::Sender<Request>,
+    requests: mpsc::Sender<SpawnRequest>,
     /// Process 1, if there are namespaces. It exits when its standard input closes.
     init: Option<Child>,
 }
@@ -40,31 +40,31 @@ pub(crate) struct Sandbox {
 ///
 /// # Errors
 /// Returns the reason why nodes cannot have namespaces. The process is unchanged then.
-pub(crate) fn prepare() -> io::Result<Option<Ids>> {
+pub(crate) fn gain_namespace_privileges() -> io::Result<Option<UidGid>> {
     if std::env::var_os(NAMESPACES_VARIABLE).is_some_and(|value| value == "off") {
         return Err(io::Error::other(format!("{NAMESPACES_VARIABLE} is off")));
     }
-    let own = Ids::own();
+    let own = UidGid::effective();
     if own.user == 0 {
         return Ok(None);
     }
     // A process cannot leave a user namespace that turns out to be useless, as under Ubuntu's AppArmor rule.
-    let probe = stage("probe").stdin(Stdio::null()).output()?;
+    let probe = agent_subcommand("probe").stdin(Stdio::null()).output()?;
     if !probe.status.success() {
         let stderr = String::from_utf8_lossy(&probe.stderr);
         return Err(io::Error::other(stderr.trim().trim_start_matches("tribunal: ")));
     }
-    Ids::ROOT.enter_user_namespace()?;
+    UidGid::ROOT.enter_user_namespace()?;
     Ok(Some(own))
 }
 
 /// Tries every step that an ordinary user's node needs.
-pub(crate) fn probe() -> io::Result<u8> {
-    let own = Ids::own();
-    Ids::ROOT
+pub(crate) fn probe_support() -> io::Result<u8> {
+    let own = UidGid::effective();
+    UidGid::ROOT
         .enter_user_namespace()
         .map_err(with_context("create a user namespace"))?;
-    let mut init = enter(&[])?;
+    let mut init = create_namespaces(&[])?;
     let nested = own.enter_user_namespace();
     drop(init.stdin.take());
     init.wait()?;
@@ -83,11 +83,11 @@ impl Sandbox {
 
     /// Starts the thread with namespaces. `needed` are paths that must stay reachable.
     pub(crate) fn with_namespaces(needed: Vec<PathBuf>) -> io::Result<Self> {
-        Self::start(move || enter(&needed).map(Some))
+        Self::start(move || create_namespaces(&needed).map(Some))
     }
 
     fn start(set_up: impl FnOnce() -> io::Result<Option<Child>> + Send + 'static) -> io::Result<Self> {
-        let (requests, inbox) = mpsc::channel::<Request>();
+        let (requests, inbox) = mpsc::channel::<SpawnRequest>();
         let (report, reported) = mpsc::channel();
         thread::Builder::new().name("agent-spawner".to_owned()).spawn(move || {
             // Each receiver waits for its result, unless the agent is exiting.
@@ -114,11 +114,11 @@ impl Sandbox {
 }
 
 /// Creates the namespaces for the calling thread's children, and returns their process 1.
-fn enter(needed: &[PathBuf]) -> io::Result<Child> {
-    mounts::make_private().map_err(with_context("create a mount namespace"))?;
+fn create_namespaces(needed: &[PathBuf]) -> io::Result<Child> {
+    mounts::enter_private_namespace().map_err(with_context("create a mount namespace"))?;
     unshare(CloneFlags::CLONE_NEWPID | CloneFlags::CLONE_NEWIPC).map_err(with_context("create a PID namespace"))?;
     let needed = needed.iter().filter(|path| path.starts_with("/dev/shm"));
-    let mut init = stage("init")
+    let mut init = agent_subcommand("init")
         .env(NEEDED_VARIABLE, std::env::join_paths(needed).unwrap_or_default())
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
@@ -137,7 +137,7 @@ fn enter(needed: &[PathBuf]) -> io::Result<Child> {
 }
 
 /// Runs process 1. It prints an empty line when the namespaces are ready, or else the reason.
-pub(crate) fn init() -> io::Result<u8> {
+pub(crate) fn run_init_process() -> io::Result<u8> {
     set_pdeathsig(Signal::SIGKILL)?;
     let needed = std::env::var_os(NEEDED_VARIABLE).unwrap_or_default();
     let needed: Vec<PathBuf> = std::env::split_paths(&needed).collect();
@@ -152,7 +152,7 @@ pub(crate) fn init() -> io::Result<u8> {
         return Ok(1);
     }
     // Without this, the node still runs, and its pids start at 2.
-    let _ = spread_pids(outer_pid.unwrap_or(0));
+    let _ = set_first_pid(outer_pid.unwrap_or(0));
     let children = SigSet::from(Signal::SIGCHLD);
     children.thread_block()?;
     thread::spawn(move || {
@@ -168,7 +168,7 @@ pub(crate) fn init() -> io::Result<u8> {
 
 /// Makes the pids of this PID namespace begin at a number of its own. Nodes share `/tmp`, and many programs put their
 /// pid into the names of temporary files.
-fn spread_pids(outer_pid: u32) -> io::Result<()> {
+fn set_first_pid(outer_pid: u32) -> io::Result<()> {
     // The setting belongs to the caller's PID namespace, which must be the new one.
     if std::process::id() != 1 {
         return Ok(());

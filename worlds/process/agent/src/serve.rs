@@ -22,10 +22,10 @@ use crate::assertions::AssertionInbox;
 use crate::job::Job;
 use crate::keeper::KeeperTask;
 use crate::process::Process;
-use crate::remote::Remote;
+use crate::remote::RemoteState;
 use crate::sandbox::Sandbox;
 use crate::tree::{Shape, Tree};
-use crate::user::Ids;
+use crate::user::UidGid;
 use crate::wire::{self, GREETING, Id, Order, Reply};
 use crate::with_context;
 
@@ -45,7 +45,7 @@ const QUEUE_MAX: usize = 512;
 const ASSERTION_BYTES_MAX: usize = 64 << 20;
 
 /// Runs the agent on standard input and output. `prepared` is the result of `sandbox::prepare`.
-pub(crate) fn serve(prepared: io::Result<Option<Ids>>) -> io::Result<u8> {
+pub(crate) fn serve(prepared: io::Result<Option<UidGid>>) -> io::Result<u8> {
     // The agent must survive Tribunal for long enough to clean up. The end of its input tells it when to do so.
     set_pdeathsig(None)?;
     set_child_subreaper(true)?;
@@ -90,7 +90,7 @@ pub(crate) fn kill_descendants() {
 /// The way in which jobs are started.
 pub(crate) enum SpawnMethod {
     /// Through keepers. The value is the result of `sandbox::prepare`.
-    Keepers(io::Result<Option<Ids>>),
+    Keepers(io::Result<Option<UidGid>>),
     Setpriv(PathBuf),
 }
 
@@ -102,7 +102,7 @@ pub(crate) struct Agent {
     sandbox: Option<Sandbox>,
     jobs: Jobs,
     pub(crate) replies: mpsc::SyncSender<(Id, Reply)>,
-    pub(crate) remote: Option<Remote>,
+    pub(crate) remote: Option<RemoteState>,
 }
 
 impl Agent {
@@ -123,7 +123,7 @@ impl Agent {
         for (id, order) in orders {
             let reply = self.execute(id, order);
             if let Some(reply) = reply.unwrap_or_else(|error| Some(Reply::Failed(error.to_string()))) {
-                send(&self.replies, id, reply);
+                send_reply(&self.replies, id, reply);
             }
             self.reap_orphans();
         }
@@ -133,16 +133,18 @@ impl Agent {
     fn execute(&mut self, id: Id, order: Order) -> io::Result<Option<Reply>> {
         let clocks = |job, change: &dyn Fn(&mut Tree) -> io::Result<()>| {
             let mut jobs = lock(&self.jobs);
-            let skewed = jobs.get_mut(&job).map(|tree| change(tree).and_then(|()| tree.skewed()));
+            let skewed = jobs
+                .get_mut(&job)
+                .map(|tree| change(tree).and_then(|()| tree.skewed_pids()));
             Ok(Some(Reply::Skewed(skewed.transpose()?.unwrap_or_default())))
         };
         match order {
-            Order::Start(job) => self.start(id, job).map(|()| None),
+            Order::Start(job) => self.start_program(id, job).map(|()| None),
             Order::Run {
                 job,
                 within,
                 output_max,
-            } => self.run(id, job, within, output_max).map(|()| None),
+            } => self.run_command(id, job, within, output_max).map(|()| None),
             Order::Signal(job, signal) => {
                 if let (Some(tree), Ok(signal)) = (lock(&self.jobs).get_mut(&job), Signal::try_from(signal)) {
                     signal_tree(tree, signal);
@@ -177,13 +179,13 @@ impl Agent {
         }
     }
 
-    fn remote(&mut self) -> io::Result<&mut Remote> {
+    fn remote(&mut self) -> io::Result<&mut RemoteState> {
         self.remote
             .as_mut()
             .ok_or_else(|| io::Error::other("the agent is local"))
     }
 
-    fn start(&mut self, id: Id, mut job: Job) -> io::Result<()> {
+    fn start_program(&mut self, id: Id, mut job: Job) -> io::Result<()> {
         let inbox = job
             .assertions
             .as_ref()
@@ -203,25 +205,25 @@ impl Agent {
         fcntl(&receipts, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let mut tree = self.spawn(job, log, Some(writer))?;
         let root = tree.root();
-        let pid = tree.first().pid;
+        let pid = tree.wait_for_first_process().pid;
         lock(&self.jobs).insert(id, tree);
-        send(&self.replies, id, Reply::Started { root: root.pid, pid });
+        send_reply(&self.replies, id, Reply::Started { root: root.pid, pid });
         let replies = self.replies.clone();
-        self.watch(id, logged, move |jobs| {
+        self.spawn_exit_reporter(id, logged, move |jobs| {
             loop {
                 // This only avoids polling: `poll` reaps the process and gets its status.
-                let _ = waitid(WaitId::Pid(root.id()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
-                if let Some(status) = poll(jobs, id) {
+                let _ = waitid(WaitId::Pid(root.nix_pid()), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT);
+                if let Some(status) = poll_exit_status(jobs, id) {
                     let mut written = Vec::new();
-                    drain(&mut receipts, &mut written, usize::MAX);
+                    drain_pipe(&mut receipts, &mut written, usize::MAX);
                     let helper = lock(jobs).get(&id).and_then(|tree| tree.dead_helper(&written));
                     if let Some(helper) = helper {
                         let reason = format!("the node's {helper} failed ({})", ExitStatus::from_raw(status));
-                        send(&replies, 0, Reply::Failed(reason));
+                        send_reply(&replies, 0, Reply::Failed(reason));
                     }
-                    let assertions = inbox.map_or(Ok(Vec::new()), |inbox| collect(inbox, file.as_deref()));
+                    let assertions = inbox.map_or(Ok(Vec::new()), |inbox| collect_assertions(inbox, file.as_deref()));
                     let assertions = assertions.unwrap_or_else(|error| {
-                        send(
+                        send_reply(
                             &replies,
                             0,
                             Reply::Failed(format!("cannot collect the assertions: {error}")),
@@ -235,7 +237,7 @@ impl Agent {
         })
     }
 
-    fn run(&mut self, id: Id, job: Job, within: Duration, output_max: usize) -> io::Result<()> {
+    fn run_command(&mut self, id: Id, job: Job, within: Duration, output_max: usize) -> io::Result<()> {
         let (log, logged) = self.open_log(id, &job)?;
         let mut tree = self.spawn(job, log, None)?;
         let (_, pipe) = tree.take_pipes();
@@ -243,13 +245,13 @@ impl Agent {
         let mut pipe = pipe.ok_or_else(|| io::Error::other("the command has no pipe"))?;
         fcntl(&pipe, FcntlArg::F_SETFL(OFlag::O_NONBLOCK))?;
         let began = Instant::now();
-        self.watch(id, logged, move |jobs| {
+        self.spawn_exit_reporter(id, logged, move |jobs| {
             let mut output = Vec::new();
             let mut is_late = false;
             loop {
                 // Processes that the command leaves behind may keep the pipe open, so its end is not waited for.
-                let status = poll(jobs, id);
-                let is_idle = !drain(&mut pipe, &mut output, output_max);
+                let status = poll_exit_status(jobs, id);
+                let is_idle = !drain_pipe(&mut pipe, &mut output, output_max);
                 if status.is_some() {
                     return (status.filter(|_| !is_late), output);
                 }
@@ -267,7 +269,7 @@ impl Agent {
     }
 
     /// Reports the end of a job once `wait` has returned its status and output, on another thread.
-    fn watch(
+    fn spawn_exit_reporter(
         &self,
         id: Id,
         logged: mpsc::Receiver<()>,
@@ -280,7 +282,7 @@ impl Agent {
             lock(&jobs).remove(&id);
             // The channel only ever closes or times out.
             let _ = logged.recv_timeout(OUTPUT_TIMEOUT);
-            send(&replies, id, Reply::Ended { status, output });
+            send_reply(&replies, id, Reply::Ended { status, output });
         };
         thread::Builder::new().spawn(watch).map(drop)
     }
@@ -302,7 +304,7 @@ impl Agent {
             let _logging = logging;
             let mut bytes = [0; 8_192];
             while let Ok(length @ 1..) = output.read(&mut bytes) {
-                send(&replies, id, Reply::Log(bytes[..length].to_vec()));
+                send_reply(&replies, id, Reply::Log(bytes[..length].to_vec()));
             }
         })?;
         Ok((log.into(), logged))
@@ -340,7 +342,7 @@ impl Agent {
                     parent: 0,
                     disk_server: disk_server.and_then(|server| server.innermost_pid()),
                 };
-                (task.command("keep")?, shape)
+                (task.into_command("keep")?, shape)
             }
         };
         // etcd also reads every setting from the environment; the user's own settings must not affect the nodes.
@@ -356,7 +358,7 @@ impl Agent {
         let receipts = receipts.filter(|_| matches!(self.method, SpawnMethod::Keepers(_)));
         command.stdin(receipts.map_or_else(Stdio::null, Stdio::from));
         command.stdout(output).stderr(log).process_group(0);
-        Ok(Tree::new(sandbox.spawn(command)?, shape)?.on_disk(disk))
+        Ok(Tree::new(sandbox.spawn(command)?, shape)?.with_disk(disk))
     }
 
     /// Returns whether orphans become children of this process: it is a subreaper, and there is no process 1 below it.
@@ -371,7 +373,7 @@ impl Agent {
         let jobs = lock(&self.jobs);
         while self.adopts_orphans()
             && let Some(pid) = waitid(WaitId::All, flags).ok().and_then(|status| status.pid())
-            && jobs.values().all(|tree| tree.root().id() != pid)
+            && jobs.values().all(|tree| tree.root().nix_pid() != pid)
             && waitpid(pid, None).is_ok()
         {}
     }
@@ -387,13 +389,13 @@ impl Agent {
     }
 }
 
-pub(crate) fn send(replies: &mpsc::SyncSender<(Id, Reply)>, id: Id, reply: Reply) {
+pub(crate) fn send_reply(replies: &mpsc::SyncSender<(Id, Reply)>, id: Id, reply: Reply) {
     // This fails only once Tribunal has gone. The end of the input then stops the agent.
     let _ = replies.send((id, reply));
 }
 
 /// Moves a node's assertions to `file`. Without one, they are returned.
-fn collect(inbox: AssertionInbox, file: Option<&Path>) -> io::Result<Vec<u8>> {
+fn collect_assertions(inbox: AssertionInbox, file: Option<&Path>) -> io::Result<Vec<u8>> {
     let mut all = Vec::new();
     match file {
         Some(file) => inbox.append_to(file)?,
@@ -440,7 +442,7 @@ fn setpriv_command(setpriv: &Path, job: Job) -> io::Result<(Command, Shape)> {
 }
 
 /// Appends what a pipe holds to `output`, up to a total of `output_max` bytes. Returns whether it held anything.
-fn drain(pipe: &mut impl Read, output: &mut Vec<u8>, output_max: usize) -> bool {
+fn drain_pipe(pipe: &mut impl Read, output: &mut Vec<u8>, output_max: usize) -> bool {
     // A pipe holds at most a mebibyte, and the limit keeps a command that never stops printing from blocking us.
     let mut read = Vec::new();
     // A nonblocking pipe ends every read with an error once it is empty.
@@ -463,7 +465,7 @@ fn write_new(path: &Path, contents: &[u8]) -> io::Result<()> {
 }
 
 /// Returns the status of a job from wait(2), if it has ended.
-fn poll(jobs: &Jobs, id: Id) -> Option<i32> {
+fn poll_exit_status(jobs: &Jobs, id: Id) -> Option<i32> {
     lock(jobs).get_mut(&id)?.poll().map(|status| status.into_raw())
 }
 

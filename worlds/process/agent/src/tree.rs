@@ -72,7 +72,7 @@ impl Tree {
         })
     }
 
-    pub(crate) fn on_disk(self, disk: Option<Control>) -> Self {
+    pub(crate) fn with_disk(self, disk: Option<Control>) -> Self {
         Self { disk, ..self }
     }
 
@@ -100,12 +100,12 @@ impl Tree {
     /// Reaps the child if it has exited, and returns the program's exit status.
     pub fn poll(&mut self) -> Option<ExitStatus> {
         let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        if self.status.is_some() || waitid(Id::Pid(self.root.id()), flags) == Ok(WaitStatus::StillAlive) {
+        if self.status.is_some() || waitid(Id::Pid(self.root.nix_pid()), flags) == Ok(WaitStatus::StillAlive) {
             return self.status;
         }
         if self.shape == Shape::Group {
             // Until the child is reaped, no other group can get its id.
-            let _ = killpg(self.root.id(), Signal::SIGKILL);
+            let _ = killpg(self.root.nix_pid(), Signal::SIGKILL);
         }
         // The program is only left if someone else killed its keeper.
         if let Some(first) = self.first.filter(Process::is_current) {
@@ -126,10 +126,10 @@ impl Tree {
 
     /// Waits until the keeper has started the program, and returns the program's first process. Returns the child
     /// itself if the program has exited already.
-    pub(crate) fn first(&mut self) -> Process {
+    pub(crate) fn wait_for_first_process(&mut self) -> Process {
         let deadline = Instant::now() + START_TIMEOUT;
         while self.first.is_none() && self.root.is_alive() && Instant::now() < deadline {
-            self.first = self.programs().first().copied();
+            self.first = self.program_processes().first().copied();
             if self.first.is_none() {
                 thread::sleep(Duration::from_millis(1));
             }
@@ -148,24 +148,24 @@ impl Tree {
         if signal == Signal::SIGKILL {
             return self.kill();
         }
-        self.first();
+        self.wait_for_first_process();
         match signal {
             Signal::SIGSTOP => {
                 self.is_paused = true;
-                self.stop()
+                self.pause_all()
             }
             // Children first, so that no parent sees a stopped child.
             Signal::SIGCONT => {
                 self.is_paused = false;
-                self.send(self.programs().into_iter().rev(), signal)
+                self.send_signal(self.program_processes().into_iter().rev(), signal)
             }
-            _ => self.send(self.programs(), signal),
+            _ => self.send_signal(self.program_processes(), signal),
         }
     }
 
     /// Returns the living processes of the program.
     pub fn states(&self) -> Vec<ProcessState> {
-        self.programs().iter().filter_map(Process::state).collect()
+        self.program_processes().iter().filter_map(Process::state).collect()
     }
 
     pub(crate) fn is_paused(&self) -> bool {
@@ -183,13 +183,13 @@ impl Tree {
     }
 
     /// Returns the processes of the program, parents first.
-    pub(crate) fn programs(&self) -> Vec<Process> {
+    pub(crate) fn program_processes(&self) -> Vec<Process> {
         if self.status.is_some() {
             return Vec::new();
         }
         let descendants = self.root.descendants();
         match self.has_keeper() {
-            true => descendants.into_iter().skip(self.helpers()).collect(),
+            true => descendants.into_iter().skip(self.helper_count()).collect(),
             false => [vec![self.root], descendants].concat(),
         }
     }
@@ -198,19 +198,19 @@ impl Tree {
     fn kill(&mut self) -> io::Result<()> {
         let is_first = !std::mem::replace(&mut self.is_killed, true);
         // The kill follows even if a process cannot be stopped, and returns the same error.
-        let _ = self.stop();
+        let _ = self.pause_all();
         // The kernel writes back a program's mapped pages when it exits. A disk that stands in for the real one must
         // outlive the program to receive them.
         if let Some(disk) = self.disk.as_ref().filter(|disk| is_first && disk.keeps_all_writes())
-            && let programs @ [_, ..] = &self.programs()[..]
+            && let programs @ [_, ..] = &self.program_processes()[..]
             && disk.announce_kill().is_ok()
         {
-            return self.send(programs.iter().copied(), Signal::SIGKILL);
+            return self.send_signal(programs.iter().copied(), Signal::SIGKILL);
         }
-        let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helpers()).collect();
+        let helpers: Vec<Process> = self.root.descendants().into_iter().take(self.helper_count()).collect();
         // Stopped, the disk server cannot sync when it sees the program exit. The kill reports any error.
-        let _ = self.send(helpers.clone(), Signal::SIGSTOP);
-        let killed = self.send(self.programs().into_iter().chain(helpers), Signal::SIGKILL);
+        let _ = self.send_signal(helpers.clone(), Signal::SIGSTOP);
+        let killed = self.send_signal(self.program_processes().into_iter().chain(helpers), Signal::SIGKILL);
         if self.has_keeper() {
             self.root.signal(SWEEP)?;
             // Someone else may have stopped it.
@@ -219,25 +219,26 @@ impl Tree {
         killed
     }
 
-    fn stop(&self) -> io::Result<()> {
+    fn pause_all(&self) -> io::Result<()> {
         let mut seen = BTreeSet::new();
         let mut result = Ok(());
         for _ in 0..ROUNDS_MAX {
-            let mut new = self.programs();
+            let mut new = self.program_processes();
             new.retain(|process| seen.insert(*process));
             if new.is_empty() {
                 break;
             }
-            result = result.and(self.send(new, Signal::SIGSTOP));
+            result = result.and(self.send_signal(new, Signal::SIGSTOP));
         }
         result
     }
 
     /// Sends a signal to each of these processes, and to the child's group if it has no keeper.
-    fn send(&self, processes: impl IntoIterator<Item = Process>, signal: Signal) -> io::Result<()> {
-        let group = (!self.has_keeper()).then(|| self.root.id());
+    fn send_signal(&self, processes: impl IntoIterator<Item = Process>, signal: Signal) -> io::Result<()> {
+        let group = (!self.has_keeper()).then(|| self.root.nix_pid());
         // A second SIGTERM makes some programs exit without cleaning up.
-        let is_outside = |process: &Process| group.is_none() || nix::unistd::getpgid(Some(process.id())).ok() != group;
+        let is_outside =
+            |process: &Process| group.is_none() || nix::unistd::getpgid(Some(process.nix_pid())).ok() != group;
         let outside: Vec<Process> = processes.into_iter().filter(is_outside).collect();
         let first = group.map_or(Ok(()), |group| killpg(group, signal).map_err(Into::into));
         let others: Vec<_> = outside.iter().map(|process| process.signal(signal)).collect();
@@ -249,7 +250,7 @@ impl Tree {
     }
 
     /// Returns the number of the agent's own processes below the child.
-    fn helpers(&self) -> usize {
+    fn helper_count(&self) -> usize {
         if self.shape == Shape::KeptOnDisk { 2 } else { 0 }
     }
 }

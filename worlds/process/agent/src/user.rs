@@ -16,15 +16,15 @@ use crate::{mounts, with_context};
 
 /// A user id and a group id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Ids {
+pub(crate) struct UidGid {
     pub(crate) user: u32,
     pub(crate) group: u32,
 }
 
-impl Ids {
+impl UidGid {
     pub(crate) const ROOT: Self = Self { user: 0, group: 0 };
 
-    pub(crate) fn own() -> Self {
+    pub(crate) fn effective() -> Self {
         Self {
             user: geteuid().as_raw(),
             group: getegid().as_raw(),
@@ -33,7 +33,7 @@ impl Ids {
 
     /// Moves this process into a new user namespace in which it has these ids. It must have no other threads.
     pub(crate) fn enter_user_namespace(self) -> io::Result<()> {
-        let own = Self::own();
+        let own = Self::effective();
         unshare(CloneFlags::CLONE_NEWUSER)?;
         fs::write("/proc/self/setgroups", "deny")?;
         fs::write("/proc/self/uid_map", format!("{} {} 1", self.user, own.user))?;
@@ -53,18 +53,18 @@ impl Ids {
 
 /// A user of this machine.
 struct Account {
-    ids: Ids,
+    ids: UidGid,
     /// The name and the home directory; none for an id that `/etc/passwd` does not list.
     entry: Option<(String, PathBuf)>,
 }
 
 impl Account {
-    fn of(job: &Job) -> io::Result<Option<Self>> {
+    fn from_job(job: &Job) -> io::Result<Option<Self>> {
         let Some(name) = &job.user else { return Ok(None) };
         let id = name.parse::<u32>().ok();
         // The accounts of an image have been looked up already.
         if let (Some(user), Some(&group)) = (id, job.image_options.groups.first()) {
-            let ids = Ids { user, group };
+            let ids = UidGid { user, group };
             let entry = None;
             return Ok(Some(Self { ids, entry }));
         }
@@ -75,7 +75,7 @@ impl Account {
             Self::find(&String::from_utf8_lossy(&found.stdout), name)
         };
         let unlisted = id.map(|id| Self {
-            ids: Ids { user: id, group: id },
+            ids: UidGid { user: id, group: id },
             entry: None,
         });
         let advice = "create it, or set `user` to an existing one such as \"nobody\"";
@@ -89,7 +89,7 @@ impl Account {
             .lines()
             .find_map(|line| match line.split(':').collect::<Vec<_>>()[..] {
                 [name, _, user, group, _, home, ..] if name == wanted || user == wanted => Some(Self {
-                    ids: Ids {
+                    ids: UidGid {
                         user: user.parse().ok()?,
                         group: group.parse().ok()?,
                     },
@@ -101,19 +101,19 @@ impl Account {
 }
 
 /// Makes `command` run as the job's user, or else with `real_ids`. This process must have no other threads.
-pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) -> io::Result<()> {
-    let account = Account::of(job)?;
+pub(crate) fn switch_user(job: &Job, real_ids: Option<UidGid>, command: &mut Command) -> io::Result<()> {
+    let account = Account::from_job(job)?;
     if let Some((name, _)) = account.as_ref().and_then(|account| account.entry.as_ref()) {
         command.env("USER", name).env("LOGNAME", name);
     }
     match account.as_ref().map(|account| account.ids).or(real_ids) {
-        Some(ids) if ids.user == Ids::own().user => Ok(()),
+        Some(ids) if ids.user == UidGid::effective().user => Ok(()),
         Some(ids) if ids.can_switch_to() => {
             if let Some((_, home)) = account.and_then(|account| account.entry) {
                 command.env("HOME", home);
             }
             // Without a mount namespace, the job still runs if its files are in a place that the user can reach.
-            let _ = mounts::open_paths(job, ids);
+            let _ = mounts::make_paths_traversable(job, ids);
             if let groups @ [_, _, ..] = &job.image_options.groups[..] {
                 // `Command::uid` drops the supplementary groups, so the keeper itself becomes the user.
                 setgroups(&groups.iter().map(|group| (*group).into()).collect::<Vec<_>>())?;
@@ -134,8 +134,8 @@ pub(crate) fn switch(job: &Job, real_ids: Option<Ids>, command: &mut Command) ->
 
 /// Makes the job's user the owner of the data directory, if the job really runs as that user. A node's start checks
 /// every file, since Tribunal may have written some while the node was down.
-pub(crate) fn hand_over_data(job: &Job, is_thorough: bool) -> io::Result<()> {
-    let (Some(data), Some(Account { ids, .. })) = (&job.data, Account::of(job)?) else {
+pub(crate) fn chown_data_directory(job: &Job, is_thorough: bool) -> io::Result<()> {
+    let (Some(data), Some(Account { ids, .. })) = (&job.data, Account::from_job(job)?) else {
         return Ok(());
     };
     let is_foreign = || fs::metadata(data).is_ok_and(|metadata| metadata.uid() != ids.user);
@@ -159,7 +159,7 @@ fn open_to_any_user(data: &Path) -> io::Result<()> {
     Ok(())
 }
 
-fn change_owner(top: &Path, ids: Ids) -> io::Result<()> {
+fn change_owner(top: &Path, ids: UidGid) -> io::Result<()> {
     let mut left = vec![top.to_owned()];
     while let Some(path) = left.pop() {
         // A command that runs at the same time may have removed it.

@@ -34,7 +34,7 @@ const FUNCTIONS: [(&str, usize); 3] = [
     ("__vdso_time", 0x83),
 ];
 
-/// The replacements, followed in memory by their [`parameters`]. They return
+/// The replacements, followed in memory by their [`encode_skew_parameters`]. They return
 /// `time + offset + (time - origin) * ppm / 10^6` for each clock that has an origin.
 #[rustfmt::skip]
 const CODE: &[u8] = &[
@@ -114,27 +114,27 @@ pub(crate) struct Patch(Vec<u8>);
 
 impl Patch {
     pub(crate) fn new(skew: Skew) -> io::Result<Self> {
-        Ok(Self([CODE, &parameters(skew)?].concat()))
+        Ok(Self([CODE, &encode_skew_parameters(skew)?].concat()))
     }
 }
 
 /// Our own vDSO, which has the symbols and the original code. An earlier fault may have overwritten both in another
 /// process.
-pub(crate) struct Image {
+pub(crate) struct VdsoImage {
     bytes: Vec<u8>,
     /// The offset of each function, and that of its replacement in [`CODE`].
     functions: Vec<(usize, usize)>,
 }
 
-impl Image {
+impl VdsoImage {
     pub(crate) fn read() -> io::Result<Self> {
         if !IS_POSSIBLE {
             return Err(unusable_error("clock faults need an x86-64 machine".to_owned()));
         }
-        let own = vdso("self")?;
+        let own = vdso_range("self")?;
         let mut bytes = vec![0; (own.end - own.start) as usize];
         File::open("/proc/self/mem")?.read_exact_at(&mut bytes, own.start)?;
-        let find = |(name, offset)| match function(&bytes, name) {
+        let find = |(name, offset)| match find_function_offset(&bytes, name) {
             Some(at) => Ok((at as usize, offset)),
             None => Err(unusable_error(format!("the vDSO has no {name}"))),
         };
@@ -144,9 +144,9 @@ impl Image {
 
     /// Skews the clocks of a process that was sent SIGSTOP. Fails with `WouldBlock` if a thread is in the way.
     pub(crate) fn skew(&self, process: Process, Patch(code): &Patch) -> io::Result<()> {
-        let memory = memory(process)?;
-        let start = idle_vdso(process)?.start;
-        if !self.is_mapped(&memory, start)? {
+        let memory = open_process_memory(process)?;
+        let start = vdso_range_if_idle(process)?.start;
+        if !self.matches_mapped_vdso(&memory, start)? {
             return Err(unusable_error("it is not a 64-bit program".to_owned()));
         }
         // The vDSO ends with section headers and padding, which no running program needs.
@@ -161,29 +161,29 @@ impl Image {
     /// Returns whether a process has skewed clocks, which it may have inherited.
     pub(crate) fn is_skewed(&self, process: Process) -> bool {
         let inspect = || -> io::Result<bool> {
-            let memory = memory(process)?;
-            let start = vdso(&process.pid.to_string())?.start;
+            let memory = open_process_memory(process)?;
+            let start = vdso_range(&process.pid.to_string())?.start;
             let mut is_changed = false;
             for &(at, _) in &self.functions {
                 let mut now = [0; JUMP_BYTES];
                 memory.read_exact_at(&mut now, start + at as u64)?;
                 is_changed |= now != self.bytes[at..at + JUMP_BYTES];
             }
-            Ok(is_changed && self.is_mapped(&memory, start)?)
+            Ok(is_changed && self.matches_mapped_vdso(&memory, start)?)
         };
         inspect().unwrap_or(false)
     }
 
-    /// Restores the clocks, under the same conditions as [`Image::skew`].
+    /// Restores the clocks, under the same conditions as [`VdsoImage::skew`].
     pub(crate) fn restore(&self, process: Process) -> io::Result<()> {
-        let memory = memory(process)?;
-        let start = idle_vdso(process)?.start;
+        let memory = open_process_memory(process)?;
+        let start = vdso_range_if_idle(process)?.start;
         let restore = |&(at, _): &(usize, _)| memory.write_all_at(&self.bytes[at..at + JUMP_BYTES], start + at as u64);
         self.functions.iter().try_for_each(restore)
     }
 
     /// Returns whether the vDSO at `start` is of the same kind as ours.
-    fn is_mapped(&self, memory: &File, start: u64) -> io::Result<bool> {
+    fn matches_mapped_vdso(&self, memory: &File, start: u64) -> io::Result<bool> {
         let mut header = [0; 64];
         memory.read_exact_at(&mut header, start)?;
         Ok(self.bytes.starts_with(&header))
@@ -191,7 +191,7 @@ impl Image {
 }
 
 /// Returns the offset, the ppm, and the origins of clocks 0 to 7. Times are in nanoseconds.
-fn parameters(skew: Skew) -> io::Result<Vec<u8>> {
+fn encode_skew_parameters(skew: Skew) -> io::Result<Vec<u8>> {
     // The ids of `CLOCK_REALTIME` and its coarse variant; and of these, the monotonic clocks and `CLOCK_BOOTTIME`.
     const WALL: &[i32] = &[0, 5];
     const ALL: &[i32] = &[0, 1, 4, 5, 6, 7];
@@ -212,7 +212,7 @@ fn unusable_error(why: String) -> io::Error {
     io::Error::new(io::ErrorKind::Unsupported, why)
 }
 
-fn memory(process: Process) -> io::Result<File> {
+fn open_process_memory(process: Process) -> io::Result<File> {
     let memory = OpenOptions::new()
         .read(true)
         .write(true)
@@ -226,7 +226,7 @@ fn memory(process: Process) -> io::Result<File> {
 }
 
 /// Returns the address range of the vDSO.
-fn vdso(pid: &str) -> io::Result<Range<u64>> {
+fn vdso_range(pid: &str) -> io::Result<Range<u64>> {
     let maps = fs::read_to_string(format!("/proc/{pid}/maps"))?;
     let range = maps.lines().find(|line| line.ends_with("[vdso]")).and_then(|line| {
         let (start, end) = line.split_ascii_whitespace().next()?.split_once('-')?;
@@ -239,8 +239,8 @@ fn vdso(pid: &str) -> io::Result<Range<u64>> {
 /// Returns the address range of the vDSO, unless a thread runs or would continue within it.
 ///
 /// A thread that waits in the kernel, such as for a disk whose process is stopped too, stops before it returns.
-fn idle_vdso(process: Process) -> io::Result<Range<u64>> {
-    let vdso = vdso(&process.pid.to_string())?;
+fn vdso_range_if_idle(process: Process) -> io::Result<Range<u64>> {
+    let vdso = vdso_range(&process.pid.to_string())?;
     for thread in fs::read_dir(format!("/proc/{}/task", process.pid))? {
         // The last field is the program counter: `NUMBER ARGUMENTS… SP PC` in a system call, `-1 SP PC` otherwise.
         let line = fs::read_to_string(thread?.path().join("syscall")).unwrap_or_default();
@@ -257,7 +257,7 @@ fn idle_vdso(process: Process) -> io::Result<Range<u64>> {
 }
 
 /// Returns the offset of a function in a 64-bit ELF file, from its table of dynamic symbols; see elf(5).
-fn function(image: &[u8], name: &str) -> Option<u64> {
+fn find_function_offset(image: &[u8], name: &str) -> Option<u64> {
     let number = |at: u64, bytes: usize| {
         let at = usize::try_from(at).ok()?;
         let part = image.get(at..at.checked_add(bytes)?)?;
@@ -297,7 +297,7 @@ mod tests {
     const SECOND: i128 = 1_000_000_000;
 
     /// Reads the wall clock and the monotonic clocks, in nanoseconds.
-    fn clocks() -> [i128; 3] {
+    fn read_clocks() -> [i128; 3] {
         let read = |clock: ClockId| Duration::from(clock.now().expect("a clock")).as_nanos() as i128;
         [
             ClockId::CLOCK_REALTIME,
@@ -308,9 +308,9 @@ mod tests {
     }
 
     /// A child that prints its clocks for each line of input, and exits at the end of the input.
-    struct Reader(Child, BufReader<ChildStderr>);
+    struct ClockReader(Child, BufReader<ChildStderr>);
 
-    impl Reader {
+    impl ClockReader {
         fn start(command: &mut Command) -> Self {
             let command = command
                 .stdin(Stdio::piped())
@@ -324,11 +324,11 @@ mod tests {
         /// Asserts that each clock of the child is what `expected` makes of a true time during the question.
         #[track_caller]
         fn assert_clocks(&mut self, expected: impl Fn(usize, i128) -> [i128; 2]) {
-            let before = clocks();
+            let before = read_clocks();
             let mut line = String::new();
             writeln!(self.0.stdin.as_ref().expect("piped")).expect("written");
             self.1.read_line(&mut line).expect("read");
-            let after = clocks();
+            let after = read_clocks();
             for (clock, shown) in line.trim().split(' ').enumerate() {
                 let range = expected(clock, before[clock])[0] - 1_000..=expected(clock, after[clock])[1] + 1_000;
                 assert!(
@@ -358,7 +358,7 @@ mod tests {
         if std::env::var_os("TRIBUNAL_CLOCK_READER").is_some() {
             return io::stdin()
                 .lines()
-                .for_each(|_| eprintln!("{} {} {}", clocks()[0], clocks()[1], clocks()[2]));
+                .for_each(|_| eprintln!("{} {} {}", read_clocks()[0], read_clocks()[1], read_clocks()[2]));
         }
         let mut this_test = Command::new(std::env::current_exe().expect("our program"));
         this_test
@@ -367,8 +367,8 @@ mod tests {
         // Bash reads the wall clock with `gettimeofday`.
         let mut bash = Command::new("bash");
         bash.args(["-c", "while read; do echo ${EPOCHREALTIME/[.,]/}000 >&2; done"]);
-        for mut reader in [&mut this_test, &mut bash].map(Reader::start) {
-            let image = Image::read().expect("a vDSO");
+        for mut reader in [&mut this_test, &mut bash].map(ClockReader::start) {
+            let image = VdsoImage::read().expect("a vDSO");
             let process = Process::with_pid(reader.0.id()).expect("it runs");
             reader.assert_clocks(|_, time| [time; 2]);
             for (effect, offsets, ppm) in [
@@ -377,10 +377,10 @@ mod tests {
                 (Skew::Drift(300_000), [0; 3], 300_000),
                 (Skew::Drift(-300_000), [0; 3], -300_000),
             ] {
-                let earliest = clocks();
+                let earliest = read_clocks();
                 let patch = Patch::new(effect).expect("the clocks are read");
                 reader.when_idle(|process| image.skew(process, &patch));
-                let origins = [earliest, clocks()];
+                let origins = [earliest, read_clocks()];
                 assert!(image.is_skewed(process));
                 std::thread::sleep(Duration::from_millis(100));
                 reader.assert_clocks(|clock, time| {

@@ -14,7 +14,7 @@ type Page = Box<[u8; PAGE as usize]>;
 
 /// The contents of an open file. Durable data is in the underlying file, the rest in memory.
 #[derive(Debug)]
-pub(crate) struct Contents {
+pub(crate) struct FileContents {
     /// Pages written since the last sync.
     pages: BTreeMap<u64, Page>,
     /// Those of them that a failed sync has marked clean. Readers see them, and syncs skip them.
@@ -25,9 +25,9 @@ pub(crate) struct Contents {
     is_changed: bool,
 }
 
-impl Contents {
+impl FileContents {
     /// Returns the contents of a file that is synced.
-    pub(crate) fn of(file: &File) -> io::Result<Self> {
+    pub(crate) fn from_synced_file(file: &File) -> io::Result<Self> {
         let length = file.metadata()?.len();
         Ok(Self {
             pages: BTreeMap::new(),
@@ -43,12 +43,12 @@ impl Contents {
     }
 
     /// Returns true if a power failure would change the contents.
-    pub(crate) fn is_changed(&self) -> bool {
+    pub(crate) fn is_dirty(&self) -> bool {
         self.is_changed
     }
 
     /// Returns the memory used, in bytes.
-    pub(crate) fn bytes(&self) -> u64 {
+    pub(crate) fn memory_bytes(&self) -> u64 {
         self.pages.len() as u64 * PAGE
     }
 
@@ -89,7 +89,7 @@ impl Contents {
             let to = end.min(start + PAGE);
             let part = &bytes[(at - offset) as usize..(to - offset) as usize];
             if !self.pages.contains_key(&number) {
-                let page = self.load(file, start, part.len())?;
+                let page = self.load_page(file, start, part.len())?;
                 self.pages.insert(number, page);
             }
             if let Some(page) = self.pages.get_mut(&number) {
@@ -104,7 +104,7 @@ impl Contents {
     }
 
     /// Reads a page from the underlying file, unless the write replaces all of it.
-    fn load(&self, file: &File, start: u64, written: usize) -> io::Result<Page> {
+    fn load_page(&self, file: &File, start: u64, written: usize) -> io::Result<Page> {
         let mut page: Page = Box::new([0; PAGE as usize]);
         if written < page.len() && start < self.kept {
             let below = (self.kept - start).min(PAGE) as usize;
@@ -139,7 +139,7 @@ impl Contents {
     }
 
     /// Fills a range with zeros without changing the length.
-    pub(crate) fn zero(&mut self, file: &File, bytes: Range<u64>) -> io::Result<()> {
+    pub(crate) fn zero_range(&mut self, file: &File, bytes: Range<u64>) -> io::Result<()> {
         let mut at = bytes.start;
         let end = bytes.end.min(self.length);
         while at < end {
@@ -154,7 +154,7 @@ impl Contents {
 
     /// Writes these bytes to the underlying file, and gives it this length, as a power failure might leave it. The contents
     /// must not be used afterwards.
-    pub(crate) fn persist(&self, file: &File, ranges: Vec<Range<u64>>, length: u64) -> io::Result<()> {
+    pub(crate) fn persist_ranges(&self, file: &File, ranges: Vec<Range<u64>>, length: u64) -> io::Result<()> {
         for range in ranges {
             let end = range.end.min(length).max(range.start);
             for (number, page) in self.pages.range(range.start / PAGE..end.div_ceil(PAGE)) {
@@ -186,7 +186,7 @@ impl Contents {
             file.set_len(self.kept)?;
         }
         let dirty = self.pages.keys().filter(|number| !self.dropped.contains(number));
-        self.persist(
+        self.persist_ranges(
             file,
             dirty.map(|number| number * PAGE..(number + 1) * PAGE).collect(),
             self.length,
@@ -236,7 +236,7 @@ mod tests {
         #[test]
         fn reads_see_all_writes_and_power_failure_keeps_synced_data(steps in prop::collection::vec(step(), 1..25)) {
             let file = tempfile::tempfile()?;
-            let mut contents = Contents::of(&file)?;
+            let mut contents = FileContents::from_synced_file(&file)?;
             let mut seen = Vec::new();
             let mut durable = Vec::new();
             for step in steps {
@@ -255,7 +255,7 @@ mod tests {
                         seen.resize(length as usize, 0);
                     }
                     Step::Zero(from, to) => {
-                        contents.zero(&file, from..to)?;
+                        contents.zero_range(&file, from..to)?;
                         seen.iter_mut().take(to as usize).skip(from as usize).for_each(|byte| *byte = 0);
                     }
                     Step::Sync => {
@@ -263,7 +263,7 @@ mod tests {
                         durable.clone_from(&seen);
                     }
                     Step::Fail => {
-                        contents = Contents::of(&file)?;
+                        contents = FileContents::from_synced_file(&file)?;
                         seen.clone_from(&durable);
                     }
                 }

@@ -163,9 +163,9 @@ impl Control {
     }
 
     /// Writes a file from the disk's side. The run depends on it, so an error is a failure of the disk.
-    pub(crate) fn publish(&self, name: &str, value: &impl Serialize) {
+    pub(crate) fn write_or_fail_disk(&self, name: &str, value: &impl Serialize) {
         if let Err(error) = self.write(name, value) {
-            crate::host::fail(format_args!("cannot write the disk's {name}: {error}"));
+            crate::host::exit_on_disk_failure(format_args!("cannot write the disk's {name}: {error}"));
         }
     }
 

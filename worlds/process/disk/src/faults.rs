@@ -71,22 +71,22 @@ impl FaultInjector {
         }
     }
 
-    fn now(&mut self) -> Faults {
+    fn current_faults(&mut self) -> Faults {
         self.faults.get().copied().unwrap_or_default()
     }
 
     /// Returns the duration of the next sync, or an error if it fails. A normal sync with nothing to write takes no time.
     pub(crate) fn on_sync(&mut self, has_work: bool) -> Result<Duration, ()> {
-        let faults = self.now();
+        let faults = self.current_faults();
         if self.draw_chance(faults.sync_errors_percent) {
-            self.count(|counts| &mut counts.failed_syncs);
+            self.count_fault(|counts| &mut counts.failed_syncs);
             return Err(());
         }
         let (least, most) = match faults.sync_ms {
             None if has_work => faults.usual_sync_ms,
             None => (0, 0),
             Some(late) => {
-                self.count(|counts| &mut counts.slow_syncs);
+                self.count_fault(|counts| &mut counts.slow_syncs);
                 late
             }
         };
@@ -96,13 +96,13 @@ impl FaultInjector {
 
     /// Returns an error if the next write or name change fails. `needs_space` is called only if the disk is full.
     pub(crate) fn on_write(&mut self, needs_space: impl FnOnce() -> bool) -> Result<(), fuser::Errno> {
-        let faults = self.now();
+        let faults = self.current_faults();
         if faults.is_full && needs_space() {
-            self.count(|counts| &mut counts.refused_writes);
+            self.count_fault(|counts| &mut counts.refused_writes);
             return Err(fuser::Errno::ENOSPC);
         }
         if self.draw_chance(faults.write_errors_percent) {
-            self.count(|counts| &mut counts.failed_writes);
+            self.count_fault(|counts| &mut counts.failed_writes);
             return Err(fuser::Errno::EIO);
         }
         Ok(())
@@ -110,7 +110,7 @@ impl FaultInjector {
 
     /// Returns an error if these bytes of a file include an unreadable sector.
     pub(crate) fn on_read(&mut self, inode: u64, bytes: Range<u64>) -> Result<(), fuser::Errno> {
-        let sectors = self.now().unreadable_sectors;
+        let sectors = self.current_faults().unreadable_sectors;
         self.unreadable.truncate(sectors as usize);
         if self.unreadable.len() < sectors as usize && !bytes.is_empty() && self.draw_chance(sectors.saturating_mul(25))
         {
@@ -121,23 +121,23 @@ impl FaultInjector {
             .iter()
             .any(|(file, offset)| *file == inode && bytes.contains(offset))
         {
-            self.count(|counts| &mut counts.failed_reads);
+            self.count_fault(|counts| &mut counts.failed_reads);
             return Err(fuser::Errno::EIO);
         }
         Ok(())
     }
 
     pub(crate) fn is_full(&mut self) -> bool {
-        self.now().is_full
+        self.current_faults().is_full
     }
 
     fn draw_chance(&mut self, percent: u32) -> bool {
         percent > 0 && self.rng.next_u32() % 100 < percent
     }
 
-    fn count(&mut self, which: impl FnOnce(&mut Counts) -> &mut u64) {
+    fn count_fault(&mut self, which: impl FnOnce(&mut Counts) -> &mut u64) {
         *which(&mut self.counts) += 1;
-        self.control.publish(COUNTS, &self.counts);
+        self.control.write_or_fail_disk(COUNTS, &self.counts);
     }
 }
 

@@ -42,7 +42,7 @@ static OWNS_PROCESS: AtomicBool = AtomicBool::new(false);
 
 /// Ends the process of [`run`] because the disk itself has failed. If the disk went on, the program would get errors
 /// that no fault asked for, and would be blamed for the result. A process that only uses [`Mounted`] continues.
-pub(crate) fn fail(cause: impl std::fmt::Display) {
+pub(crate) fn exit_on_disk_failure(cause: impl std::fmt::Display) {
     if OWNS_PROCESS.load(Ordering::Relaxed) {
         // The exit code still shows the failure if the log cannot be written.
         let _ = writeln!(io::stderr(), "tribunal: {cause}");
@@ -107,8 +107,8 @@ impl Mounted {
         let session = Session::new(disk.clone(), data, &config).map_err(unmounted)?;
         let session = session.spawn().map_err(unmounted)?;
         thread::spawn(move || match session.join() {
-            Ok(()) => fail("the disk was unmounted"),
-            Err(error) => fail(format_args!("the disk stopped serving requests: {error}")),
+            Ok(()) => exit_on_disk_failure("the disk was unmounted"),
+            Err(error) => exit_on_disk_failure(format_args!("the disk stopped serving requests: {error}")),
         });
         if disk.is_paced() {
             let data = data.to_owned();
@@ -120,12 +120,12 @@ impl Mounted {
             for round in 1_u64.. {
                 thread::sleep(REQUEST_INTERVAL);
                 if let Err(error) = served.tick(round % WRITEBACK_PERIOD == 0) {
-                    fail(format_args!("cannot write old changes back: {error}"));
+                    exit_on_disk_failure(format_args!("cannot write old changes back: {error}"));
                 }
                 if control.is_sync_pending() {
                     match served.sync_all() {
                         Ok(()) => control.remove(SYNC_REQUEST),
-                        Err(error) => fail(format_args!("cannot sync the disk: {error}")),
+                        Err(error) => exit_on_disk_failure(format_args!("cannot sync the disk: {error}")),
                     }
                 }
             }
@@ -152,7 +152,7 @@ fn serve_writebacks(data: &Path, control: &Control) {
             let mut sync = Command::new("sync");
             sync.arg("-f").arg(data).stdin(Stdio::null()).stderr(Stdio::null());
             if let Err(error) = sync.status() {
-                fail(format_args!("cannot run `sync`: {error}"));
+                exit_on_disk_failure(format_args!("cannot run `sync`: {error}"));
             }
             control.remove(WRITEBACK_REQUEST);
         }

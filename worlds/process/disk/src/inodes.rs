@@ -8,7 +8,7 @@ use std::time::SystemTime;
 
 use fuser::{Errno, INodeNo};
 
-use crate::contents::Contents;
+use crate::contents::FileContents;
 
 /// A file, directory, symbolic link, socket or pipe.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Inode {
 #[derive(Debug)]
 pub(crate) struct OpenFile {
     pub(crate) file: File,
-    pub(crate) contents: Contents,
+    pub(crate) contents: FileContents,
     /// The modification time, if the underlying file does not have it yet.
     pub(crate) modified: Option<SystemTime>,
 }
@@ -76,12 +76,12 @@ impl InodeTable {
         self.root.join(path)
     }
 
-    pub(crate) fn node(&mut self, number: INodeNo) -> Result<&mut Inode, Errno> {
+    pub(crate) fn inode_mut(&mut self, number: INodeNo) -> Result<&mut Inode, Errno> {
         self.by_number.get_mut(&number.0).ok_or(Errno::ENOENT)
     }
 
-    pub(crate) fn file(&mut self, number: INodeNo) -> Result<&mut OpenFile, Errno> {
-        self.node(number)?.open.as_mut().ok_or(Errno::EBADF)
+    pub(crate) fn open_file_mut(&mut self, number: INodeNo) -> Result<&mut OpenFile, Errno> {
+        self.inode_mut(number)?.open.as_mut().ok_or(Errno::EBADF)
     }
 
     pub(crate) fn path(&self, number: INodeNo) -> Result<&Path, Errno> {
@@ -90,7 +90,7 @@ impl InodeTable {
     }
 
     /// Returns the inode number of `path`, whose underlying inode is `below`. Hard links have the same number.
-    pub(crate) fn number(&mut self, path: &Path, below: u64) -> INodeNo {
+    pub(crate) fn inode_number_for(&mut self, path: &Path, below: u64) -> INodeNo {
         if let Some(number) = self.by_path.get(path) {
             return INodeNo(*number);
         }
@@ -134,7 +134,7 @@ impl InodeTable {
             let writable = OpenOptions::new().read(true).write(true).open(&below);
             // The kernel itself rejects writes to a file that was opened for reading.
             let file = writable.or_else(|_| File::open(&below))?;
-            let contents = Contents::of(&file)?;
+            let contents = FileContents::from_synced_file(&file)?;
             node.open = Some(OpenFile {
                 file,
                 contents,
@@ -157,7 +157,7 @@ impl InodeTable {
         let Some(node) = self.by_number.get_mut(&number.0) else {
             return;
         };
-        let is_kept = node.below.is_some() && node.open.as_ref().is_some_and(|open| open.contents.is_changed());
+        let is_kept = node.below.is_some() && node.open.as_ref().is_some_and(|open| open.contents.is_dirty());
         if node.handles == 0 && !is_kept {
             node.open = None;
             if node.lookups == 0 && number != INodeNo::ROOT {
@@ -217,19 +217,19 @@ mod tests {
     #[test]
     fn renaming_directory_updates_paths_of_its_files() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
-        let numbers =
-            [("a", 1), ("a/x", 2), ("a/y/z", 3), ("ab", 4)].map(|(path, below)| nodes.number(Path::new(path), below));
+        let numbers = [("a", 1), ("a/x", 2), ("a/y/z", 3), ("ab", 4)]
+            .map(|(path, below)| nodes.inode_number_for(Path::new(path), below));
         nodes.rename(Path::new("a"), Path::new("b"));
         let paths = numbers.map(|number| nodes.path(number).map(Path::to_owned).ok());
         assert_eq!(paths, ["b", "b/x", "b/y/z", "ab"].map(|path| Some(PathBuf::from(path))));
-        assert_eq!(nodes.number(Path::new("b/x"), 2), numbers[1]);
-        assert_ne!(nodes.number(Path::new("a"), 5), numbers[0]);
+        assert_eq!(nodes.inode_number_for(Path::new("b/x"), 2), numbers[1]);
+        assert_ne!(nodes.inode_number_for(Path::new("a"), 5), numbers[0]);
     }
 
     #[test]
     fn opening_file_replaced_after_lookup_is_not_a_host_error() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
-        let number = nodes.number(Path::new("a"), 7);
+        let number = nodes.inode_number_for(Path::new("a"), 7);
         nodes.add_reference(number);
         nodes.remove(Path::new("a"), true);
         assert_eq!(nodes.open(number).unwrap_err().raw_os_error(), Some(nix::libc::ESTALE));
@@ -238,13 +238,13 @@ mod tests {
     #[test]
     fn hard_links_share_inode_until_last_is_deleted() {
         let mut nodes = InodeTable::new(PathBuf::from("/nowhere"));
-        let first = nodes.number(Path::new("a"), 7);
+        let first = nodes.inode_number_for(Path::new("a"), 7);
         nodes.add_reference(first);
         nodes.remove(Path::new("a"), false);
-        assert_eq!(nodes.number(Path::new("b"), 7), first);
+        assert_eq!(nodes.inode_number_for(Path::new("b"), 7), first);
         nodes.remove(Path::new("b"), true);
         assert_ne!(
-            nodes.number(Path::new("c"), 7),
+            nodes.inode_number_for(Path::new("c"), 7),
             first,
             "the underlying number was reused"
         );

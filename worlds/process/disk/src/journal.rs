@@ -42,9 +42,9 @@ impl Journal {
         for change in self.0.drain(..).rev().take(count) {
             match change {
                 NameChange::Created(path) => fs::remove_file(path)?,
-                NameChange::Deleted(path, file) => restore(&path, &file, || Ok(()))?,
+                NameChange::Deleted(path, file) => restore_deleted_file(&path, &file, || Ok(()))?,
                 NameChange::Renamed { from, to, replaced } => match replaced {
-                    Some(file) => restore(&to, &file, || fs::hard_link(&to, from))?,
+                    Some(file) => restore_deleted_file(&to, &file, || fs::hard_link(&to, from))?,
                     None => fs::rename(to, from)?,
                 },
             }
@@ -54,7 +54,7 @@ impl Journal {
 }
 
 /// Atomically gives `path` the contents of a deleted file. `before` runs once the copy is complete.
-fn restore(path: &Path, mut deleted: &File, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
+fn restore_deleted_file(path: &Path, mut deleted: &File, before: impl FnOnce() -> io::Result<()>) -> io::Result<()> {
     let unfinished = path.with_file_name(".tribunal-restored");
     let metadata = deleted.metadata()?;
     let mut file = File::create(&unfinished)?;

@@ -16,7 +16,7 @@ use fuser::INodeNo;
 use crate::control::{Control, SEED};
 use crate::inodes::{InodeTable, OpenFile};
 use crate::journal::{Journal, NameChange};
-use crate::model::{Effect, Fate, Label, Level, Loss, LossPattern, Unsynced};
+use crate::model::{ChangeEffect, ChangeOrigin, Fate, Level, Loss, LossPattern, Unsynced};
 
 /// The control file with the number of power failures at each kind of point.
 const FAILURES: &str = "power-failures.json";
@@ -59,8 +59,8 @@ impl VolatileState {
         self.journal.len() > 0
     }
 
-    fn push(&mut self, file: INodeNo, effect: Effect, path: &Path, from: Option<&Path>) {
-        let label = Label {
+    fn push_change(&mut self, file: INodeNo, effect: ChangeEffect, path: &Path, from: Option<&Path>) {
+        let label = ChangeOrigin {
             operation: 0,
             time: self.began.elapsed(),
             path: path.to_owned(),
@@ -73,20 +73,20 @@ impl VolatileState {
 
     pub(crate) fn write(&mut self, file: INodeNo, path: &Path, range: Range<u64>, old_length: u64) {
         if !range.is_empty() {
-            let effect = Effect::Write {
+            let effect = ChangeEffect::Write {
                 range,
                 old_length,
                 sectors: Arc::default(),
                 tears: Vec::new(),
             };
-            self.push(file, effect, path, None);
+            self.push_change(file, effect, path, None);
         }
     }
 
     pub(crate) fn resize(&mut self, file: INodeNo, path: &Path, length: u64, old_length: u64) {
         if length != old_length {
             let is_shrink = length < old_length;
-            self.push(file, Effect::Resize { length, is_shrink }, path, None);
+            self.push_change(file, ChangeEffect::Resize { length, is_shrink }, path, None);
         }
     }
 
@@ -100,11 +100,11 @@ impl VolatileState {
             return self.forget_durable_names();
         };
         let entry = |path: &Path| (0, path.into());
-        let effect = Effect::Names {
+        let effect = ChangeEffect::Names {
             removed: removed.map(entry),
             added: added.map(entry),
         };
-        self.push(INodeNo(0), effect, path, removed.filter(|_| added.is_some()));
+        self.push_change(INodeNo(0), effect, path, removed.filter(|_| added.is_some()));
         self.journal.push(revert);
     }
 
@@ -126,9 +126,9 @@ impl VolatileState {
 
     fn forget_durable_names(&mut self) {
         let changes = &mut self.unsynced.changes;
-        changes.retain(|change| !(change.is_name() && change.is_committed));
+        changes.retain(|change| !(change.is_name_change() && change.is_committed));
         self.journal
-            .keep_newest(changes.iter().filter(|change| change.is_name()).count());
+            .keep_newest(changes.iter().filter(|change| change.is_name_change()).count());
     }
 
     /// Does what the kernel does over time: commits old name changes, and writes old data back.
@@ -137,7 +137,7 @@ impl VolatileState {
         self.forget_durable_names();
         let changes = &mut self.unsynced.changes;
         // The data of a deleted file is gone once it is closed.
-        changes.retain(|change| change.is_name() || nodes.file(INodeNo(change.file)).is_ok());
+        changes.retain(|change| change.is_name_change() || nodes.open_file_mut(INodeNo(change.file)).is_ok());
         let excess = changes.len().saturating_sub(CHANGES_MAX);
         let due = changes.iter().enumerate().filter(|(index, change)| {
             change.is_write() && !change.is_dropped && (change.is_committed || *index < excess)
@@ -146,7 +146,7 @@ impl VolatileState {
             .into_iter()
             .map(INodeNo)
         {
-            nodes.file(file).map_or(Ok(()), OpenFile::sync)?;
+            nodes.open_file_mut(file).map_or(Ok(()), OpenFile::sync)?;
             self.sync(file);
         }
         Ok(())
@@ -156,18 +156,18 @@ impl VolatileState {
     /// place at which it happens. The disk must not be used afterwards.
     pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: PowerFailurePoint, point: &str) -> String {
         let applied = self.write_back(nodes).and_then(|()| {
-            let loss = self.draw(moment, point)?;
-            self.apply(nodes, &loss).map(|()| self.unsynced.describe(&loss))
+            let loss = self.draw_loss(moment, point)?;
+            self.apply_loss(nodes, &loss).map(|()| self.unsynced.describe(&loss))
         });
         applied.unwrap_or_else(|error| {
-            crate::host::fail(format_args!("cannot simulate a power failure: {error}"));
+            crate::host::exit_on_disk_failure(format_args!("cannot simulate a power failure: {error}"));
             format!("some unsynced changes were lost ({error})")
         })
     }
 
     /// Chooses a loss. The first two power failures at a point, and every second one after them, lose as much as they can
     /// without undoing the operation before them, so that a trigger has a known effect. The others are random.
-    fn draw(&self, moment: PowerFailurePoint, point: &str) -> io::Result<Loss> {
+    fn draw_loss(&self, moment: PowerFailurePoint, point: &str) -> io::Result<Loss> {
         let mut counts: BTreeMap<String, u64> = self.control.read(FAILURES)?;
         let count = *counts
             .entry(point.to_owned())
@@ -182,12 +182,12 @@ impl VolatileState {
                 of(LossPattern::Random(seed.finish()))
             }
             PowerFailurePoint::BeforeOperation => of(LossPattern::Everything),
-            PowerFailurePoint::DuringWrite => return Ok(self.unsynced.interrupted_write()),
+            PowerFailurePoint::DuringWrite => return Ok(self.unsynced.interrupted_write_loss()),
             PowerFailurePoint::AfterOperation => of(LossPattern::Writes),
         };
         // Only the newest contents are in memory, so the writes before a lost truncation cannot survive.
         let changes = self.unsynced.changes.iter().enumerate();
-        let is_shrink = |effect: &Effect| matches!(effect, Effect::Resize { is_shrink: true, .. });
+        let is_shrink = |effect: &ChangeEffect| matches!(effect, ChangeEffect::Resize { is_shrink: true, .. });
         let lost_shrinks = changes
             .clone()
             .filter(|(index, change)| is_shrink(&change.effect) && loss.contains_key(index));
@@ -197,14 +197,14 @@ impl VolatileState {
         Ok(self.unsynced.restrict(Level::Ext4, &loss))
     }
 
-    fn apply(&mut self, nodes: &mut InodeTable, loss: &Loss) -> io::Result<()> {
+    fn apply_loss(&mut self, nodes: &mut InodeTable, loss: &Loss) -> io::Result<()> {
         let mut survivors: BTreeMap<u64, (Vec<Range<u64>>, u64)> = BTreeMap::new();
         let mut lost_names = 0;
         for (index, change) in self.unsynced.changes.iter().enumerate() {
             let fate = loss.get(&index);
-            lost_names += usize::from(change.is_name() && fate.is_some());
+            lost_names += usize::from(change.is_name_change() && fate.is_some());
             let Some(open) = nodes
-                .file(INodeNo(change.file))
+                .open_file_mut(INodeNo(change.file))
                 .ok()
                 .filter(|_| fate != Some(&Fate::Lost))
             else {
@@ -213,22 +213,22 @@ impl VolatileState {
             let durable_length = open.file.metadata()?.len();
             let (ranges, length) = survivors.entry(change.file).or_insert((Vec::new(), durable_length));
             match change.effect {
-                Effect::Resize { length: new, is_shrink } if is_shrink => {
+                ChangeEffect::Resize { length: new, is_shrink } if is_shrink => {
                     open.file.set_len(new.min(durable_length))?;
                     ranges.iter_mut().for_each(|range| range.end = range.end.min(new));
                     *length = new.min(*length);
                 }
-                Effect::Resize { length: new, .. } => *length = new.max(*length),
+                ChangeEffect::Resize { length: new, .. } => *length = new.max(*length),
                 _ => {
-                    let (parts, end) = change.surviving(fate);
+                    let (parts, end) = change.surviving_ranges(fate);
                     ranges.extend(parts);
                     *length = end.max(*length);
                 }
             }
         }
         for (file, (ranges, length)) in survivors {
-            if let Ok(open) = nodes.file(INodeNo(file)) {
-                open.contents.persist(&open.file, ranges, length)?;
+            if let Ok(open) = nodes.open_file_mut(INodeNo(file)) {
+                open.contents.persist_ranges(&open.file, ranges, length)?;
             }
         }
         self.journal.revert(lost_names)

@@ -19,7 +19,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::control::{Control, REJECTED};
 use crate::kinds::FileKinds;
-use crate::traps::kind_of;
+use crate::traps::file_kind_glob;
 
 const SETTINGS: &str = "recording.json";
 const FILE_KINDS: &str = "file-kinds.json";
@@ -52,7 +52,7 @@ pub(crate) enum FileKind {
 }
 
 impl FileKind {
-    pub(crate) fn of(path: &Path, metadata: &Metadata) -> io::Result<Self> {
+    pub(crate) fn from_metadata(path: &Path, metadata: &Metadata) -> io::Result<Self> {
         Ok(match metadata.file_type() {
             kind if kind.is_file() => Self::File,
             kind if kind.is_dir() => Self::Directory,
@@ -70,7 +70,7 @@ pub(crate) struct Attributes {
 }
 
 impl Attributes {
-    pub(crate) fn of(metadata: &Metadata) -> Self {
+    pub(crate) fn from_metadata(metadata: &Metadata) -> Self {
         Self {
             mode: metadata.mode() & 0o7777,
             user: metadata.uid(),
@@ -81,7 +81,7 @@ impl Attributes {
 
 /// What an operation does to its path. Other paths are `OsString`, since serde rejects a path that is not UTF-8.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum Action {
+pub(crate) enum FileAction {
     Create(FileKind, Attributes),
     /// Creates a hard link to this file.
     Link(OsString),
@@ -115,7 +115,7 @@ pub(crate) enum SyncScope {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct FileOperation {
     path: OsString,
-    pub(crate) action: Action,
+    pub(crate) action: FileAction,
     /// The time since the previous operation.
     pub(crate) delay: Duration,
     time_ns: u64,
@@ -130,7 +130,7 @@ pub struct FileOperation {
 }
 
 impl FileOperation {
-    pub(crate) fn new(path: &Path, action: Action) -> Self {
+    pub(crate) fn new(path: &Path, action: FileAction) -> Self {
         Self {
             path: path.into(),
             action,
@@ -175,7 +175,7 @@ impl FileOperation {
     /// Returns the offsets of the bytes that it writes, if it is a write.
     pub fn written(&self) -> Option<Range<u64>> {
         match self.action {
-            Action::Write { offset, .. } => Some(offset..offset + self.data.len() as u64),
+            FileAction::Write { offset, .. } => Some(offset..offset + self.data.len() as u64),
             _ => None,
         }
     }
@@ -183,14 +183,14 @@ impl FileOperation {
     /// Returns `create`, `write`, `truncate`, `sync`, `failed sync`, `rename`, `delete` or `chmod`.
     pub fn verb(&self) -> &'static str {
         match self.action {
-            Action::Create(..) | Action::Link(_) => "create",
-            Action::Delete => "delete",
-            Action::Rename(_) => "rename",
-            Action::Write { .. } | Action::Zero(_) => "write",
-            Action::Resize(_) => "truncate",
-            Action::SetAttributes(_) => "chmod",
-            Action::Sync(_) => "sync",
-            Action::FailedSync => "failed sync",
+            FileAction::Create(..) | FileAction::Link(_) => "create",
+            FileAction::Delete => "delete",
+            FileAction::Rename(_) => "rename",
+            FileAction::Write { .. } | FileAction::Zero(_) => "write",
+            FileAction::Resize(_) => "truncate",
+            FileAction::SetAttributes(_) => "chmod",
+            FileAction::Sync(_) => "sync",
+            FileAction::FailedSync => "failed sync",
         }
     }
 
@@ -198,28 +198,28 @@ impl FileOperation {
     pub fn kind(&self) -> String {
         match &self.file_kind {
             Some(kind) => format!("{} {kind}", self.verb()),
-            None => format!("{} {}", self.verb(), kind_of(&self.name())),
+            None => format!("{} {}", self.verb(), file_kind_glob(&self.name())),
         }
     }
 
     /// Returns true for the writeback of stores to mapped memory, which the program made some time before.
     pub fn is_mapped_write(&self) -> bool {
-        matches!(self.action, Action::Write { is_mapped: true, .. })
+        matches!(self.action, FileAction::Write { is_mapped: true, .. })
     }
 
     /// Returns true for a sync that succeeded.
     pub fn is_sync(&self) -> bool {
-        matches!(self.action, Action::Sync(_))
+        matches!(self.action, FileAction::Sync(_))
     }
 
     /// Returns true for the sync that belongs to a write with `O_SYNC` or `O_DSYNC`.
     pub fn is_range_sync(&self) -> bool {
-        matches!(self.action, Action::Sync(SyncScope::Range(_)))
+        matches!(self.action, FileAction::Sync(SyncScope::Range(_)))
     }
 
     /// Returns true for a sync that failed.
     pub fn is_failed_sync(&self) -> bool {
-        matches!(self.action, Action::FailedSync)
+        matches!(self.action, FileAction::FailedSync)
     }
 }
 
@@ -227,15 +227,15 @@ impl FileOperation {
 impl fmt::Display for FileOperation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.action {
-            Action::Write { offset, .. } => write!(f, "write {} bytes at {offset}", self.data.len()),
-            Action::Zero(range) => write!(f, "zero {} bytes at {}", range.end - range.start, range.start),
-            Action::Resize(length) => write!(f, "set length to {length}"),
-            Action::Rename(from) => write!(f, "rename from {}", from.display()),
-            Action::Link(original) => write!(f, "link to {}", original.display()),
-            Action::Sync(SyncScope::Range(range)) => {
+            FileAction::Write { offset, .. } => write!(f, "write {} bytes at {offset}", self.data.len()),
+            FileAction::Zero(range) => write!(f, "zero {} bytes at {}", range.end - range.start, range.start),
+            FileAction::Resize(length) => write!(f, "set length to {length}"),
+            FileAction::Rename(from) => write!(f, "rename from {}", from.display()),
+            FileAction::Link(original) => write!(f, "link to {}", original.display()),
+            FileAction::Sync(SyncScope::Range(range)) => {
                 write!(f, "sync only {} bytes at {}", range.end - range.start, range.start)
             }
-            Action::SetAttributes(_) => f.write_str("change attributes"),
+            FileAction::SetAttributes(_) => f.write_str("change attributes"),
             _ => f.write_str(self.verb()),
         }
     }
@@ -352,9 +352,9 @@ impl OperationLog {
     }
 
     /// Counts a sync, and returns true if it is the one that fails.
-    pub(crate) fn fails_sync(&mut self, path: &Path) -> bool {
+    pub(crate) fn should_fail_sync(&mut self, path: &Path) -> bool {
         let kind = || {
-            let mut sync = FileOperation::new(path, Action::Sync(SyncScope::All));
+            let mut sync = FileOperation::new(path, FileAction::Sync(SyncScope::All));
             self.kinds.label(&mut sync);
             sync.kind()
         };

@@ -20,8 +20,8 @@ use nix::sys::stat::{Mode, SFlag, mknod};
 use nix::sys::statvfs::statvfs;
 
 use crate::control::Control;
-use crate::recording::{Action, SyncScope};
-use crate::state::{DiskState, Listing, NewAttributes, errno};
+use crate::recording::{FileAction, SyncScope};
+use crate::state::{DirectoryListing, DiskState, NewAttributes, to_errno};
 
 /// How long the kernel may cache names and attributes, which nothing else changes.
 const CACHE_TTL: Duration = Duration::from_secs(3600);
@@ -31,7 +31,7 @@ const CACHE_TTL: Duration = Duration::from_secs(3600);
 pub(crate) struct Disk {
     state: Arc<Mutex<DiskState>>,
     /// Entries of open directories by handle, as they were when the program began to read them.
-    listings: Arc<Mutex<BTreeMap<u64, Listing>>>,
+    listings: Arc<Mutex<BTreeMap<u64, DirectoryListing>>>,
     synchronous_writes: Arc<Mutex<SynchronousWrites>>,
 }
 
@@ -69,7 +69,7 @@ impl Disk {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn listings(&self) -> MutexGuard<'_, BTreeMap<u64, Listing>> {
+    fn listings(&self) -> MutexGuard<'_, BTreeMap<u64, DirectoryListing>> {
         self.listings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -78,8 +78,8 @@ impl Disk {
     }
 
     /// Performs an operation at once, or on another thread if it stalls.
-    fn after_stall(&self, moment: &str, number: INodeNo, operation: impl FnOnce(&Self) + Send + 'static) {
-        let stall = self.lock().stall(moment, number);
+    fn run_after_stall(&self, moment: &str, number: INodeNo, operation: impl FnOnce(&Self) + Send + 'static) {
+        let stall = self.lock().stall_at_point(moment, number);
         let Some(stall) = stall else { return operation(self) };
         let disk = self.clone();
         thread::spawn(move || {
@@ -90,7 +90,7 @@ impl Disk {
 
     /// Syncs a file or directory, and passes the result to `reply`. A slow sync does not block other requests.
     fn sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
-        self.after_stall("before sync", number, move |disk| disk.begin_sync(number, scope, reply));
+        self.run_after_stall("before sync", number, move |disk| disk.begin_sync(number, scope, reply));
     }
 
     fn begin_sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
@@ -129,7 +129,7 @@ fn reply_empty(reply: ReplyEmpty, result: Result<(), Errno>) {
 
 impl Filesystem for Disk {
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        reply_entry(reply, self.lock().entry(parent, name));
+        reply_entry(reply, self.lock().lookup_entry(parent, name));
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
@@ -177,7 +177,7 @@ impl Filesystem for Disk {
         let target = state
             .nodes
             .path(number)
-            .and_then(|path| fs::read_link(state.nodes.backing_path(path)).map_err(errno));
+            .and_then(|path| fs::read_link(state.nodes.backing_path(path)).map_err(to_errno));
         answer!(reply, target, target => reply.data(target.as_os_str().as_bytes()));
     }
 
@@ -194,7 +194,7 @@ impl Filesystem for Disk {
     ) {
         let kind = SFlag::from_bits_truncate(mode & SFlag::S_IFMT.bits());
         if ![SFlag::S_IFREG, SFlag::S_IFIFO, SFlag::S_IFSOCK].contains(&kind) {
-            return reply.error(self.lock().reject("device files", Errno::EPERM));
+            return reply.error(self.lock().reject_unsupported_call("device files", Errno::EPERM));
         }
         let make = |path: &Path| Ok(mknod(path, kind, Mode::empty(), 0)?);
         reply_entry(
@@ -258,8 +258,8 @@ impl Filesystem for Disk {
 
     fn open(&self, _: &Request, number: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         // The kernel has already looked the name up, so a delete during the stall must not fail this call.
-        let opened = self.lock().nodes.open(number).map_err(errno);
-        self.after_stall("before open", number, move |_| {
+        let opened = self.lock().nodes.open(number).map_err(to_errno);
+        self.run_after_stall("before open", number, move |_| {
             answer!(reply, opened, () => reply.opened(FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE));
         });
     }
@@ -280,7 +280,7 @@ impl Filesystem for Disk {
         let mut state = self.lock();
         let make = |path: &Path| File::create_new(path).map(drop);
         let created = state.create((parent, name), (Some(owner), Some(mode & !umask)), make);
-        let opened = created.and_then(|made| state.nodes.open(made.ino).map(|()| made).map_err(errno));
+        let opened = created.and_then(|made| state.nodes.open(made.ino).map(|()| made).map_err(to_errno));
         answer!(reply, opened, attributes => {
             reply.created(&CACHE_TTL, &attributes, Generation(0), FileHandle(0), FopenFlags::FOPEN_KEEP_CACHE);
         });
@@ -322,7 +322,7 @@ impl Filesystem for Disk {
         if written.is_ok() {
             let is_mapped = origin.contains(WriteFlags::FUSE_WRITE_CACHE);
             self.lock()
-                .record_on(number, Action::Write { offset, is_mapped }, bytes);
+                .record_inode_operation(number, FileAction::Write { offset, is_mapped }, bytes);
         }
         let reply = move |result| answer!(reply, result, () => reply.written(length));
         let flags = OFlag::from_bits_retain(flags.0);
@@ -364,11 +364,14 @@ impl Filesystem for Disk {
     }
 
     fn tmpfile(&self, _: &Request, _: INodeNo, _: u32, _: u32, _: i32, _: bool, _: Owner, reply: ReplyCreate) {
-        reply.error(self.lock().reject("O_TMPFILE", Errno::ENOSYS));
+        reply.error(self.lock().reject_unsupported_call("O_TMPFILE", Errno::ENOSYS));
     }
 
     fn setxattr(&self, _: &Request, _: INodeNo, _: &OsStr, _: &[u8], _: i32, _: u32, reply: ReplyEmpty) {
-        reply.error(self.lock().reject("extended attributes", Errno::ENOSYS));
+        reply.error(
+            self.lock()
+                .reject_unsupported_call("extended attributes", Errno::ENOSYS),
+        );
     }
 
     fn fsync(&self, request: &Request, number: INodeNo, _: FileHandle, is_data_only: bool, reply: ReplyEmpty) {
@@ -381,10 +384,10 @@ impl Filesystem for Disk {
     }
 
     fn opendir(&self, _: &Request, number: INodeNo, _: OpenFlags, reply: ReplyOpen) {
-        self.after_stall("before open", number, |disk| {
+        self.run_after_stall("before open", number, |disk| {
             let mut listings = disk.listings();
             let handle = listings.last_key_value().map_or(1, |(last, _)| last + 1);
-            listings.insert(handle, Listing::new());
+            listings.insert(handle, DirectoryListing::new());
             reply.opened(FileHandle(handle), FopenFlags::empty());
         });
     }
@@ -434,7 +437,7 @@ impl Filesystem for Disk {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let mut state = self.lock();
         let is_full = state.injector.is_full();
-        let found = statvfs(&state.nodes.backing_path(Path::new(""))).map_err(errno);
+        let found = statvfs(&state.nodes.backing_path(Path::new(""))).map_err(to_errno);
         answer!(reply, found, all => {
             let free = if is_full { 0 } else { all.blocks_available() };
             reply.statfs(

@@ -59,14 +59,14 @@ impl Stalls {
     }
 
     /// Passes the point before an operation, and returns its stall if it has to wait. Only one waits at a time.
-    pub(crate) fn pass(&mut self, moment: &str, path: &Path) -> Option<Stall> {
-        let held = self.matcher.pass(moment, &[path]).into_iter().next()?;
-        if self.holding.is_some_and(|trap| self.matcher.trap(trap).is_some()) {
+    pub(crate) fn stall_at_point(&mut self, moment: &str, path: &Path) -> Option<Stall> {
+        let held = self.matcher.match_point(moment, &[path]).into_iter().next()?;
+        if self.holding.is_some_and(|trap| self.matcher.find_trap(trap).is_some()) {
             return None;
         }
 
         self.holding = Some(held.trap);
-        self.control.publish(STALLED, &held);
+        self.control.write_or_fail_disk(STALLED, &held);
         Some(Stall {
             control: self.control.clone(),
             trap: held.trap,
@@ -108,9 +108,11 @@ mod tests {
         let unless_log = Trap::new(1, Matcher::AnyExcept(["before sync log".to_owned()].into()));
         control.set_stalls(&[unless_log]).expect("written");
 
-        assert!(stalls.pass("before sync", Path::new("log")).is_none());
-        let stall = stalls.pass("before open", Path::new("7.snap")).expect("a stall");
-        assert!(stalls.pass("before open", Path::new("8.snap")).is_none());
+        assert!(stalls.stall_at_point("before sync", Path::new("log")).is_none());
+        let stall = stalls
+            .stall_at_point("before open", Path::new("7.snap"))
+            .expect("a stall");
+        assert!(stalls.stall_at_point("before open", Path::new("8.snap")).is_none());
         assert_eq!(control.stalled().expect("published").operation, "before open 7.snap");
 
         control.set_stalls(&[]).expect("written");

@@ -20,7 +20,7 @@ use crate::faults::FaultInjector;
 use crate::inodes::{InodeTable, OpenFile};
 use crate::journal::NameChange;
 use crate::power::{PowerFailurePoint, VolatileState};
-use crate::recording::{Action, Attributes, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
+use crate::recording::{Attributes, FileAction, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
 use crate::stalls::{Stall, Stalls};
 use crate::traps::{Traps, wait_for_kill};
 
@@ -32,7 +32,7 @@ const UNSYNCED_BYTES_MAX: u64 = 512 << 20;
 const PACED_SYNC: Duration = Duration::from_millis(1);
 
 /// The entries of a directory.
-pub(crate) type Listing = Vec<(INodeNo, FileType, OsString)>;
+pub(crate) type DirectoryListing = Vec<(INodeNo, FileType, OsString)>;
 
 /// The attributes that a request changes.
 #[derive(Debug)]
@@ -66,7 +66,7 @@ impl DiskState {
     /// Passes the point before an operation.
     fn before_operation(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
         self.serve_power_request();
-        self.pass(
+        self.pass_trap_point(
             &format!("before {operation}"),
             paths,
             PowerFailurePoint::BeforeOperation,
@@ -85,17 +85,17 @@ impl DiskState {
         } else {
             PowerFailurePoint::AfterOperation
         };
-        self.pass(&format!("after {operation}"), paths, moment);
+        self.pass_trap_point(&format!("after {operation}"), paths, moment);
     }
 
-    fn pass(&mut self, point: &str, paths: &[&Path], moment: PowerFailurePoint) {
+    fn pass_trap_point(&mut self, point: &str, paths: &[&Path], moment: PowerFailurePoint) {
         let cut_power = |point: &str| self.volatile.cut_power(&mut self.nodes, moment, point);
-        self.traps.pass(point, paths, cut_power);
+        self.traps.pass_point(point, paths, cut_power);
     }
 
     /// Returns the stall of a sync or an open, if it has to wait.
-    pub(crate) fn stall(&mut self, moment: &str, number: INodeNo) -> Option<Stall> {
-        self.stalls.pass(moment, self.nodes.path(number).ok()?)
+    pub(crate) fn stall_at_point(&mut self, moment: &str, number: INodeNo) -> Option<Stall> {
+        self.stalls.stall_at_point(moment, self.nodes.path(number).ok()?)
     }
 
     /// Simulates a power failure if [`Control::request_power_failure`] has asked for one. It then never returns.
@@ -104,7 +104,7 @@ impl DiskState {
             let loss = self
                 .volatile
                 .cut_power(&mut self.nodes, PowerFailurePoint::AfterOperation, "kill");
-            self.control.publish(POWER_FAILURE, &loss);
+            self.control.write_or_fail_disk(POWER_FAILURE, &loss);
             wait_for_kill();
         }
     }
@@ -121,11 +121,13 @@ impl DiskState {
     }
 
     /// Adds an operation to the recording, if there is one.
-    fn record(&mut self, path: &Path, action: Action, data: &[u8]) {
+    fn record_operation(&mut self, path: &Path, action: FileAction, data: &[u8]) {
         let Some(log) = &mut self.log else { return };
         let mut operation = FileOperation::new(path, action);
-        if let Action::Create(..) | Action::Write { .. } | Action::Resize(_) | Action::SetAttributes(_) =
-            operation.action
+        if let FileAction::Create(..)
+        | FileAction::Write { .. }
+        | FileAction::Resize(_)
+        | FileAction::SetAttributes(_) = operation.action
         {
             // A recording disk writes through, so the file below it is up to date.
             operation.modified = fs::symlink_metadata(self.nodes.backing_path(path))
@@ -133,24 +135,24 @@ impl DiskState {
                 .ok();
         }
         if let Err(error) = log.append(operation, data) {
-            crate::host::fail(format_args!("cannot record a file operation: {error}"));
+            crate::host::exit_on_disk_failure(format_args!("cannot record a file operation: {error}"));
         }
     }
 
-    /// Like [`DiskState::record`]. What happens to a deleted file cannot show after a crash, and is left out.
-    pub(crate) fn record_on(&mut self, number: INodeNo, action: Action, data: &[u8]) {
+    /// Like [`DiskState::record_operation`]. What happens to a deleted file cannot show after a crash, and is left out.
+    pub(crate) fn record_inode_operation(&mut self, number: INodeNo, action: FileAction, data: &[u8]) {
         if self.log.is_some()
             && let Ok(path) = self.nodes.path(number).map(Path::to_owned)
         {
-            self.record(&path, action, data);
+            self.record_operation(&path, action, data);
         }
     }
 
     /// Notes a call that a real file system would support, so that the program is not blamed for its `error`.
-    pub(crate) fn reject(&mut self, call: &str, error: Errno) -> Errno {
+    pub(crate) fn reject_unsupported_call(&mut self, call: &str, error: Errno) -> Errno {
         if !self.rejected.contains_key(call) {
             self.rejected.insert(call.to_owned(), monotonic_ns());
-            self.control.publish(REJECTED, &self.rejected);
+            self.control.write_or_fail_disk(REJECTED, &self.rejected);
         }
         error
     }
@@ -160,7 +162,7 @@ impl DiskState {
     }
 
     /// Returns the path by which traps know a file.
-    fn name(&self, number: INodeNo) -> PathBuf {
+    fn path_for_traps(&self, number: INodeNo) -> PathBuf {
         self.nodes.path(number).unwrap_or(Path::new("(deleted)")).to_owned()
     }
 }
@@ -183,24 +185,24 @@ impl DiskState {
     }
 
     pub(crate) fn read(&mut self, number: INodeNo, offset: u64, size: u32) -> Result<Vec<u8>, Errno> {
-        let OpenFile { file, contents, .. } = self.nodes.file(number)?;
-        let bytes = contents.read(file, offset, size.into()).map_err(errno)?;
+        let OpenFile { file, contents, .. } = self.nodes.open_file_mut(number)?;
+        let bytes = contents.read(file, offset, size.into()).map_err(to_errno)?;
         self.injector.on_read(number.0, offset..offset + bytes.len() as u64)?;
         Ok(bytes)
     }
 
     pub(crate) fn write(&mut self, number: INodeNo, offset: u64, bytes: &[u8]) -> Result<(), Errno> {
-        let name = self.name(number);
+        let name = self.path_for_traps(number);
         let range = offset..offset.saturating_add(bytes.len() as u64);
         self.before_operation("write", &[&name])?;
-        let open = self.nodes.file(number)?;
+        let open = self.nodes.open_file_mut(number)?;
         self.injector
             .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
         let old_length = open.contents.length();
-        open.contents.write(&open.file, offset, bytes).map_err(errno)?;
+        open.contents.write(&open.file, offset, bytes).map_err(to_errno)?;
         open.modified = Some(SystemTime::now());
-        if self.is_write_through || open.contents.bytes() >= UNSYNCED_BYTES_MAX {
-            open.sync().map_err(errno)?;
+        if self.is_write_through || open.contents.memory_bytes() >= UNSYNCED_BYTES_MAX {
+            open.sync().map_err(to_errno)?;
             self.volatile.sync(number);
         } else {
             self.volatile.write(number, &name, range, old_length);
@@ -210,13 +212,13 @@ impl DiskState {
     }
 
     fn truncate(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
-        let name = self.name(number);
+        let name = self.path_for_traps(number);
         self.before_operation("truncate", &[&name])?;
         // Extending a file leaves a hole, which takes no space.
         self.injector.on_write(|| false)?;
         // A file can be truncated by path, without being open.
-        self.nodes.open(number).map_err(errno)?;
-        let open = self.nodes.file(number)?;
+        self.nodes.open(number).map_err(to_errno)?;
+        let open = self.nodes.open_file_mut(number)?;
         if !self.is_write_through {
             self.volatile.resize(number, &name, length, open.contents.length());
         }
@@ -224,33 +226,35 @@ impl DiskState {
         open.modified = Some(SystemTime::now());
         let kept = if self.is_write_through { open.sync() } else { Ok(()) };
         self.nodes.close(number);
-        self.record_on(number, Action::Resize(length), &[]);
+        self.record_inode_operation(number, FileAction::Resize(length), &[]);
         self.after_operation("truncate", &[&name]);
-        kept.map_err(errno)
+        kept.map_err(to_errno)
     }
 
     pub(crate) fn allocate(&mut self, number: INodeNo, offset: u64, length: u64, mode: i32) -> Result<(), Errno> {
         let mode = FallocateFlags::from_bits_retain(mode);
         let zeroing = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE;
         if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
-            return Err(self.reject("fallocate with COLLAPSE_RANGE or INSERT_RANGE", Errno::EOPNOTSUPP));
+            return Err(
+                self.reject_unsupported_call("fallocate with COLLAPSE_RANGE or INSERT_RANGE", Errno::EOPNOTSUPP)
+            );
         }
-        let name = self.name(number);
-        let OpenFile { file, contents, .. } = self.nodes.file(number)?;
+        let name = self.path_for_traps(number);
+        let OpenFile { file, contents, .. } = self.nodes.open_file_mut(number)?;
         let old_length = contents.length();
         let range = offset..offset.saturating_add(length);
         let frees = mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE);
         self.injector
             .on_write(|| !frees && !contents.is_allocated(file, range.clone()))?;
         if mode.intersects(zeroing) {
-            contents.zero(file, range.clone()).map_err(errno)?;
+            contents.zero_range(file, range.clone()).map_err(to_errno)?;
         }
         let grows = range.end > contents.length() && !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE);
         if grows {
             contents.set_length(range.end);
         }
         if self.is_write_through {
-            contents.sync(file).map_err(errno)?;
+            contents.sync(file).map_err(to_errno)?;
         } else {
             let zeroed = range.start..range.end.min(old_length);
             if mode.intersects(zeroing) {
@@ -259,30 +263,37 @@ impl DiskState {
             self.volatile.resize(number, &name, contents.length(), old_length);
         }
         if mode.intersects(zeroing) {
-            self.record_on(number, Action::Zero(range.clone()), &[]);
+            self.record_inode_operation(number, FileAction::Zero(range.clone()), &[]);
         }
         if grows {
-            self.record_on(number, Action::Resize(range.end), &[]);
+            self.record_inode_operation(number, FileAction::Resize(range.end), &[]);
         }
         Ok(())
     }
 
     /// Begins a sync of a file or directory, and returns how long it takes.
     pub(crate) fn begin_sync(&mut self, number: INodeNo) -> Result<Duration, Errno> {
-        let name = self.name(number);
+        let name = self.path_for_traps(number);
         self.before_operation("sync", &[&name])?;
-        let is_file = self.nodes.file(number).is_ok();
-        if self.log.as_mut().is_some_and(|log| is_file && log.fails_sync(&name)) {
-            self.record_on(number, Action::FailedSync, &[]);
+        let is_file = self.nodes.open_file_mut(number).is_ok();
+        if self
+            .log
+            .as_mut()
+            .is_some_and(|log| is_file && log.should_fail_sync(&name))
+        {
+            self.record_inode_operation(number, FileAction::FailedSync, &[]);
             return Err(Errno::EIO);
         }
         if self.is_paced() {
             return Ok(PACED_SYNC);
         }
-        let is_changed = self.nodes.file(number).is_ok_and(|open| open.contents.is_changed());
+        let is_changed = self
+            .nodes
+            .open_file_mut(number)
+            .is_ok_and(|open| open.contents.is_dirty());
         let has_work = is_changed || self.volatile.has_name_changes();
         self.injector.on_sync(has_work).map_err(|()| {
-            if let Ok(open) = self.nodes.file(number) {
+            if let Ok(open) = self.nodes.open_file_mut(number) {
                 open.contents.drop_pages();
                 self.volatile.fail_sync(number, open.contents.length());
             }
@@ -293,11 +304,11 @@ impl DiskState {
     /// Makes the contents of a file and all name changes durable. Only a recording takes the `scope` into account.
     pub(crate) fn finish_sync(&mut self, number: INodeNo, scope: SyncScope) -> Result<(), Errno> {
         self.volatile.sync(number);
-        if let Ok(open) = self.nodes.file(number) {
-            open.sync().map_err(errno)?;
+        if let Ok(open) = self.nodes.open_file_mut(number) {
+            open.sync().map_err(to_errno)?;
         }
-        self.record_on(number, Action::Sync(scope), &[]);
-        let name = self.name(number);
+        self.record_inode_operation(number, FileAction::Sync(scope), &[]);
+        let name = self.path_for_traps(number);
         self.after_operation("sync", &[&name]);
         Ok(())
     }
@@ -317,14 +328,14 @@ impl DiskState {
 /// Attributes.
 impl DiskState {
     pub(crate) fn attributes(&mut self, number: INodeNo) -> Result<FileAttr, Errno> {
-        let Ok(open) = self.nodes.file(number) else {
+        let Ok(open) = self.nodes.open_file_mut(number) else {
             let metadata = fs::symlink_metadata(self.nodes.backing_path(self.nodes.path(number)?));
-            return of_metadata(number, &metadata.map_err(errno)?);
+            return metadata_to_attributes(number, &metadata.map_err(to_errno)?);
         };
-        let mut attributes = of_metadata(number, &open.file.metadata().map_err(errno)?)?;
+        let mut attributes = metadata_to_attributes(number, &open.file.metadata().map_err(to_errno)?)?;
         attributes.size = open.contents.length();
         // Programs such as `cp` skip what they take for holes.
-        attributes.blocks = attributes.blocks.max(open.contents.bytes() / 512);
+        attributes.blocks = attributes.blocks.max(open.contents.memory_bytes() / 512);
         attributes.mtime = open.modified.unwrap_or(attributes.mtime);
         Ok(attributes)
     }
@@ -334,7 +345,7 @@ impl DiskState {
             self.truncate(number, size)?;
         }
         // An open file may have no name any more. Its link in /proc must be followed, unlike a link of the program.
-        let (below, follows) = match self.nodes.file(number) {
+        let (below, follows) = match self.nodes.open_file_mut(number) {
             Ok(open) => {
                 open.modified = open.modified.filter(|_| new.modified.is_none());
                 (PathBuf::from(format!("/proc/self/fd/{}", open.file.as_raw_fd())), true)
@@ -343,10 +354,10 @@ impl DiskState {
         };
         if new.user.is_some() || new.group.is_some() {
             let change = if follows { chown } else { lchown };
-            change(&below, new.user, new.group).map_err(errno)?;
+            change(&below, new.user, new.group).map_err(to_errno)?;
         }
         if let Some(mode) = new.mode {
-            fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(errno)?;
+            fs::set_permissions(&below, Permissions::from_mode(mode & 0o7777)).map_err(to_errno)?;
         }
         if new.accessed.is_some() || new.modified.is_some() {
             let spec = |time| match time {
@@ -359,7 +370,7 @@ impl DiskState {
             } else {
                 UtimensatFlags::NoFollowSymlink
             };
-            utimensat(AT_FDCWD, &below, &spec(new.accessed), &spec(new.modified), flags).map_err(errno)?;
+            utimensat(AT_FDCWD, &below, &spec(new.accessed), &spec(new.modified), flags).map_err(to_errno)?;
         }
 
         let sets_time = new.modified.is_some() && new.size.is_none();
@@ -370,7 +381,7 @@ impl DiskState {
                 user: uid,
                 group: gid,
             };
-            self.record_on(number, Action::SetAttributes(attributes), &[]);
+            self.record_inode_operation(number, FileAction::SetAttributes(attributes), &[]);
         }
         self.attributes(number)
     }
@@ -379,25 +390,25 @@ impl DiskState {
 /// Names.
 impl DiskState {
     /// Looks up `name` in a directory and counts the kernel's reference to it.
-    pub(crate) fn entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
+    pub(crate) fn lookup_entry(&mut self, parent: INodeNo, name: &OsStr) -> Result<FileAttr, Errno> {
         let path = self.nodes.path(parent)?.join(name);
-        let metadata = fs::symlink_metadata(self.nodes.backing_path(&path)).map_err(errno)?;
-        let number = self.nodes.number(&path, metadata.ino());
+        let metadata = fs::symlink_metadata(self.nodes.backing_path(&path)).map_err(to_errno)?;
+        let number = self.nodes.inode_number_for(&path, metadata.ino());
         let attributes = self.attributes(number)?;
         self.nodes.add_reference(number);
         Ok(attributes)
     }
 
-    pub(crate) fn list(&mut self, number: INodeNo) -> Result<Listing, Errno> {
+    pub(crate) fn list(&mut self, number: INodeNo) -> Result<DirectoryListing, Errno> {
         let path = self.nodes.path(number)?.to_owned();
         let mut listing = Vec::from([".", ".."].map(|name| (number, FileType::Directory, OsString::from(name))));
-        for entry in fs::read_dir(self.nodes.backing_path(&path)).map_err(errno)? {
-            let entry = entry.map_err(errno)?;
+        for entry in fs::read_dir(self.nodes.backing_path(&path)).map_err(to_errno)? {
+            let entry = entry.map_err(to_errno)?;
             if let Some(kind) = entry.file_type().ok().and_then(FileType::from_std) {
                 // On overlay file systems, `readdir` and `stat` may report different inode numbers.
                 let below = entry.metadata().map_or(entry.ino(), |metadata| metadata.ino());
                 listing.push((
-                    self.nodes.number(&path.join(entry.file_name()), below),
+                    self.nodes.inode_number_for(&path.join(entry.file_name()), below),
                     kind,
                     entry.file_name(),
                 ));
@@ -418,28 +429,31 @@ impl DiskState {
         let below = self.nodes.backing_path(&path);
         self.before_operation("create", &[&path])?;
         self.injector.on_write(|| true)?;
-        make(&below).map_err(errno)?;
-        let made = fs::symlink_metadata(&below).map_err(errno)?;
+        make(&below).map_err(to_errno)?;
+        let made = fs::symlink_metadata(&below).map_err(to_errno)?;
         let inherited = u32::from(self.attributes(parent)?.perm) & Mode::S_ISGID.bits();
         if let Some(owner) = owner {
             let group = Some(owner.gid).filter(|gid| inherited == 0 && *gid != made.gid());
             if owner.uid != made.uid() || group.is_some() {
-                lchown(&below, Some(owner.uid), group).map_err(errno)?;
+                lchown(&below, Some(owner.uid), group).map_err(to_errno)?;
             }
         }
         if let Some(mode) = mode {
             // The umask of this process must not apply.
             let mode = mode & 0o7777 | if made.is_dir() { inherited } else { 0 };
-            fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(errno)?;
+            fs::set_permissions(&below, Permissions::from_mode(mode)).map_err(to_errno)?;
         }
         if self.log.is_some() {
-            let made = fs::symlink_metadata(&below).map_err(errno)?;
-            let number = self.nodes.number(&path, made.ino());
-            let action = match self.nodes.node(number)?.paths.iter().find(|other| **other != path) {
-                Some(original) => Action::Link(original.into()),
-                None => Action::Create(FileKind::of(&below, &made).map_err(errno)?, Attributes::of(&made)),
+            let made = fs::symlink_metadata(&below).map_err(to_errno)?;
+            let number = self.nodes.inode_number_for(&path, made.ino());
+            let action = match self.nodes.inode_mut(number)?.paths.iter().find(|other| **other != path) {
+                Some(original) => FileAction::Link(original.into()),
+                None => FileAction::Create(
+                    FileKind::from_metadata(&below, &made).map_err(to_errno)?,
+                    Attributes::from_metadata(&made),
+                ),
             };
-            self.record(&path, action, &[]);
+            self.record_operation(&path, action, &[]);
         }
         self.change_names(
             None,
@@ -447,7 +461,7 @@ impl DiskState {
             (!made.is_dir()).then_some(NameChange::Created(below)),
         );
         self.after_operation("create", &[&path]);
-        self.entry(parent, name)
+        self.lookup_entry(parent, name)
     }
 
     pub(crate) fn rename(
@@ -457,7 +471,7 @@ impl DiskState {
         flags: RenameFlags,
     ) -> Result<(), Errno> {
         if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
-            return Err(self.reject("RENAME_EXCHANGE", Errno::EINVAL));
+            return Err(self.reject_unsupported_call("RENAME_EXCHANGE", Errno::EINVAL));
         }
         let from = self.nodes.path(from.0)?.join(from.1);
         let to = self.nodes.path(to.0)?.join(to.1);
@@ -470,7 +484,7 @@ impl DiskState {
         self.before_operation("rename", &[&to, &from])?;
         self.injector.on_write(|| false)?;
         let replaced = target.as_ref().and_then(|target| self.open_before_unlink(&new, target));
-        fs::rename(&old, &new).map_err(errno)?;
+        fs::rename(&old, &new).map_err(to_errno)?;
         self.nodes.remove(&to, target.as_ref().is_none_or(is_last_link));
         self.nodes.rename(&from, &to);
         let is_revertible = target.is_none() || replaced.is_some();
@@ -480,7 +494,7 @@ impl DiskState {
             replaced,
         };
         self.change_names(Some(&from), Some(&to), is_revertible.then_some(revert));
-        self.record(&to, Action::Rename(from.clone().into()), &[]);
+        self.record_operation(&to, FileAction::Rename(from.clone().into()), &[]);
         self.after_operation("rename", &[&to, &from]);
         Ok(())
     }
@@ -488,7 +502,7 @@ impl DiskState {
     pub(crate) fn remove(&mut self, parent: INodeNo, name: &OsStr) -> Result<(), Errno> {
         let path = self.nodes.path(parent)?.join(name);
         let below = self.nodes.backing_path(&path);
-        let metadata = fs::symlink_metadata(&below).map_err(errno)?;
+        let metadata = fs::symlink_metadata(&below).map_err(to_errno)?;
         self.before_operation("delete", &[&path])?;
         self.injector.on_write(|| false)?;
         let deleted = self.open_before_unlink(&below, &metadata);
@@ -497,10 +511,10 @@ impl DiskState {
         } else {
             fs::remove_file
         };
-        remove(below.clone()).map_err(errno)?;
+        remove(below.clone()).map_err(to_errno)?;
         self.nodes.remove(&path, is_last_link(&metadata));
         self.change_names(Some(&path), None, deleted.map(|file| NameChange::Deleted(below, file)));
-        self.record(&path, Action::Delete, &[]);
+        self.record_operation(&path, FileAction::Delete, &[]);
         self.after_operation("delete", &[&path]);
         Ok(())
     }
@@ -517,16 +531,16 @@ fn is_last_link(metadata: &Metadata) -> bool {
 }
 
 /// Converts an error of the underlying directory into the program's error, unless it is a failure of the machine.
-pub(crate) fn errno(error: impl Into<io::Error>) -> Errno {
+pub(crate) fn to_errno(error: impl Into<io::Error>) -> Errno {
     let error = error.into();
     let code = error.raw_os_error().unwrap_or(EIO);
     if [EIO, ENOSPC, EDQUOT, EMFILE, ENFILE, ENOMEM].contains(&code) {
-        crate::host::fail(format_args!("cannot use the directory below the disk: {error}"));
+        crate::host::exit_on_disk_failure(format_args!("cannot use the directory below the disk: {error}"));
     }
     Errno::from_i32(code)
 }
 
-fn of_metadata(number: INodeNo, metadata: &Metadata) -> Result<FileAttr, Errno> {
+fn metadata_to_attributes(number: INodeNo, metadata: &Metadata) -> Result<FileAttr, Errno> {
     let time = |seconds: i64, nanos: i64| {
         let since = Duration::new(u64::try_from(seconds).unwrap_or(0), u32::try_from(nanos).unwrap_or(0));
         UNIX_EPOCH + since

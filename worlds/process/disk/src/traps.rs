@@ -103,13 +103,13 @@ impl TrapMatcher {
     }
 
     /// Returns the trap with this ID, unless it has been removed.
-    pub(crate) fn trap(&mut self, id: u64) -> Option<&Trap> {
+    pub(crate) fn find_trap(&mut self, id: u64) -> Option<&Trap> {
         self.traps.get()?.iter().find(|trap| trap.id == id)
     }
 
     /// Counts a point, and returns it once for each trap that holds it. The first of `paths` names the point, and a trap
     /// may match any of them.
-    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path]) -> Vec<Held> {
+    pub(crate) fn match_point(&mut self, moment: &str, paths: &[&Path]) -> Vec<Held> {
         let Some(traps) = self.traps.get() else {
             return Vec::new();
         };
@@ -118,7 +118,7 @@ impl TrapMatcher {
         } else {
             paths[0]
         };
-        let point = format!("{moment} {}", kind_of(&path.to_string_lossy()));
+        let point = format!("{moment} {}", file_kind_glob(&path.to_string_lossy()));
         let is_new = !self.points.contains_key(&point);
         let is_counted = !is_new || self.points.len() < KINDS_MAX;
 
@@ -132,7 +132,7 @@ impl TrapMatcher {
                     nth,
                 } => {
                     let mut paths = paths[1..].iter().chain([&path]);
-                    (wanted == moment && paths.any(|path| matches(glob, path)), *nth)
+                    (wanted == moment && paths.any(|path| matches_glob(glob, path)), *nth)
                 }
                 Matcher::AnyExcept(points) => (is_counted && !points.contains(&point), 1),
             };
@@ -147,7 +147,7 @@ impl TrapMatcher {
             *self.points.entry(point.clone()).or_default() += 1;
         }
         if (is_new && is_counted) || !triggered.is_empty() || self.flushed.elapsed() >= FLUSH_INTERVAL {
-            self.control.publish(self.points_file, &self.points);
+            self.control.write_or_fail_disk(self.points_file, &self.points);
             self.flushed = Instant::now();
         }
 
@@ -187,31 +187,31 @@ impl Traps {
 
     /// Passes a point, and blocks while a trap holds it. `cut_power` damages the disk as a power failure would, and
     /// describes what it did.
-    pub(crate) fn pass(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce(&str) -> String) {
+    pub(crate) fn pass_point(&mut self, moment: &str, paths: &[&Path], cut_power: impl FnOnce(&str) -> String) {
         self.is_killed = false;
-        for mut held in self.matcher.pass(moment, paths) {
-            if self.hold(&held) {
+        for mut held in self.matcher.match_point(moment, paths) {
+            if self.hold_until_released(&held) {
                 held.damage = Some(cut_power(&held.point));
-                self.control.publish(HELD, &held);
-                self.control.publish(POWER_FAILURE, &held.damage);
+                self.control.write_or_fail_disk(HELD, &held);
+                self.control.write_or_fail_disk(POWER_FAILURE, &held.damage);
                 wait_for_kill();
             }
         }
     }
 
     /// Waits until the trap is removed. Returns true if the power is to be cut instead.
-    fn hold(&mut self, held: &Held) -> bool {
+    fn hold_until_released(&mut self, held: &Held) -> bool {
         if self.control.is_killed() {
             return false;
         }
-        self.control.publish(HELD, held);
+        self.control.write_or_fail_disk(HELD, held);
         let deadline = Instant::now() + HOLD_MAX;
         while Instant::now() < deadline {
             if self.control.is_killed() {
                 self.is_killed = true;
                 return false;
             }
-            match self.matcher.trap(held.trap) {
+            match self.matcher.find_trap(held.trap) {
                 Some(trap) if trap.cuts_power || self.control.is_power_failure_requested() => return true,
                 Some(_) => thread::sleep(HOLD_INTERVAL),
                 None => break,
@@ -228,7 +228,7 @@ pub(crate) fn wait_for_kill() -> ! {
     std::process::abort();
 }
 
-fn matches(glob: &str, path: &Path) -> bool {
+fn matches_glob(glob: &str, path: &Path) -> bool {
     let options = MatchOptions {
         require_literal_separator: true,
         ..MatchOptions::new()
@@ -239,7 +239,7 @@ fn matches(glob: &str, path: &Path) -> bool {
 }
 
 /// Returns a glob for the files that are like `path`: numbers, ids and random parts of names become `*`.
-pub(crate) fn kind_of(path: &str) -> String {
+pub(crate) fn file_kind_glob(path: &str) -> String {
     let is_word = |c: char| c.is_ascii_alphanumeric();
     let mut kind = String::new();
     for part in path.split_inclusive(|c| !is_word(c)) {
@@ -292,7 +292,7 @@ mod tests {
             (".", "."),
         ];
         for (path, kind) in kinds {
-            assert_eq!(kind_of(path), kind);
+            assert_eq!(file_kind_glob(path), kind);
         }
     }
 
@@ -302,20 +302,20 @@ mod tests {
         assert!(
             ["*.snap", "*", "member/snap/*", "**/snap/*"]
                 .iter()
-                .all(|glob| matches(glob, path))
+                .all(|glob| matches_glob(glob, path))
         );
         assert!(
             !["snap", "snap/*", "member/*", "["]
                 .iter()
-                .any(|glob| matches(glob, path))
+                .any(|glob| matches_glob(glob, path))
         );
     }
 
     proptest! {
         /// A crash point can be repeated with its kind as the glob of a trigger.
         #[test]
-        fn path_matches_glob_of_its_own_kind(path in "([a-fx-z0-9_*?\\[\\] é-][a-fx-z0-9._*é-]{0,9}/){0,2}(tmp)?[a-z0-9 *]{1,9}") {
-            prop_assert!(matches(&kind_of(&path), Path::new(&path)), "{}", kind_of(&path));
+        fn path_matches_glob_derived_from_it(path in "([a-fx-z0-9_*?\\[\\] é-][a-fx-z0-9._*é-]{0,9}/){0,2}(tmp)?[a-z0-9 *]{1,9}") {
+            prop_assert!(matches_glob(&file_kind_glob(&path), Path::new(&path)), "{}", file_kind_glob(&path));
         }
     }
 }

@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 use flate2::bufread::MultiGzDecoder;
 
-use crate::{context, invalid};
+use crate::{invalid_data_error, with_context};
 
 const GZIP_MAGIC: &[u8] = &[0x1f, 0x8b];
 const ZSTD_MAGIC: &[u8] = &[0x28, 0xb5, 0x2f, 0xfd];
@@ -21,11 +21,11 @@ pub(crate) enum Archive {
     Directory(PathBuf),
     Tar {
         file: File,
-        index: BTreeMap<PathBuf, Member>,
+        index: BTreeMap<PathBuf, TarMember>,
     },
 }
 
-pub(crate) enum Member {
+pub(crate) enum TarMember {
     File {
         offset: u64,
         size: u64,
@@ -49,24 +49,24 @@ impl Archive {
             plain.rewind()?;
             file = plain;
         }
-        let index = index(&file).map_err(|_| invalid(NOT_AN_IMAGE))?;
+        let index = index_tar(&file).map_err(|_| invalid_data_error(NOT_AN_IMAGE))?;
         Ok(Self::Tar { file, index })
     }
 
     /// Returns the contents of a file. Only the reader that was returned last may be used.
-    pub(crate) fn file(&self, name: &str) -> io::Result<Box<dyn Read + '_>> {
+    pub(crate) fn open_file(&self, name: &str) -> io::Result<Box<dyn Read + '_>> {
         let path = normalize(Path::new(name));
         match self {
             Self::Directory(directory) => {
-                let file = File::open(directory.join(path)).map_err(context(format!("{name:?}")))?;
+                let file = File::open(directory.join(path)).map_err(with_context(format!("{name:?}")))?;
                 Ok(Box::new(file))
             }
             Self::Tar { file, index } => {
                 let member = match index.get(&path) {
-                    Some(Member::Link(target)) => index.get(target),
+                    Some(TarMember::Link(target)) => index.get(target),
                     member => member,
                 };
-                let Some(&Member::File { offset, size }) = member else {
+                let Some(&TarMember::File { offset, size }) = member else {
                     let message = format!("the archive does not contain {name:?}; save the image again");
                     return Err(io::Error::new(io::ErrorKind::NotFound, message));
                 };
@@ -78,17 +78,17 @@ impl Archive {
     }
 }
 
-fn index(file: &File) -> io::Result<BTreeMap<PathBuf, Member>> {
+fn index_tar(file: &File) -> io::Result<BTreeMap<PathBuf, TarMember>> {
     let mut index = BTreeMap::new();
     for entry in tar::Archive::new(file).entries_with_seek()?.take(FILES_MAX) {
         let entry = entry?;
         let path = normalize(&entry.path()?);
         let member = match entry.link_name()? {
             Some(target) if entry.header().entry_type().is_symlink() => {
-                Member::Link(normalize(&path.with_file_name(&*target)))
+                TarMember::Link(normalize(&path.with_file_name(&*target)))
             }
-            Some(target) => Member::Link(normalize(&target)),
-            None => Member::File {
+            Some(target) => TarMember::Link(normalize(&target)),
+            None => TarMember::File {
                 offset: entry.raw_file_position(),
                 size: entry.size(),
             },
@@ -116,7 +116,7 @@ pub(crate) fn decompress<'a>(reader: impl Read + 'a) -> io::Result<Box<dyn Read 
     let mut reader = BufReader::with_capacity(1 << 16, reader);
     let start = reader.fill_buf()?;
     if start.starts_with(ZSTD_MAGIC) {
-        return Err(invalid(
+        return Err(invalid_data_error(
             "zstd is not supported; convert the image with `skopeo copy oci-archive:OLD docker-archive:NEW`",
         ));
     }

@@ -7,16 +7,16 @@ use std::process::{Command, Stdio};
 
 use sha2::{Digest as _, Sha256};
 
-use crate::{Image, invalid};
+use crate::{Image, invalid_data_error};
 
 const ENGINES: [&str; 2] = ["docker", "podman"];
 
 /// Looks for the image in each engine, then lets an engine pull it, and finally tries skopeo.
 pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command) -> io::Result<Image> {
     if !name.starts_with(|first: char| first.is_ascii_alphanumeric()) {
-        return Err(invalid("expected the name of an image, such as \"redis:7\""));
+        return Err(invalid_data_error("expected the name of an image, such as \"redis:7\""));
     }
-    let run = |program: &str, arguments: &[&str]| output(program, command(program).args(arguments));
+    let run = |program: &str, arguments: &[&str]| run_for_output(program, command(program).args(arguments));
     let id_in = |engine: &str| run(engine, &["image", "inspect", "--format", "{{.Id}}", name]);
     // An engine's image is cached under its id, so a rebuilt image is unpacked again.
     let from_engine = |engine: &str, id: &str| {
@@ -26,7 +26,7 @@ pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command)
     if let Some((engine, id)) = ENGINES.iter().find_map(|engine| Some((engine, id_in(engine).ok()?))) {
         return from_engine(engine, &id);
     }
-    if let Ok(image) = Image::cached(&alias(name, cache)) {
+    if let Ok(image) = Image::from_cache(&alias_path(name, cache)) {
         return Ok(image);
     }
     let mut failures = String::new();
@@ -48,8 +48,8 @@ pub(crate) fn fetch(name: &str, cache: &Path, command: &dyn Fn(&str) -> Command)
 
 /// Returns the image that is cached under `key`, or else unpacks the archive that `save` writes to the given path.
 fn cached_or_unpack(key: &str, cache: &Path, save: impl FnOnce(&str) -> io::Result<String>) -> io::Result<Image> {
-    let alias = alias(key, cache);
-    if let Ok(image) = Image::cached(&alias) {
+    let alias = alias_path(key, cache);
+    if let Ok(image) = Image::from_cache(&alias) {
         return Ok(image);
     }
     let scratch = tempfile::tempdir_in(cache)?;
@@ -62,12 +62,12 @@ fn cached_or_unpack(key: &str, cache: &Path, save: impl FnOnce(&str) -> io::Resu
     Ok(image)
 }
 
-fn alias(key: &str, cache: &Path) -> std::path::PathBuf {
+fn alias_path(key: &str, cache: &Path) -> std::path::PathBuf {
     cache.join(format!("alias-{}", hex::encode(Sha256::digest(key))))
 }
 
 /// Runs a command and returns its output. The error has the last line that the command printed.
-fn output(program: &str, command: &mut Command) -> io::Result<String> {
+fn run_for_output(program: &str, command: &mut Command) -> io::Result<String> {
     let failed = |reason: &str| io::Error::other(format!("{program}: {}", reason.escape_debug()));
     let output = command.stdin(Stdio::null()).output();
     let output = output.map_err(|error| failed(&error.to_string()))?;

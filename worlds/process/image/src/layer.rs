@@ -12,7 +12,7 @@ use sha2::{Digest as _, Sha256};
 use tar::{Entry, EntryType};
 
 use crate::archive::{decompress, normalize};
-use crate::{context, invalid};
+use crate::{invalid_data_error, with_context};
 
 /// The prefix of an entry that deletes a file of a lower layer.
 const WHITEOUT: &[u8] = b".wh.";
@@ -30,12 +30,12 @@ pub(crate) fn apply(reader: impl Read, digest: &str, root: &Path) -> io::Result<
     for entry in archive.entries()? {
         let mut entry = entry?;
         let path = normalize(&entry.path()?);
-        apply_entry(&mut entry, &path, root, &mut written).map_err(context(format!("{path:?}")))?;
+        apply_entry(&mut entry, &path, root, &mut written).map_err(with_context(format!("{path:?}")))?;
     }
     let mut rest = archive.into_inner();
     io::copy(&mut rest, &mut io::sink())?;
     if digest != format!("sha256:{}", hex::encode(rest.1.finalize())) {
-        return Err(invalid("it does not match its digest; save the image again"));
+        return Err(invalid_data_error("it does not match its digest; save the image again"));
     }
     Ok(())
 }
@@ -50,14 +50,14 @@ fn apply_entry(
     let (Some(parent), Some(name)) = (path.parent(), path.file_name()) else {
         return Ok(());
     };
-    let parent = resolve(root, parent)?;
+    let parent = resolve_in_root(root, parent)?;
     fs::create_dir_all(&parent)?;
     if name == OPAQUE {
-        return remove_lower(&parent, written);
+        return remove_lower_layer_files(&parent, written);
     }
     if let Some(deleted) = name.as_bytes().strip_prefix(WHITEOUT) {
         let deleted = Path::new(OsStr::from_bytes(deleted)).file_name();
-        let deleted = parent.join(deleted.ok_or_else(|| invalid("this whiteout names no file"))?);
+        let deleted = parent.join(deleted.ok_or_else(|| invalid_data_error("this whiteout names no file"))?);
         return if written.contains(&deleted) {
             Ok(())
         } else {
@@ -76,7 +76,7 @@ fn apply_entry(
         EntryType::Link => {
             // Like link(2), this does not follow a symbolic link at the end of the path.
             let source = normalize(&entry.link_name()?.unwrap_or_default());
-            let directory = resolve(root, source.parent().unwrap_or(&source))?;
+            let directory = resolve_in_root(root, source.parent().unwrap_or(&source))?;
             return fs::hard_link(directory.join(source.file_name().unwrap_or_default()), target);
         }
         EntryType::Regular | EntryType::Symlink | EntryType::GNUSparse => drop(entry.unpack(&target)?),
@@ -97,7 +97,7 @@ fn apply_entry(
 }
 
 /// Returns where `path` leads if `root` is the root directory. The result is inside `root` and contains no link.
-pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
+pub(crate) fn resolve_in_root(root: &Path, path: &Path) -> io::Result<PathBuf> {
     let mut resolved = PathBuf::new();
     let mut remaining: Vec<OsString> = path.iter().rev().map(ToOwned::to_owned).collect();
     let mut links = 0;
@@ -109,7 +109,7 @@ pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
         if let Ok(target) = fs::read_link(root.join(&resolved)) {
             links += 1;
             if links > LINKS_MAX {
-                return Err(invalid("too many levels of symbolic links"));
+                return Err(invalid_data_error("too many levels of symbolic links"));
             }
             resolved.pop();
             remaining.extend(target.iter().rev().map(ToOwned::to_owned));
@@ -119,13 +119,13 @@ pub(crate) fn resolve(root: &Path, path: &Path) -> io::Result<PathBuf> {
 }
 
 /// Removes everything below `directory` that is not in `written`.
-fn remove_lower(directory: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
+fn remove_lower_layer_files(directory: &Path, written: &BTreeSet<PathBuf>) -> io::Result<()> {
     for entry in fs::read_dir(directory)? {
         let path = entry?.path();
         if !written.contains(&path) {
             remove(&path)?;
         } else if is_directory(&path) {
-            remove_lower(&path, written)?;
+            remove_lower_layer_files(&path, written)?;
         }
     }
     Ok(())

@@ -48,7 +48,8 @@ impl Image {
             let root = partial.path().join("root");
             DirBuilder::new().mode(0o755).create(&root)?;
             for (name, digest) in &manifest.layers {
-                layer::apply(archive.file(name)?, digest, &root).map_err(context(format!("layer {name:?}")))?;
+                layer::apply(archive.open_file(name)?, digest, &root)
+                    .map_err(with_context(format!("layer {name:?}")))?;
             }
             fs::write(partial.path().join("config.json"), &manifest.config)?;
             // Another run may have unpacked the same image in the meantime.
@@ -58,7 +59,7 @@ impl Image {
                 return Err(error);
             }
         }
-        Self::cached(&directory)
+        Self::from_cache(&directory)
     }
 
     /// Gets the image with this name, such as `redis:7`, through Docker, Podman or skopeo. `command` returns a command
@@ -71,7 +72,7 @@ impl Image {
         fetch::fetch(name, cache, command)
     }
 
-    fn cached(directory: &Path) -> io::Result<Self> {
+    fn from_cache(directory: &Path) -> io::Result<Self> {
         Ok(Self {
             config: Config::parse(&fs::read(directory.join("config.json"))?)?,
             directory: directory.canonicalize()?,
@@ -92,7 +93,7 @@ impl Image {
 
     /// Returns true if `program` is an absolute path in the image, or a name in the image's `PATH`.
     pub fn has_program(&self, program: &Path) -> bool {
-        let exists = |path: &Path| layer::resolve(&self.root(), path).is_ok_and(|path| path.is_file());
+        let exists = |path: &Path| layer::resolve_in_root(&self.root(), path).is_ok_and(|path| path.is_file());
         if program.components().count() > 1 {
             return program.is_absolute() && exists(program);
         }
@@ -115,8 +116,8 @@ impl Image {
     pub fn user(&self, user: Option<&str>) -> io::Result<User> {
         // An image with only numeric users needs neither file.
         let [passwd, groups] = ["/etc/passwd", "/etc/group"].map(|path| {
-            let file = layer::resolve(&self.root(), Path::new(path)).and_then(File::open);
-            String::from_utf8_lossy(&file.and_then(read_small).unwrap_or_default()).into_owned()
+            let file = layer::resolve_in_root(&self.root(), Path::new(path)).and_then(File::open);
+            String::from_utf8_lossy(&file.and_then(read_bounded).unwrap_or_default()).into_owned()
         });
         let own = self.config.defaults().and_then(|defaults| defaults.user.as_deref());
         user::resolve(user.or(own).unwrap_or_default(), &passwd, &groups)
@@ -140,7 +141,7 @@ impl Image {
     pub fn volumes(&self) -> BTreeSet<PathBuf> {
         let volumes = self.config.defaults().and_then(|it| it.volumes.as_ref());
         let resolve = |path: &String| {
-            let resolved = layer::resolve(&self.root(), Path::new(path)).ok()?;
+            let resolved = layer::resolve_in_root(&self.root(), Path::new(path)).ok()?;
             Some(Path::new("/").join(resolved.strip_prefix(self.root()).ok()?))
         };
         let paths = volumes
@@ -159,23 +160,23 @@ impl Image {
 /// Creates the cache with mode 0700, because images contain directories that every user can write to.
 fn create_cache(cache: &Path) -> io::Result<()> {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(cache);
-    created.map_err(context(format!("cannot create {cache:?}")))
+    created.map_err(with_context(format!("cannot create {cache:?}")))
 }
 
-fn read_small(reader: impl io::Read) -> io::Result<Vec<u8>> {
+fn read_bounded(reader: impl io::Read) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     if reader.take(SMALL_FILE_MAX + 1).read_to_end(&mut bytes)? as u64 > SMALL_FILE_MAX {
-        return Err(invalid("the file is larger than 16 MiB"));
+        return Err(invalid_data_error("the file is larger than 16 MiB"));
     }
     Ok(bytes)
 }
 
-fn invalid(message: impl Into<String>) -> io::Error {
+fn invalid_data_error(message: impl Into<String>) -> io::Error {
     io::Error::new(io::ErrorKind::InvalidData, message.into())
 }
 
 /// Returns a function that puts `subject` before an error's message.
-fn context<E: Into<io::Error>>(subject: String) -> impl FnOnce(E) -> io::Error {
+fn with_context<E: Into<io::Error>>(subject: String) -> impl FnOnce(E) -> io::Error {
     move |error| {
         let error = error.into();
         io::Error::new(error.kind(), format!("{subject}: {error}"))

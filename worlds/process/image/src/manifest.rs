@@ -8,7 +8,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use sha2::{Digest as _, Sha256};
 
 use crate::archive::{Archive, NOT_AN_IMAGE};
-use crate::{context, invalid, read_small};
+use crate::{invalid_data_error, read_bounded, with_context};
 
 /// Maximum depth of OCI indexes within indexes.
 const INDEX_DEPTH_MAX: usize = 4;
@@ -57,14 +57,14 @@ struct Platform {
 pub(crate) struct Config {
     #[serde(flatten)]
     platform: Platform,
-    config: Option<Defaults>,
+    config: Option<ContainerDefaults>,
     rootfs: RootFs,
 }
 
 /// The settings of a container that its user can override.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct Defaults {
+pub(crate) struct ContainerDefaults {
     env: Option<Vec<String>>,
     pub(crate) user: Option<String>,
     pub(crate) entrypoint: Option<Vec<String>>,
@@ -80,7 +80,7 @@ struct RootFs {
 }
 
 /// Returns this machine's architecture by the name that images use.
-pub(crate) fn architecture() -> &'static str {
+pub(crate) fn native_architecture() -> &'static str {
     match std::env::consts::ARCH {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
@@ -90,7 +90,7 @@ pub(crate) fn architecture() -> &'static str {
 
 impl Platform {
     fn is_native(&self) -> bool {
-        self.os == "linux" && self.architecture == architecture()
+        self.os == "linux" && self.architecture == native_architecture()
     }
 }
 
@@ -102,38 +102,40 @@ impl Descriptor {
 
 impl Config {
     pub(crate) fn parse(bytes: &[u8]) -> io::Result<Self> {
-        serde_json::from_slice(bytes).map_err(context("the configuration is invalid".to_owned()))
+        serde_json::from_slice(bytes).map_err(with_context("the configuration is invalid".to_owned()))
     }
 
     pub(crate) fn environment(&self) -> impl Iterator<Item = &String> {
         self.config.iter().flat_map(|defaults| &defaults.env).flatten()
     }
 
-    pub(crate) fn defaults(&self) -> Option<&Defaults> {
+    pub(crate) fn defaults(&self) -> Option<&ContainerDefaults> {
         self.config.as_ref()
     }
 }
 
 impl Manifest {
     pub(crate) fn read(archive: &Archive) -> io::Result<Self> {
-        let DockerManifest { config, layers } = if archive.file("manifest.json").is_ok() {
-            single_image(json(archive, "manifest.json")?)?
-        } else if archive.file("index.json").is_ok() {
-            from_oci(archive)?
+        let DockerManifest { config, layers } = if archive.open_file("manifest.json").is_ok() {
+            single_image(read_json(archive, "manifest.json")?)?
+        } else if archive.open_file("index.json").is_ok() {
+            read_oci_manifest(archive)?
         } else {
-            return Err(invalid(NOT_AN_IMAGE));
+            return Err(invalid_data_error(NOT_AN_IMAGE));
         };
-        let config = read_small(archive.file(&config)?)?;
+        let config = read_bounded(archive.open_file(&config)?)?;
         let Config { platform, rootfs, .. } = Config::parse(&config)?;
         if !platform.is_native() {
             let theirs = format!("{}/{}", platform.os, platform.architecture);
-            let ours = architecture();
-            return Err(invalid(format!(
+            let ours = native_architecture();
+            return Err(invalid_data_error(format!(
                 "it is built for {theirs:?}; build or pull it with `--platform linux/{ours}`"
             )));
         }
         if layers.len() != rootfs.diff_ids.len() {
-            return Err(invalid("its manifest and its configuration list different layers"));
+            return Err(invalid_data_error(
+                "its manifest and its configuration list different layers",
+            ));
         }
         Ok(Self {
             id: hex::encode(Sha256::digest(&config)),
@@ -143,10 +145,10 @@ impl Manifest {
     }
 }
 
-fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
+fn read_oci_manifest(archive: &Archive) -> io::Result<DockerManifest> {
     let mut name = "index.json".to_owned();
     for _ in 0..INDEX_DEPTH_MAX {
-        let mut found: OciManifest = json(archive, &name)?;
+        let mut found: OciManifest = read_json(archive, &name)?;
         if let Some(config) = found.config {
             return Ok(DockerManifest {
                 config: config.path(),
@@ -161,16 +163,17 @@ fn from_oci(archive: &Archive) -> io::Result<DockerManifest> {
         });
         name = single_image(found.manifests)?.path();
     }
-    Err(invalid("its indexes are nested too deeply"))
+    Err(invalid_data_error("its indexes are nested too deeply"))
 }
 
 fn single_image<T>(images: Vec<T>) -> io::Result<T> {
     let count = images.len();
-    let ours = architecture();
+    let ours = native_architecture();
     let found = <[T; 1]>::try_from(images).map(|[image]| image);
-    found.map_err(|_| invalid(format!("it contains {count} images for linux/{ours}; save exactly one")))
+    found.map_err(|_| invalid_data_error(format!("it contains {count} images for linux/{ours}; save exactly one")))
 }
 
-fn json<T: DeserializeOwned>(archive: &Archive, name: &str) -> io::Result<T> {
-    serde_json::from_slice(&read_small(archive.file(name)?)?).map_err(context(format!("{name:?} is invalid")))
+fn read_json<T: DeserializeOwned>(archive: &Archive, name: &str) -> io::Result<T> {
+    serde_json::from_slice(&read_bounded(archive.open_file(name)?)?)
+        .map_err(with_context(format!("{name:?} is invalid")))
 }

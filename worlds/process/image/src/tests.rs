@@ -10,7 +10,7 @@ use sha2::{Digest as _, Sha256};
 use tar::EntryType::{self, Directory, Link, Regular, Symlink};
 
 use crate::Image;
-use crate::manifest::architecture;
+use crate::manifest::native_architecture;
 
 /// Builds a tar archive. The last element of an entry is a file's content or a link's target.
 fn tar(entries: &[(EntryType, &str, &[u8])]) -> Vec<u8> {
@@ -67,7 +67,7 @@ fn docker_archive(config: &[u8], layers: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn saved(layers: &[Vec<u8>]) -> Vec<u8> {
-    docker_archive(&config(architecture(), layers), layers)
+    docker_archive(&config(native_architecture(), layers), layers)
 }
 
 fn open(archive: &[u8], scratch: &Path) -> io::Result<Image> {
@@ -136,7 +136,7 @@ fn later_layers_replace_and_delete_files() {
 }
 
 #[test]
-fn links_and_parent_directories_stay_inside_the_image() {
+fn symlinks_and_dot_dot_paths_cannot_escape_image_root() {
     let scratch = tempfile::tempdir().unwrap();
     let outside = tempfile::tempdir().unwrap();
     fs::write(outside.path().join("mine"), "0").unwrap();
@@ -160,7 +160,7 @@ fn links_and_parent_directories_stay_inside_the_image() {
 }
 
 #[test]
-fn an_oci_layout_provides_the_image_for_this_machine() {
+fn oci_layout_selects_image_for_host_architecture() {
     let scratch = tempfile::tempdir().unwrap();
     fs::create_dir_all(scratch.path().join("blobs/sha256")).unwrap();
     let blob = |bytes: &[u8]| {
@@ -171,12 +171,12 @@ fn an_oci_layout_provides_the_image_for_this_machine() {
         .unwrap();
         digest(bytes)
     };
-    let config = blob(&config(architecture(), &[small_layer()]));
+    let config = blob(&config(native_architecture(), &[small_layer()]));
     let manifest = json!({"config": {"digest": config}, "layers": [{"digest": blob(&gzip(&small_layer()))}]});
     let platforms = json!({"manifests": [
         {"digest": "sha256:absent", "platform": {"os": "linux", "architecture": "vax"}},
-        {"digest": blob(manifest.to_string().as_bytes()), "platform": {"os": "linux", "architecture": architecture()}},
-        {"digest": "sha256:absent", "platform": {"os": "linux", "architecture": architecture(), "variant": "v2"}},
+        {"digest": blob(manifest.to_string().as_bytes()), "platform": {"os": "linux", "architecture": native_architecture()}},
+        {"digest": "sha256:absent", "platform": {"os": "linux", "architecture": native_architecture(), "variant": "v2"}},
     ]});
     let index = json!({"manifests": [{"digest": blob(platforms.to_string().as_bytes())}]});
     fs::write(scratch.path().join("index.json"), index.to_string()).unwrap();
@@ -208,7 +208,7 @@ fn a_hard_link_to_a_symbolic_link_is_not_followed() {
 #[test]
 fn a_bad_image_is_rejected_with_the_reason_and_is_not_cached() {
     let layers = [small_layer()];
-    let own = config(architecture(), &layers);
+    let own = config(native_architecture(), &layers);
     let looping = tar(&[(Symlink, "a", b"a"), (Regular, "a/b", b"")]);
     for (archive, reason) in [
         (Vec::new(), "docker save"),
@@ -234,7 +234,7 @@ fn a_bad_image_is_rejected_with_the_reason_and_is_not_cached() {
 }
 
 #[test]
-fn a_damaged_archive_gives_an_error_or_the_right_files() {
+fn corrupt_archive_is_rejected_or_extracts_correctly() {
     let archive = saved(&[small_layer()]);
     let mut rejected = 0;
     for offset in (0..archive.len()).step_by(61) {

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use crate::invalid;
+use crate::invalid_data_error;
 
 /// An account of an image.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,44 +25,49 @@ pub struct User {
 pub(crate) fn resolve(wanted: &str, passwd: &str, group_file: &str) -> io::Result<User> {
     let (user, group) = wanted.split_once(':').unwrap_or((wanted, ""));
     let user = if user.is_empty() || user == "root" { "0" } else { user };
-    let account = find(passwd, user).unwrap_or_default();
-    let id = number(&account, 2).or(user.parse().ok()).ok_or_else(|| {
-        invalid(format!(
+    let account = find_row(passwd, user).unwrap_or_default();
+    let id = parse_number_column(&account, 2).or(user.parse().ok()).ok_or_else(|| {
+        invalid_data_error(format!(
             "the image has no user {user:?}; set `user` to one from its /etc/passwd"
         ))
     })?;
-    let groups = if group.is_empty() {
-        let has_member = |row: &Vec<&str>| {
-            row.get(3)
-                .is_some_and(|all| all.split(',').any(|it| account.first() == Some(&it)))
+    let groups =
+        if group.is_empty() {
+            let has_member = |row: &Vec<&str>| {
+                row.get(3)
+                    .is_some_and(|all| all.split(',').any(|it| account.first() == Some(&it)))
+            };
+            let supplementary = parse_rows(group_file)
+                .filter(has_member)
+                .filter_map(|row| parse_number_column(&row, 2));
+            // A user without an account is in the group 0.
+            [parse_number_column(&account, 3).unwrap_or(0)]
+                .into_iter()
+                .chain(supplementary)
+                .collect()
+        } else {
+            let found = find_row(group_file, group).and_then(|row| parse_number_column(&row, 2));
+            let found = found.or(group.parse().ok()).or((group == "root").then_some(0));
+            vec![found.ok_or_else(|| {
+                invalid_data_error(format!("the image has no group {group:?}; set `user` to USER:GROUP"))
+            })?]
         };
-        let supplementary = rows(group_file).filter(has_member).filter_map(|row| number(&row, 2));
-        // A user without an account is in the group 0.
-        [number(&account, 3).unwrap_or(0)]
-            .into_iter()
-            .chain(supplementary)
-            .collect()
-    } else {
-        let found = find(group_file, group).and_then(|row| number(&row, 2));
-        let found = found.or(group.parse().ok()).or((group == "root").then_some(0));
-        vec![found.ok_or_else(|| invalid(format!("the image has no group {group:?}; set `user` to USER:GROUP")))?]
-    };
     let home = account.get(5).copied().filter(|home| !home.is_empty());
     let home = home.unwrap_or("/").to_owned();
     let name = account.first().map(|name| (*name).to_owned());
     Ok(User { id, name, groups, home })
 }
 
-fn rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
+fn parse_rows(text: &str) -> impl Iterator<Item = Vec<&str>> {
     text.lines().map(|line| line.split(':').collect())
 }
 
 /// Both files have the name in their first column, and the id in their third.
-fn find<'a>(text: &'a str, wanted: &str) -> Option<Vec<&'a str>> {
-    rows(text).find(|row| row[0] == wanted || row.get(2) == Some(&wanted))
+fn find_row<'a>(text: &'a str, wanted: &str) -> Option<Vec<&'a str>> {
+    parse_rows(text).find(|row| row[0] == wanted || row.get(2) == Some(&wanted))
 }
 
-fn number(row: &[&str], column: usize) -> Option<u32> {
+fn parse_number_column(row: &[&str], column: usize) -> Option<u32> {
     row.get(column)?.parse().ok()
 }
 

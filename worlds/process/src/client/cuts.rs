@@ -21,35 +21,35 @@ use tribunal_history::{Direction, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_switch::Impairment;
 
-use crate::network::{Dialer, Rule, Site};
+use crate::network::{Dialer, NetworkHost, RuleGuard};
 
 /// The cuts in force. Clones share them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ClientCuts {
-    cuts: Arc<Mutex<BTreeMap<NodeId, Cut>>>,
+pub(crate) struct ClientPartitions {
+    cuts: Arc<Mutex<BTreeMap<NodeId, ClientPartition>>>,
     dialer: Dialer,
 }
 
 #[derive(Debug)]
-struct Cut {
+struct ClientPartition {
     /// The direction, seen from the node.
     direction: Direction,
     /// One waker for each connection that is held.
     waiting: Vec<Waker>,
     /// The cut in the switch, on the private network.
-    rule: Option<Rule>,
+    rule: Option<RuleGuard>,
 }
 
-impl Drop for Cut {
+impl Drop for ClientPartition {
     fn drop(&mut self) {
         self.waiting.drain(..).for_each(Waker::wake);
     }
 }
 
 /// Returns the routes between a node and its clients in this direction.
-fn routes(node: NodeId, direction: Direction) -> Vec<(Site, Site)> {
-    let inbound = (Site::Clients, Site::Node(node));
-    let outbound = (Site::Node(node), Site::Clients);
+fn client_routes(node: NodeId, direction: Direction) -> Vec<(NetworkHost, NetworkHost)> {
+    let inbound = (NetworkHost::Clients, NetworkHost::Node(node));
+    let outbound = (NetworkHost::Node(node), NetworkHost::Clients);
     match direction {
         Direction::Both => vec![inbound, outbound],
         Direction::Inbound => vec![inbound],
@@ -57,20 +57,20 @@ fn routes(node: NodeId, direction: Direction) -> Vec<(Site, Site)> {
     }
 }
 
-impl ClientCuts {
+impl ClientPartitions {
     pub(crate) fn new(dialer: Dialer) -> Self {
         let cuts = Arc::default();
         Self { cuts, dialer }
     }
 
     /// Cuts these nodes off from their clients.
-    pub(crate) fn cut(&self, nodes: &[NodeId], direction: Direction) {
+    pub(crate) fn partition(&self, nodes: &[NodeId], direction: Direction) {
         for node in nodes {
             let network = self.dialer.network();
-            let cut = Cut {
+            let cut = ClientPartition {
                 direction,
                 waiting: Vec::new(),
-                rule: network.map(|network| network.impair(routes(*node, direction), Impairment::Cut)),
+                rule: network.map(|network| network.impair(client_routes(*node, direction), Impairment::Cut)),
             };
             self.lock().insert(*node, cut);
         }
@@ -82,13 +82,13 @@ impl ClientCuts {
     }
 
     /// Returns the traffic that the cuts of these nodes have blocked.
-    pub(crate) fn effect(&self, nodes: &[NodeId]) -> Effect {
+    pub(crate) fn observed_effect(&self, nodes: &[NodeId]) -> Effect {
         let mut connections = 0;
         let mut bytes = 0;
         for (node, cut) in self.lock().iter().filter(|(node, _)| nodes.contains(node)) {
             connections += cut.waiting.len();
-            for route in routes(*node, cut.direction) {
-                bytes += cut.rule.as_ref().map_or(0, |rule| rule.affected(route).bytes);
+            for route in client_routes(*node, cut.direction) {
+                bytes += cut.rule.as_ref().map_or(0, |rule| rule.affected_traffic(route).bytes);
             }
         }
         match (connections, bytes) {
@@ -99,21 +99,22 @@ impl ClientCuts {
     }
 
     /// Connects to a node as soon as it is not cut off.
-    pub(super) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<Socket>> {
-        poll_fn(|context| self.poll_open(node, Direction::Both, context)).await;
+    pub(super) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<PartitionableSocket>> {
+        poll_fn(|context| self.poll_unblocked(node, Direction::Both, context)).await;
         let host = uri.host().unwrap_or_default();
         let address = format!("{host}:{}", uri.port_u16().unwrap_or(80));
         let stream = self.dialer.connect(node, &address).await?;
-        Ok(TokioIo::new(Socket {
+        Ok(TokioIo::new(PartitionableSocket {
             stream,
             node,
             cuts: self,
         }))
     }
 
-    fn poll_open(&self, node: NodeId, needed: Direction, context: &Context<'_>) -> Poll<()> {
+    fn poll_unblocked(&self, node: NodeId, needed: Direction, context: &Context<'_>) -> Poll<()> {
         let mut cuts = self.lock();
-        let blocks = |cut: &&mut Cut| cut.direction == needed || [cut.direction, needed].contains(&Direction::Both);
+        let blocks =
+            |cut: &&mut ClientPartition| cut.direction == needed || [cut.direction, needed].contains(&Direction::Both);
         let Some(cut) = cuts.get_mut(&node).filter(blocks) else {
             return Poll::Ready(());
         };
@@ -123,19 +124,19 @@ impl ClientCuts {
         Poll::Pending
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Cut>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, ClientPartition>> {
         self.cuts.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 /// A connection to a node that stalls while the node is cut off.
-pub(super) struct Socket {
+pub(super) struct PartitionableSocket {
     stream: TcpStream,
     node: NodeId,
-    cuts: ClientCuts,
+    cuts: ClientPartitions,
 }
 
-impl AsyncRead for Socket {
+impl AsyncRead for PartitionableSocket {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -143,14 +144,14 @@ impl AsyncRead for Socket {
     ) -> Poll<io::Result<()>> {
         // An idle connection does not count as held.
         ready!(self.stream.poll_read_ready(context))?;
-        ready!(self.cuts.poll_open(self.node, Direction::Outbound, context));
+        ready!(self.cuts.poll_unblocked(self.node, Direction::Outbound, context));
         Pin::new(&mut self.stream).poll_read(context, buffer)
     }
 }
 
-impl AsyncWrite for Socket {
+impl AsyncWrite for PartitionableSocket {
     fn poll_write(mut self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        ready!(self.cuts.poll_open(self.node, Direction::Inbound, context));
+        ready!(self.cuts.poll_unblocked(self.node, Direction::Inbound, context));
         Pin::new(&mut self.stream).poll_write(context, bytes)
     }
 

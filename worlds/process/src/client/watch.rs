@@ -14,22 +14,22 @@ use tribunal_proto::etcdserverpb::watch_client::WatchClient;
 use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use tribunal_workload::{Failure, WatchStream};
 
-use super::{ANSWER_BYTES_MAX, catch_panics, failure};
+use super::{ANSWER_BYTES_MAX, catch_panics, status_to_failure};
 
 /// A watch stream on a client's connection.
-pub(super) struct GrpcWatches {
+pub(super) struct GrpcWatchStream {
     requests: UnboundedSender<WatchRequest>,
     state: State,
 }
 
-type Opening = Pin<Box<dyn Future<Output = Result<Response<Streaming<WatchResponse>>, Status>> + Send>>;
+type OpenStreamFuture = Pin<Box<dyn Future<Output = Result<Response<Streaming<WatchResponse>>, Status>> + Send>>;
 
 enum State {
-    Opening(Opening),
+    Opening(OpenStreamFuture),
     Open(Box<Streaming<WatchResponse>>),
 }
 
-impl GrpcWatches {
+impl GrpcWatchStream {
     /// Creates a stream that opens with its first request.
     pub fn new(channel: Channel) -> Self {
         let (requests, receiver) = unbounded_channel();
@@ -45,7 +45,7 @@ impl GrpcWatches {
     }
 }
 
-impl WatchStream for GrpcWatches {
+impl WatchStream for GrpcWatchStream {
     async fn send(&mut self, request: WatchRequest) -> Result<(), Failure> {
         // If the node has closed the stream, the next response returns the reason.
         let _ = self.requests.send(request);
@@ -62,7 +62,7 @@ impl WatchStream for GrpcWatches {
             }
         });
         match received.await {
-            Ok(received) => received.map_err(|status| failure(&status)),
+            Ok(received) => received.map_err(|status| status_to_failure(&status)),
             Err(_) => Err(Failure::Broken("the gRPC library panicked on the response".to_owned())),
         }
     }

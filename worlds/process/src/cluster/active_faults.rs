@@ -13,7 +13,7 @@ pub(super) struct ActiveFault<T> {
 }
 
 impl<T> ActiveFault<T> {
-    pub(super) fn is(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+    pub(super) fn matches(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
         self.fault == *fault && self.nodes == nodes
     }
 }
@@ -41,7 +41,7 @@ impl<T> ActiveFaults<T> {
     }
 
     /// Calls `action` with the oldest such fault, if one is in effect.
-    pub(super) fn with<R>(
+    pub(super) fn with_oldest_match<R>(
         &self,
         fault: &Fault,
         nodes: &[NodeId],
@@ -49,20 +49,20 @@ impl<T> ActiveFaults<T> {
     ) -> Option<R> {
         self.lock()
             .iter_mut()
-            .find(|active| active.is(fault, nodes))
+            .find(|active| active.matches(fault, nodes))
             .map(action)
     }
 
     /// Removes the oldest such fault.
     pub(super) fn remove(&self, fault: &Fault, nodes: &[NodeId]) -> Option<T> {
         let mut all = self.lock();
-        let index = all.iter().position(|active| active.is(fault, nodes))?;
+        let index = all.iter().position(|active| active.matches(fault, nodes))?;
         Some(all.remove(index).state)
     }
 
     /// Removes every such fault, or all faults if none is given.
     pub(super) fn remove_all(&self, which: Option<(&Fault, &[NodeId])>) -> Vec<ActiveFault<T>> {
-        let is_selected = |active: &mut ActiveFault<T>| which.is_none_or(|(fault, nodes)| active.is(fault, nodes));
+        let is_selected = |active: &mut ActiveFault<T>| which.is_none_or(|(fault, nodes)| active.matches(fault, nodes));
         self.lock().extract_if(.., is_selected).collect()
     }
 }

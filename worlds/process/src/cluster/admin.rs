@@ -21,7 +21,7 @@ use tribunal_workload::Failure;
 use super::active_faults::ActiveFaults;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
-use crate::client::{catch_panics, failure};
+use crate::client::{catch_panics, status_to_failure};
 use crate::env::{ToolEnv, ToolRuntime};
 use tribunal_world::operator::{
     ANSWER_WITHIN, AdminApi, AdminError, Change, ChangeHandle, Membership, Operator, PendingEffect, RemovalPermit,
@@ -71,19 +71,19 @@ impl AdminRequests {
         self.active.add(fault, nodes, (answer, order));
     }
 
-    pub(super) fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    pub(super) fn observed_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let latest = self
             .active
             .lock()
             .iter()
-            .rfind(|active| active.is(fault, nodes))
+            .rfind(|active| active.matches(fault, nodes))
             .map(|active| active.state.0.get());
         latest.unwrap_or_else(|| Effect::NotYet("it is not in force".to_owned()))
     }
 
     pub(super) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
         let mut active = self.active.lock();
-        if let Some(latest) = active.iter().rposition(|active| active.is(fault, nodes)) {
+        if let Some(latest) = active.iter().rposition(|active| active.matches(fault, nodes)) {
             active.remove(latest).state.1.iter().for_each(ChangeHandle::end);
         }
     }
@@ -126,7 +126,11 @@ impl AdminApi for ProcessAdmin {
         let Some(channel) = self.monitor.channels.get(&node).cloned() else {
             return Err(AdminError::not_sent(format!("there is no {node}")));
         };
-        let answer = catch_panics(tokio::time::timeout(ANSWER_WITHIN, unary(channel, method, request))).await;
+        let answer = catch_panics(tokio::time::timeout(
+            ANSWER_WITHIN,
+            send_unary(channel, method, request),
+        ))
+        .await;
         match answer {
             Ok(Ok(answer)) => answer,
             Ok(Err(_)) => Err(AdminError::from(format!(
@@ -161,7 +165,7 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn peer_urls(&self, node: NodeId) -> Vec<String> {
-        vec![format!("http://{}", self.supervisor.layout.advertised(node))]
+        vec![format!("http://{}", self.supervisor.layout.advertised_address(node))]
     }
 
     fn members_min(&self) -> usize {
@@ -169,7 +173,7 @@ impl AdminApi for ProcessAdmin {
     }
 
     fn may_leave(&self, node: NodeId) -> RemovalPermit {
-        may_leave(&self.supervisor, node)
+        removal_permit(&self.supervisor, node)
     }
 
     fn is_lost(&self, _: NodeId) -> bool {
@@ -185,7 +189,9 @@ impl AdminApi for ProcessAdmin {
     }
 
     async fn join(&self, node: NodeId, _: MemberId) -> Result<(), String> {
-        self.supervisor.join(node).map_err(|error| error.to_string())
+        self.supervisor
+            .start_new_member(node)
+            .map_err(|error| error.to_string())
     }
 
     /// The recorded faults already contain every change.
@@ -193,11 +199,11 @@ impl AdminApi for ProcessAdmin {
 }
 
 /// Returns whether the members other than `node` have a reachable majority.
-pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> RemovalPermit {
+pub(super) fn removal_permit(supervisor: &Supervisor, node: NodeId) -> RemovalPermit {
     let mut others = supervisor.layout.members();
     others.retain(|member| *member != node);
-    drop(supervisor.reap());
-    may_remove_member(
+    drop(supervisor.lock_and_reap());
+    removal_permit_by_quorum(
         node,
         others.len(),
         others.iter().filter(|member| supervisor.is_reachable(**member)).count(),
@@ -205,7 +211,7 @@ pub(super) fn may_leave(supervisor: &Supervisor, node: NodeId) -> RemovalPermit 
 }
 
 /// Returns whether a member may be removed if `present` of the `others` are reachable.
-fn may_remove_member(node: NodeId, others: usize, present: usize) -> RemovalPermit {
+fn removal_permit_by_quorum(node: NodeId, others: usize, present: usize) -> RemovalPermit {
     if others == 0 {
         return RemovalPermit::Never(format!("{node} is the only member"));
     }
@@ -219,7 +225,7 @@ fn may_remove_member(node: NodeId, others: usize, present: usize) -> RemovalPerm
 }
 
 /// Sends a unary request over gRPC.
-async fn unary<M, R>(channel: Channel, method: &'static str, request: R) -> Result<M, AdminError>
+async fn send_unary<M, R>(channel: Channel, method: &'static str, request: R) -> Result<M, AdminError>
 where
     M: Message + Default + 'static,
     R: Message + 'static,
@@ -233,7 +239,7 @@ where
     let answer = grpc.unary(request, path, ProstCodec::<R, M>::default()).await;
     match answer {
         Ok(answer) => Ok(answer.into_inner()),
-        Err(status) => Err(match failure(&status) {
+        Err(status) => Err(match status_to_failure(&status) {
             Failure::NotSent(why) => AdminError::not_sent(why),
             Failure::Deadline => AdminError::from(format!("no response within {ANSWER_WITHIN:?}")),
             Failure::Broken(why) => AdminError::from(why),
@@ -248,11 +254,14 @@ mod tests {
 
     #[test]
     fn member_may_leave_only_if_majority_of_others_is_up() {
-        let now = |others, present| may_remove_member(NodeId(1), others, present) == RemovalPermit::Now;
+        let now = |others, present| removal_permit_by_quorum(NodeId(1), others, present) == RemovalPermit::Now;
         assert!(now(1, 1) && now(2, 2) && now(4, 3));
         assert!(!now(2, 1) && !now(4, 2) && !now(1, 0));
-        assert!(matches!(may_remove_member(NodeId(1), 0, 0), RemovalPermit::Never(_)));
-        let RemovalPermit::Later(why) = may_remove_member(NodeId(3), 2, 1) else {
+        assert!(matches!(
+            removal_permit_by_quorum(NodeId(1), 0, 0),
+            RemovalPermit::Never(_)
+        ));
+        let RemovalPermit::Later(why) = removal_permit_by_quorum(NodeId(3), 2, 1) else {
             panic!("one of two is no majority");
         };
         assert_eq!(why, "1 of the 2 members other than n3 are up, but a majority needs 2");

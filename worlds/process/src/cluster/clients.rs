@@ -5,14 +5,15 @@ use std::sync::Arc;
 use tribunal_clients::{BuiltInClient, ClientError, Dial, Endpoint};
 use tribunal_history::NodeId;
 
-use super::commands::launch;
+use super::commands::launch_from_argv;
 use super::launcher::Launcher;
 use crate::children::Spawner;
 use crate::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
 use crate::messages::{
-    BuiltInConnection, ClientStart, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors, Transport,
+    BuiltInConnection, ClientProcessConfig, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors,
+    Transport,
 };
-use crate::network::{Dialer, Site};
+use crate::network::{Dialer, NetworkHost};
 use crate::system::file::{ClientKind, Route};
 
 /// Creates the clients of a system whose clients use messages.
@@ -32,11 +33,11 @@ pub(super) struct ClientFactory {
 }
 
 impl ClientFactory {
-    fn serving(&self) -> Vec<NodeId> {
-        self.launcher.layout.serving(self.launcher.layout.nodes.clone())
+    fn serving_nodes(&self) -> Vec<NodeId> {
+        self.launcher.layout.serving_nodes(self.launcher.layout.nodes.clone())
     }
 
-    fn dial(&self, node: NodeId) -> Dial {
+    fn dialer_for(&self, node: NodeId) -> Dial {
         let dialer = self.dialer.clone();
         let address = self.launcher.layout.client_address(node);
         Arc::new(move || {
@@ -47,18 +48,21 @@ impl ClientFactory {
     }
 
     /// Gives the declared client, if there is one, the addresses of the nodes.
-    pub(super) fn open_declared(&mut self) {
+    pub(super) fn configure_declared_client(&mut self) {
         let layout = &self.launcher.layout;
-        let (Some(declaration), Some(file)) = (&layout.details.declared, layout.file()) else {
+        let (Some(declaration), Some(file)) = (&layout.details.declared, layout.system_file()) else {
             return;
         };
         let endpoint = |node| {
             (
                 node,
-                NodeEndpoint::new(&self.launcher.own_values(file, node), self.dial(node)),
+                NodeEndpoint::new(
+                    &self.launcher.node_placeholder_values(file, node),
+                    self.dialer_for(node),
+                ),
             )
         };
-        let nodes = self.serving().into_iter().map(endpoint).collect();
+        let nodes = self.serving_nodes().into_iter().map(endpoint).collect();
 
         // A client that outlives the cluster must not keep its hosts open.
         let launcher = Arc::downgrade(&self.launcher);
@@ -71,15 +75,20 @@ impl ClientFactory {
     }
 
     /// Gives the built-in client, if there is one, the addresses of the nodes.
-    pub(super) fn open_built_in(&self) -> Result<(), ClientError> {
+    pub(super) fn configure_built_in_client(&self) -> Result<(), ClientError> {
         let layout = &self.launcher.layout;
-        let (Some(client), Some(settings), Some(file)) = (&self.built_in, &layout.details.api, layout.file()) else {
+        let (Some(client), Some(settings), Some(file)) = (&self.built_in, &layout.details.api, layout.system_file())
+        else {
             return Ok(());
         };
-        let endpoints = self.serving().into_iter().map(|node| {
+        let endpoints = self.serving_nodes().into_iter().map(|node| {
             Ok(Endpoint {
-                url: self.launcher.values(file, node).fill(settings.url.expose()).parse()?,
-                node: Some(self.dial(node)),
+                url: self
+                    .launcher
+                    .placeholder_values(file, node)
+                    .fill(settings.url.expose())
+                    .parse()?,
+                node: Some(self.dialer_for(node)),
             })
         });
         client.open(endpoints.collect::<Result<_, ClientError>>()?)
@@ -88,56 +97,61 @@ impl ClientFactory {
     /// Returns client `number` of the workload, which starts at `node`.
     pub(super) fn workload_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
         let layout = &self.launcher.layout;
-        let transport = |node| self.transport(node, Some(number), self.errors.clone());
+        let transport = |node| self.new_transport(node, Some(number), self.errors.clone());
         let mut client = MessageClient::new(node, transport(node)?);
         client.padding = layout.details.value_bytes.map(Padding);
         if layout.details.route != Route::Leader {
             return Some(client);
         }
         let transports = self
-            .serving()
+            .serving_nodes()
             .into_iter()
             .filter_map(|node| Some((node, transport(node)?)));
-        let leader = layout.file()?.leader.as_ref().map(|_| self.leader.clone());
-        Some(client.routed(transports.collect(), leader, number))
+        let leader = layout.system_file()?.leader.as_ref().map(|_| self.leader.clone());
+        Some(client.with_routing(transports.collect(), leader, number))
     }
 
     /// Returns a client for the probes of `node`.
     pub(super) fn probe_client(&self, node: NodeId) -> Option<MessageClient> {
         Some(MessageClient::new(
             node,
-            self.transport(node, None, ProtocolErrors::default())?,
+            self.new_transport(node, None, ProtocolErrors::default())?,
         ))
     }
 
-    fn transport(&self, node: NodeId, number: Option<u32>, errors: ProtocolErrors) -> Option<Transport> {
+    fn new_transport(&self, node: NodeId, number: Option<u32>, errors: ProtocolErrors) -> Option<Transport> {
         if let Some(cluster) = &self.declared {
             return DeclaredClient::new(cluster, node).map(Transport::Declared);
         }
         if let Some(client) = &self.built_in {
-            let endpoint = self.serving().iter().position(|serving| *serving == node)?;
+            let endpoint = self.serving_nodes().iter().position(|serving| *serving == node)?;
             return Some(Transport::BuiltIn(BuiltInConnection::new(
                 Arc::clone(client),
                 endpoint,
                 number,
             )));
         }
-        let start = self.client_start(node)?;
+        let start = self.client_process_config(node)?;
         // On the private network, client processes have a host of their own.
-        let spawner = Arc::new(self.spawner.on_host(self.dialer.ticket(Site::Clients)));
+        let spawner = Arc::new(self.spawner.on_host(self.dialer.join_ticket_path(NetworkHost::Clients)));
         let client = CommandClient::new(node, number.unwrap_or(0), start, spawner, errors);
         Some(Transport::Command(Box::new(client)))
     }
 
-    fn client_start(&self, node: NodeId) -> Option<ClientStart> {
+    fn client_process_config(&self, node: NodeId) -> Option<ClientProcessConfig> {
         let layout = &self.launcher.layout;
-        let file = layout.file()?;
+        let file = layout.system_file()?;
         let ClientKind::Command(command, _) = &file.client else {
             return None;
         };
-        let words = command.render(&self.launcher.values(file, node).in_folder(&file.folder));
-        Some(ClientStart {
-            launch: launch(words, &layout.client_log(node)),
+        let words = command.render(
+            &self
+                .launcher
+                .placeholder_values(file, node)
+                .with_directory(&file.folder),
+        );
+        Some(ClientProcessConfig {
+            launch: launch_from_argv(words, &layout.client_log(node)),
             directory: file.folder.clone(),
             nodes: layout.nodes.clone(),
             init_within: layout.details.timeouts.client,

@@ -22,7 +22,7 @@ pub(super) struct ClockFaults(Mutex<BTreeMap<NodeId, (ClockEffect, Vec<NodeId>)>
 
 impl ClockFaults {
     /// Returns the nodes whose clocks are skewed by faults on `targets`.
-    fn skewed_for(&self, targets: &[NodeId]) -> Vec<(NodeId, ClockEffect)> {
+    fn nodes_skewed_for(&self, targets: &[NodeId]) -> Vec<(NodeId, ClockEffect)> {
         let skewed = lock(&self.0);
         let caused = skewed
             .iter()
@@ -48,7 +48,12 @@ impl ClockFaults {
                 let others: Vec<NodeId> = members.into_iter().filter(is_other).collect();
                 // Without peers, a node can only differ from its clients.
                 let skewed = if others.is_empty() { nodes.to_vec() } else { others };
-                (ClockEffect::Drift { ppm: inverse(ppm) }, skewed)
+                (
+                    ClockEffect::Drift {
+                        ppm: inverse_drift(ppm),
+                    },
+                    skewed,
+                )
             }
             _ => (effect, nodes.to_vec()),
         };
@@ -63,7 +68,7 @@ impl ClockFaults {
                 supervisor.wait_until_serving(node).await;
             }
             let program = {
-                let mut table = supervisor.reap();
+                let mut table = supervisor.lock_and_reap();
                 match table.node(node).process() {
                     process if needs_ready && process.is_none_or(|process| !process.is_ready) => {
                         return Err(FaultError(format!("{node} is not serving")));
@@ -83,10 +88,10 @@ impl ClockFaults {
     }
 
     /// Returns whether every affected node has clocks of its own.
-    pub(super) async fn effect(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+    pub(super) async fn observed_effect(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
         let mut pids = Vec::new();
         let mut others = Vec::new();
-        for (node, _) in self.skewed_for(nodes) {
+        for (node, _) in self.nodes_skewed_for(nodes) {
             others.extend((!nodes.contains(&node)).then(|| node.to_string()));
             match change_clocks(supervisor, node, ClockChange::Nothing).await {
                 Ok(skewed) if skewed.is_empty() => return Effect::NotYet(format!("{node} has the system's clocks")),
@@ -109,7 +114,7 @@ impl ClockFaults {
     /// ahead is restarted.
     pub(super) async fn stop(&self, supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut result = Ok(());
-        for (node, effect) in self.skewed_for(nodes) {
+        for (node, effect) in self.nodes_skewed_for(nodes) {
             let change = match effect {
                 ClockEffect::Jump { .. } | ClockEffect::Drift { ppm: 1.. } => ClockChange::Nothing,
                 _ => ClockChange::Restore,
@@ -129,7 +134,7 @@ impl ClockFaults {
 }
 
 /// Returns the drift of the other clocks as seen from a clock with this negative drift, both in parts per million.
-fn inverse(ppm: i32) -> i32 {
+fn inverse_drift(ppm: i32) -> i32 {
     const MILLION: i64 = 1_000_000;
     let rate = (MILLION + i64::from(ppm)).max(1);
     i32::try_from(MILLION * MILLION / rate - MILLION).unwrap_or(i32::MAX)

@@ -32,8 +32,8 @@ pub(super) struct FaultCommands<'a> {
 
 impl<'a> FaultCommands<'a> {
     /// Returns the commands that the system file has for a fault, if any.
-    pub(super) fn of(layout: &'a Layout, fault: &Fault) -> Option<Self> {
-        let file = layout.file()?;
+    pub(super) fn for_fault(layout: &'a Layout, fault: &Fault) -> Option<Self> {
+        let file = layout.system_file()?;
         let (start, stop, check) = if let Fault::Recorded { name } = fault {
             let named = layout.details.named_faults.get(name)?;
             (&named.start, named.stop.as_ref(), named.check.as_ref())
@@ -50,7 +50,7 @@ impl<'a> FaultCommands<'a> {
     }
 
     /// Returns the effect of the fault, according to its `check` command.
-    pub(super) async fn effect(
+    pub(super) async fn observed_effect(
         &self,
         runner: &CommandRunner,
         supervisor: &Supervisor,
@@ -68,7 +68,7 @@ impl<'a> FaultCommands<'a> {
         let mut proofs = Vec::new();
         for &node in nodes {
             match runner
-                .run(runner.on_node(self.file, check, node, runner.layout().details.timeouts.probe))
+                .run(runner.invocation_on_node(self.file, check, node, runner.layout().details.timeouts.probe))
                 .await
             {
                 Ok(output) if output.is_empty() => proofs.push(format!("{node}: `check` exited 0")),
@@ -82,7 +82,7 @@ impl<'a> FaultCommands<'a> {
     /// Runs a command on all nodes concurrently. What it leaves running stays.
     async fn run(&self, runner: &CommandRunner, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
         let runs = nodes.iter().map(|node| async move {
-            let mut call = runner.on_node(self.file, command, *node, COMMAND_TIMEOUT);
+            let mut call = runner.invocation_on_node(self.file, command, *node, COMMAND_TIMEOUT);
             call.leaves_others = true;
             runner
                 .run(call)
@@ -121,7 +121,7 @@ impl CommandFaults {
         let targets = nodes.to_vec();
         let task = monitor.supervisor.harness.spawn("a fault's command", async move {
             let runner = &shared.probes.commands;
-            match FaultCommands::of(runner.layout(), &own) {
+            match FaultCommands::for_fault(runner.layout(), &own) {
                 Some(commands) => commands.run(runner, commands.start, &targets).await,
                 None => Ok(()),
             }
@@ -131,7 +131,8 @@ impl CommandFaults {
         super::lock(&self.unfinished).push(task);
         while !is_finished() {
             if monitor.supervisor.lock().is_hurried {
-                self.active.with(fault, nodes, |active| active.state = true);
+                self.active
+                    .with_oldest_match(fault, nodes, |active| active.state = true);
                 return Ok(());
             }
             tokio::time::sleep(HURRY_INTERVAL).await;
@@ -145,15 +146,15 @@ impl CommandFaults {
 
     /// Returns true if a trigger fired while the fault's `start` command was running.
     pub(super) fn trigger_fired_during_start(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
-        self.active.with(fault, nodes, |active| active.state) == Some(true)
+        self.active.with_oldest_match(fault, nodes, |active| active.state) == Some(true)
     }
 
     /// Ends a fault, if it was started. It stays listed during its command, so that the heal repeats an interrupted one.
     pub(super) async fn stop(&self, runner: &CommandRunner, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let commands = self
             .active
-            .with(fault, nodes, |_| ())
-            .and(FaultCommands::of(runner.layout(), fault));
+            .with_oldest_match(fault, nodes, |_| ())
+            .and(FaultCommands::for_fault(runner.layout(), fault));
         let result = match &commands {
             Some(commands @ FaultCommands { stop: Some(stop), .. }) => commands.run(runner, stop, nodes).await,
             _ => Ok(()),

@@ -17,7 +17,7 @@ use super::node::log_tail;
 use crate::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
 use crate::error::WorldError;
 use crate::harness::Harness;
-use crate::host::{Limits, Output};
+use crate::host::{CommandLimits, CommandOutput};
 use crate::system::file::SystemFile;
 use crate::system::template::{Template, Values};
 
@@ -52,7 +52,7 @@ pub(super) struct Invocation<'a> {
     /// The node on which it runs. Without one, it runs on this machine.
     pub(super) node: Option<NodeId>,
     pub(super) log: PathBuf,
-    pub(super) limits: Limits,
+    pub(super) limits: CommandLimits,
     /// True if processes that it leaves behind continue to run.
     pub(super) leaves_others: bool,
 }
@@ -100,7 +100,7 @@ impl CommandRunner {
     }
 
     /// Returns the usual invocation of a command on a node.
-    pub(super) fn on_node<'a>(
+    pub(super) fn invocation_on_node<'a>(
         &self,
         file: &'a SystemFile,
         command: &'a Template,
@@ -110,10 +110,10 @@ impl CommandRunner {
         Invocation {
             file,
             command,
-            values: self.launcher.values(file, node),
+            values: self.launcher.placeholder_values(file, node),
             node: Some(node),
             log: self.layout().command_log(node),
-            limits: Limits {
+            limits: CommandLimits {
                 within: timeout,
                 output_max: OUTPUT_MAX,
             },
@@ -127,11 +127,11 @@ impl CommandRunner {
         let words = call.command.render(&call.values);
         let output = match call.node.filter(|_| !self.layout().config.system.is_running()) {
             Some(node) => {
-                let job = self.launcher.job(call.file, node, words, call.log.clone());
+                let job = self.launcher.build_job(call.file, node, words, call.log.clone());
                 let job = if call.leaves_others { job.leaves_others() } else { job };
                 self.launcher.host(node).run(job, call.limits).await?
             }
-            None => self.run_here(&call, words).await?,
+            None => self.run_locally(&call, words).await?,
         };
         let printed = String::from_utf8_lossy(&output.stdout).trim().to_owned();
         let status = match output.ending {
@@ -167,14 +167,14 @@ impl CommandRunner {
 
     /// Runs a command on this machine, outside of any node. What it leaves running, such as a server that it restarted,
     /// is the user's.
-    async fn run_here(&self, call: &Invocation<'_>, words: Vec<OsString>) -> Result<Output, CommandError> {
+    async fn run_locally(&self, call: &Invocation<'_>, words: Vec<OsString>) -> Result<CommandOutput, CommandError> {
         let options = SpawnOptions {
             directory: Some(call.file.folder.clone()),
             is_piped: true,
             leaves_others: call.leaves_others,
             disk: None,
         };
-        let mut child = KillOnDrop(self.spawner.start_in(launch(words, &call.log), options)?);
+        let mut child = KillOnDrop(self.spawner.start_in(launch_from_argv(words, &call.log), options)?);
         let (input, output) = child
             .0
             .take_pipes()
@@ -184,23 +184,23 @@ impl CommandRunner {
         let mut stdout = Vec::new();
         let exited = read_to_end(&mut child.0, output, call.limits.output_max, &mut stdout);
         let ending = tokio::time::timeout(call.limits.within, exited).await.ok();
-        Ok(Output { ending, stdout })
+        Ok(CommandOutput { ending, stdout })
     }
 
     /// Runs the system's build command, if its file has one.
-    pub(super) async fn build(&self) -> Result<(), WorldError> {
+    pub(super) async fn run_build_command(&self) -> Result<(), WorldError> {
         let layout = self.layout();
-        let Some((file, build)) = layout.file().and_then(|file| Some((file, file.build.as_ref()?))) else {
+        let Some((file, build)) = layout.system_file().and_then(|file| Some((file, file.build.as_ref()?))) else {
             return Ok(());
         };
         make_directory(&layout.config.run_dir)?;
         let log = layout.config.run_dir.join("build.log");
-        Harness::current().wait_for(format_args!("`build`; its output is in {}", log.display()));
+        Harness::current().record_start_step(format_args!("`build`; its output is in {}", log.display()));
         let call = Invocation {
             values: Values::of_endpoint(NodeId(1), &file.folder, ""),
             node: None,
             log: log.clone(),
-            ..self.on_node(file, build, NodeId(1), layout.details.timeouts.build)
+            ..self.invocation_on_node(file, build, NodeId(1), layout.details.timeouts.build)
         };
         self.run(call).await.map(drop).map_err(|error| WorldError::Build {
             reason: error.to_string(),
@@ -215,8 +215,8 @@ impl CommandRunner {
         let layout = self.layout();
         layout.make_directories(node)?;
         self.launcher
-            .write_files(file, node, &self.launcher.values(file, node))?;
-        for step in &layout.details.roles.of(node).init {
+            .write_files(file, node, &self.launcher.placeholder_values(file, node))?;
+        for step in &layout.details.roles.role_of(node).init {
             self.run_step(file, "init", step, node).await?;
         }
         Ok(())
@@ -231,8 +231,8 @@ impl CommandRunner {
         node: NodeId,
     ) -> Result<(), WorldError> {
         let log = self.layout().directory(node).join(format!("{key}.log"));
-        Harness::current().wait_for(format_args!("`{key}` on {node} ({})", step.program()));
-        let mut call = self.on_node(file, step, node, self.layout().config.start_timeout);
+        Harness::current().record_start_step(format_args!("`{key}` on {node} ({})", step.program()));
+        let mut call = self.invocation_on_node(file, step, node, self.layout().config.start_timeout);
         call.log.clone_from(&log);
         let reason = self.run(call).await.err().map(|error| format!("`{key}`: {error}"));
         reason.map_or(Ok(()), |reason| Err(FatalError { node, reason, log }.into()))
@@ -240,7 +240,7 @@ impl CommandRunner {
 }
 
 /// Returns the launch of a command line.
-pub(super) fn launch(words: Vec<OsString>, log: &Path) -> Launch {
+pub(super) fn launch_from_argv(words: Vec<OsString>, log: &Path) -> Launch {
     let mut words = words.into_iter();
     Launch {
         program: words.next().unwrap_or_default().into(),

@@ -19,15 +19,17 @@ const LINE_MAX: usize = 300;
 /// last line. A server may have survived an error, so the last line is added if other messages follow it.
 pub(super) fn crash_cause(log: &str) -> String {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
-    let last = clip(lines.last().unwrap_or(&""));
-    let found = (0..lines.len()).rev().find_map(|index| exception(&lines[index..]));
+    let last = truncate_line(lines.last().unwrap_or(&""));
+    let found = (0..lines.len())
+        .rev()
+        .find_map(|index| parse_exception(&lines[index..]));
     let found = found.map(|(exception, rest)| {
-        let later = (0..rest.len()).filter(|index| !is_frame(&rest[*index..]));
+        let later = (0..rest.len()).filter(|index| !is_stack_frame(&rest[*index..]));
         (later.count(), exception)
     });
     let error = || {
         let mut end = lines.iter().rev().take(LAST_LINES).enumerate();
-        end.find_map(|(later, line)| is_problem(line).then(|| (later, clip(line))))
+        end.find_map(|(later, line)| is_problem(line).then(|| (later, truncate_line(line))))
     };
     match found.filter(|(later, _)| *later <= LINES_AFTER_MAX).or_else(error) {
         Some((0, cause)) => cause,
@@ -39,7 +41,7 @@ pub(super) fn crash_cause(log: &str) -> String {
 /// Returns the last stack trace in a log with the lines just before it, or else the last lines of the log.
 pub fn stack_trace(log: &str) -> Vec<String> {
     let lines: Vec<&str> = log.lines().filter(|line| !line.trim().is_empty()).collect();
-    let start = (0..lines.len()).rfind(|index| exception(&lines[*index..]).is_some());
+    let start = (0..lines.len()).rfind(|index| parse_exception(&lines[*index..]).is_some());
     let start = start.map_or(lines.len().saturating_sub(3 * LAST_LINES), |start| {
         start.saturating_sub(2)
     });
@@ -56,28 +58,28 @@ pub fn stack_trace(log: &str) -> Vec<String> {
 }
 
 /// Returns the message of the exception or panic that begins at the first of `lines`, and the lines after that message.
-fn exception<'a>(lines: &'a [&'a str]) -> Option<(String, &'a [&'a str])> {
+fn parse_exception<'a>(lines: &'a [&'a str]) -> Option<(String, &'a [&'a str])> {
     let (first, rest) = lines.split_first()?;
     if first.starts_with("panic: ") || first.starts_with("fatal error: ") {
-        Some((clip(first), rest))
+        Some((truncate_line(first), rest))
     } else if first.starts_with("Traceback (most recent call last)") {
         let index = rest.iter().position(|line| !is_indented(line))?;
-        Some((clip(rest[index]), &rest[index + 1..]))
+        Some((truncate_line(rest[index]), &rest[index + 1..]))
     } else if first.starts_with("thread '") && first.contains(" panicked at ") {
         // Since Rust 1.73, the message has a line of its own.
         Some(match rest.split_first().filter(|_| first.ends_with(':')) {
-            Some((message, rest)) => (clip(&format!("{first} {message}")), rest),
-            None => (clip(first), rest),
+            Some((message, rest)) => (truncate_line(&format!("{first} {message}")), rest),
+            None => (truncate_line(first), rest),
         })
     } else {
         // The last exception of a Java trace is its root cause.
         let is_java = !is_indented(first) && rest.first()?.starts_with("\tat ");
-        is_java.then(|| (clip(first.trim_start_matches("Caused by: ")), rest))
+        is_java.then(|| (truncate_line(first.trim_start_matches("Caused by: ")), rest))
     }
 }
 
 /// Returns true if the first of `lines` is part of a stack trace. Go prints a function, and indents its file below it.
-fn is_frame(lines: &[&str]) -> bool {
+fn is_stack_frame(lines: &[&str]) -> bool {
     const MARKS: [&str; 5] = ["goroutine ", "[signal ", "exit status ", "note: ", "stack backtrace:"];
     lines.iter().take(2).any(|line| is_indented(line)) || MARKS.iter().any(|mark| lines[0].starts_with(mark))
 }
@@ -86,7 +88,7 @@ fn is_indented(line: &str) -> bool {
     line.starts_with([' ', '\t'])
 }
 
-fn clip(line: &str) -> String {
+fn truncate_line(line: &str) -> String {
     line.trim().chars().take(LINE_MAX).collect()
 }
 
@@ -95,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_exception_or_panic_of_each_language_is_found() {
+    fn extracts_crash_cause_from_stack_traces_of_each_language() {
         let go = "up\npanic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
         let java = "ERROR Fatal\njava.lang.IllegalStateException: cannot load\n\tat a.B.c(B.java:1)\n\
                     Caused by: java.io.IOException: bad CRC\n\tat a.B.d(B.java:2)\n\t... 3 more\nExiting JVM with code 1\n";

@@ -35,7 +35,7 @@ const COPY_AGE: Duration = Duration::from_millis(300);
 
 /// The damage to the files of one node that has not been undone.
 #[derive(Debug, Default)]
-pub(super) struct Damage {
+pub(super) struct NodeFileDamage {
     changes: Vec<FileChange>,
     /// The effect of the last attempt to damage a file.
     last_effect: Option<Effect>,
@@ -142,7 +142,7 @@ fn truncate(path: &Path, percent: u32, rest: PathBuf) -> io::Result<FileChange> 
 }
 
 /// Copies a file; its trailing zeros take no space.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+fn copy_sparse(from: &Path, to: &Path) -> io::Result<()> {
     let from = File::open(from)?;
     to.parent().map(std::fs::create_dir_all).transpose()?;
     let mut to = File::create(to)?;
@@ -152,9 +152,9 @@ fn copy(from: &Path, to: &Path) -> io::Result<()> {
 }
 
 /// Replaces a file by its `older` copy, and keeps it as `newer`.
-fn replace(path: &Path, older: &Path, newer: PathBuf) -> io::Result<FileChange> {
+fn replace_with_older_copy(path: &Path, older: &Path, newer: PathBuf) -> io::Result<FileChange> {
     let digest = digest_of(older)?;
-    copy(path, &newer)?;
+    copy_sparse(path, &newer)?;
     std::fs::rename(older, path)?;
     let path = path.to_owned();
     Ok(FileChange::Replaced { path, digest, newer })
@@ -215,7 +215,7 @@ fn matching_files(data: &Path, patterns: &[String]) -> Vec<PathBuf> {
 }
 
 /// Returns whether a fault damages files.
-pub(super) fn is_damage(fault: &Fault) -> bool {
+pub(super) fn is_damage_fault(fault: &Fault) -> bool {
     [FaultKind::BitRot, FaultKind::CutFile, FaultKind::OldFiles].contains(&fault.kind())
 }
 
@@ -223,12 +223,12 @@ pub(super) fn is_damage(fault: &Fault) -> bool {
 pub(super) async fn copy_files(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
     for &node in nodes {
         for path in matching_files(
-            &supervisor.layout.data(node),
+            &supervisor.layout.data_dir(node),
             &supervisor.layout.config.system.files_to_damage(),
         ) {
-            match copy(&path, &older_copy(supervisor, node, &path)) {
+            match copy_sparse(&path, &older_copy_path(supervisor, node, &path)) {
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                copied => copied.map_err(WorldError::file("copy", path))?,
+                copied => copied.map_err(WorldError::file_error_mapper("copy", path))?,
             }
         }
         tokio::time::sleep(COPY_AGE).await;
@@ -236,13 +236,13 @@ pub(super) async fn copy_files(supervisor: &Supervisor, nodes: &[NodeId]) -> Res
     Ok(())
 }
 
-fn older_copy(supervisor: &Supervisor, node: NodeId, path: &Path) -> PathBuf {
+fn older_copy_path(supervisor: &Supervisor, node: NodeId, path: &Path) -> PathBuf {
     let name = Sha256::digest(path.as_os_str().as_encoded_bytes());
-    supervisor.layout.backups(node).join(hex::encode(name))
+    supervisor.layout.backup_dir(node).join(hex::encode(name))
 }
 
 /// Damages files of a node that is down.
-pub(super) fn damage(supervisor: &Supervisor, node: NodeId, fault: &Fault) {
+pub(super) fn damage_node_files(supervisor: &Supervisor, node: NodeId, fault: &Fault) {
     let result = damage_file(supervisor, node, fault);
     let mut table = supervisor.lock();
     let damage = table.node(node).damage.get_or_insert_default();
@@ -258,7 +258,7 @@ pub(super) fn damage(supervisor: &Supervisor, node: NodeId, fault: &Fault) {
 /// Damages one file, and returns the changes with their description.
 fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(Vec<FileChange>, String), DamageError> {
     let patterns = supervisor.layout.config.system.files_to_damage();
-    let data = supervisor.layout.data(node);
+    let data = supervisor.layout.data_dir(node);
     let mut files = matching_files(&data, &patterns);
     let number = supervisor.lock().node(node).incarnation.0;
     let stream = Stream {
@@ -272,13 +272,13 @@ fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(
     }
     if fault.kind() == FaultKind::OldFiles {
         let has_changed =
-            |path: &Path| io::Result::Ok(digest_of(&older_copy(supervisor, node, path))? != digest_of(path)?);
+            |path: &Path| io::Result::Ok(digest_of(&older_copy_path(supervisor, node, path))? != digest_of(path)?);
         files.retain(|path| has_changed(path).unwrap_or(false));
         if files.is_empty() {
             return Err(DamageError::Unchanged(node));
         }
     }
-    let original = supervisor.layout.backups(node).join(format!("original-{number}"));
+    let original = supervisor.layout.backup_dir(node).join(format!("original-{number}"));
     let path = &files[rng.random_range(0..files.len())];
     let name = path.strip_prefix(&data).unwrap_or(path).display();
     let done = match fault {
@@ -287,7 +287,7 @@ fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(
             ..
         } => truncate(path, *percent, original)
             .map(|change| (vec![change], format!("{node}: {name} was cut to {percent} %"))),
-        Fault::Folder { .. } => replace(path, &older_copy(supervisor, node, path), original)
+        Fault::Folder { .. } => replace_with_older_copy(path, &older_copy_path(supervisor, node, path), original)
             .map(|change| (vec![change], format!("{node}: {name} was replaced by an older copy"))),
         Fault::Disk {
             effect: DiskEffect::BitRot { sectors },
@@ -302,7 +302,7 @@ fn damage_file(supervisor: &Supervisor, node: NodeId, fault: &Fault) -> Result<(
 }
 
 /// Returns whether files of these nodes were damaged.
-pub(super) fn effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+pub(super) fn observed_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
     let mut table = supervisor.lock();
     let mut proofs = Vec::new();
     for &node in nodes {
@@ -321,21 +321,24 @@ pub(super) fn effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
 }
 
 /// Restores the files of those `nodes` that refuse their damaged ones, and starts them again.
-pub(super) async fn repair(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
+pub(super) async fn repair_and_restart(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), WorldError> {
     let mut damaged = nodes.to_vec();
     damaged.retain(|node| supervisor.lock().node(*node).damage.is_some());
     supervisor.wait_for_slow_starts(&damaged).await;
     for &node in &damaged {
         supervisor.wait_until_serving(node).await;
         if supervisor
-            .reap()
+            .lock_and_reap()
             .node(node)
             .process()
             .is_some_and(|process| process.is_ready)
         {
             // Etcd and the bundled store read their logs at the start. If they accept a shorter one, they go on
             // from there, and its old end would be new damage.
-            if let (None, Some(damage)) = (supervisor.layout.file(), &mut supervisor.lock().node(node).damage) {
+            if let (None, Some(damage)) = (
+                supervisor.layout.system_file(),
+                &mut supervisor.lock().node(node).damage,
+            ) {
                 damage
                     .changes
                     .retain(|change| matches!(change, FileChange::Flipped { .. }));
@@ -349,7 +352,10 @@ pub(super) async fn repair(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<
             match change.undo() {
                 // The node has deleted the file.
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(WorldError::file("repair", supervisor.layout.data(node))(error));
+                    return Err(WorldError::file_error_mapper(
+                        "repair",
+                        supervisor.layout.data_dir(node),
+                    )(error));
                 }
                 _ => {}
             }
@@ -406,9 +412,9 @@ mod tests {
         assert!(std::fs::read(&path).expect("read") == text);
 
         let older = folder.path().join("copies/log");
-        copy(&path, &older).expect("copied");
+        copy_sparse(&path, &older).expect("copied");
         std::fs::write(&path, "newer").expect("written");
-        let change = replace(&path, &older, folder.path().join("newer")).expect("replaced");
+        let change = replace_with_older_copy(&path, &older, folder.path().join("newer")).expect("replaced");
         assert!(std::fs::read(&path).expect("read") == text);
         undo_all(&[change]);
         assert_eq!(std::fs::read(&path).expect("read"), b"newer");

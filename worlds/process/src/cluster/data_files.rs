@@ -23,21 +23,21 @@ const NOT_DATA: [&str; 7] = [
 ];
 
 impl Cluster {
-    fn local_file(&self) -> Option<&SystemFile> {
+    fn system_file_if_local(&self) -> Option<&SystemFile> {
         self.layout
-            .file()
+            .system_file()
             .filter(|_| self.layout.config.system.require_local_nodes().is_ok())
     }
 
     /// Returns the nodes that have certainly created no file in their data directories.
     #[doc(hidden)]
     pub fn nodes_without_files(&self) -> Vec<NodeId> {
-        let Some(file) = self.local_file() else {
+        let Some(file) = self.system_file_if_local() else {
             return Vec::new();
         };
         let is_empty = |node: &NodeId| {
             let data = self.data_dir(*node);
-            let command = node_command(file, self.layout.details.roles.of(*node));
+            let command = node_command(file, self.layout.details.roles.role_of(*node));
             let names = command.iter().flat_map(|command| command.files.keys());
             let provided: Vec<PathBuf> = names.map(|name| data.join(name)).collect();
             matches!(has_own_file(&data, &provided), Ok(false))
@@ -48,16 +48,17 @@ impl Cluster {
     /// Returns the files outside their own directories that nodes have open for writing.
     #[doc(hidden)]
     pub fn files_outside_data(&self) -> BTreeSet<PathBuf> {
-        let inherited = written_files(std::process::id());
+        let inherited = files_open_for_writing(std::process::id());
         let mut files = BTreeSet::new();
 
         // The paths of a node with an image are not those of this machine.
-        let is_visible = |node| self.local_file().is_some() && self.layout.details.roles.of(node).image.is_none();
+        let is_visible =
+            |node| self.system_file_if_local().is_some() && self.layout.details.roles.role_of(node).image.is_none();
         for (node, thread) in self.cpu_waits().into_keys().filter(|(node, _)| is_visible(*node)) {
             let Ok(own) = self.layout.directory(node).canonicalize() else {
                 continue;
             };
-            let written = written_files(thread).into_iter();
+            let written = files_open_for_writing(thread).into_iter();
             files.extend(written.filter(|path| !path.starts_with(&own) && !inherited.contains(path)));
         }
         files.retain(|path| {
@@ -70,7 +71,7 @@ impl Cluster {
 
 /// Returns what a thread has open for writing, apart from its standard streams. A thread that has exited, or that
 /// Tribunal may not inspect, has nothing.
-fn written_files(thread: u32) -> Vec<PathBuf> {
+fn files_open_for_writing(thread: u32) -> Vec<PathBuf> {
     let descriptors = std::fs::read_dir(format!("/proc/{thread}/fd"))
         .into_iter()
         .flatten()

@@ -35,7 +35,7 @@ pub(super) const HEALTHY: Faults = Faults {
 };
 
 /// Returns the settings for a disk fault; none if the file system does not support it.
-fn settings(effect: DiskEffect) -> Option<Faults> {
+fn fault_settings(effect: DiskEffect) -> Option<Faults> {
     let mut faults = HEALTHY;
     match effect {
         DiskEffect::SlowSync { min_ms, max_ms } => faults.sync_ms = Some((min_ms, max_ms)),
@@ -64,7 +64,9 @@ pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
     if !layout.config.own_disks || layout.details.hosts.is_some() {
         return;
     }
-    let running = supervisor.reap().select(nodes, NodeProcess::is_running);
+    let running = supervisor
+        .lock_and_reap()
+        .filter_up_nodes(nodes, NodeProcess::is_running);
     let disks = running.into_iter().map(|node| (node, layout.disk_control(node)));
     let disks: Vec<_> = disks.filter(|(_, disk)| !disk.keeps_all_writes()).collect();
     for (node, disk) in &disks {
@@ -74,8 +76,9 @@ pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
                 .report(format_args!("cannot reach the disk of {node}: {error}"));
         }
     }
-    let is_done =
-        |(node, disk): &(NodeId, Control)| disk.power_failure().is_some() || !supervisor.reap().node(*node).is_up();
+    let is_done = |(node, disk): &(NodeId, Control)| {
+        disk.power_failure().is_some() || !supervisor.lock_and_reap().node(*node).is_up()
+    };
     wait_until(POWER_FAILURE_TIMEOUT, || disks.iter().all(is_done)).await;
     for (node, disk) in disks {
         if let Some(process) = supervisor.lock().node(node).process_mut() {
@@ -97,28 +100,28 @@ impl DiskFaults {
         effect: DiskEffect,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        let faults = settings(effect).filter(|_| supervisor.layout.config.own_disks);
+        let faults = fault_settings(effect).filter(|_| supervisor.layout.config.own_disks);
         let faults =
             faults.ok_or_else(|| FaultError(format!("{} is not possible with these processes", fault.kind())))?;
         self.0.add(
             fault,
             nodes,
-            nodes.iter().map(|node| counts(supervisor, *node)).collect(),
+            nodes.iter().map(|node| read_fault_counts(supervisor, *node)).collect(),
         );
         for &node in nodes {
             supervisor.lock().node(node).failing_disk_faults += u32::from(may_stop_node(fault));
         }
-        set_disks(supervisor, nodes, &faults)
+        set_disk_faults(supervisor, nodes, &faults)
     }
 
     /// Returns whether each of the disks has shown the fault.
-    pub(super) fn effect(&self, supervisor: &Supervisor, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let Some(before) = self.0.with(fault, nodes, |active| active.state.clone()) else {
+    pub(super) fn observed_effect(&self, supervisor: &Supervisor, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let Some(before) = self.0.with_oldest_match(fault, nodes, |active| active.state.clone()) else {
             return Effect::NotYet("it is not in force".to_owned());
         };
         let mut proofs = Vec::new();
         for (node, before) in nodes.iter().zip(before) {
-            let now = counts(supervisor, *node);
+            let now = read_fault_counts(supervisor, *node);
             let done = [
                 (now.slow_syncs, before.slow_syncs, "late syncs"),
                 (now.failed_syncs, before.failed_syncs, "failed syncs"),
@@ -141,11 +144,11 @@ impl DiskFaults {
         fault: &Fault,
         nodes: &[NodeId],
     ) -> Result<(), FaultError> {
-        let restored = set_disks(supervisor, nodes, &HEALTHY);
-        let had_effect = matches!(self.effect(supervisor, fault, nodes), Effect::Proved(_));
+        let restored = set_disk_faults(supervisor, nodes, &HEALTHY);
+        let had_effect = matches!(self.observed_effect(supervisor, fault, nodes), Effect::Proved(_));
         // Nodes that exit because of the fault must be reaped while it still excuses them.
         let may_exit = |node: &NodeId| {
-            let mut table = supervisor.reap();
+            let mut table = supervisor.lock_and_reap();
             had_effect && table.node(*node).is_up() && table.node(*node).failing_disk_faults > 0
         };
         wait_until(EXIT_TIMEOUT, || !nodes.iter().any(may_exit)).await;
@@ -158,7 +161,7 @@ impl DiskFaults {
         let ended = self.remove(supervisor, None);
         ended
             .iter()
-            .try_for_each(|active| set_disks(supervisor, &active.nodes, &HEALTHY))
+            .try_for_each(|active| set_disk_faults(supervisor, &active.nodes, &HEALTHY))
     }
 
     fn remove(&self, supervisor: &Supervisor, which: Option<(&Fault, &[NodeId])>) -> Vec<ActiveFault<Vec<Counts>>> {
@@ -177,14 +180,14 @@ fn may_stop_node(fault: &Fault) -> bool {
     fault.kind() != FaultKind::SlowSync
 }
 
-fn set_disks(supervisor: &Supervisor, nodes: &[NodeId], faults: &Faults) -> Result<(), FaultError> {
+fn set_disk_faults(supervisor: &Supervisor, nodes: &[NodeId], faults: &Faults) -> Result<(), FaultError> {
     let set = nodes
         .iter()
         .try_for_each(|node| supervisor.layout.disk_control(*node).set(faults));
     set.map_err(|error| FaultError(format!("cannot set the faults of a disk: {error}")))
 }
 
-fn counts(supervisor: &Supervisor, node: NodeId) -> Counts {
+fn read_fault_counts(supervisor: &Supervisor, node: NodeId) -> Counts {
     supervisor.layout.disk_control(node).counts().unwrap_or_else(|error| {
         supervisor
             .harness
@@ -201,13 +204,13 @@ pub fn try_own_disks(trampoline: &Path) -> Result<(), String> {
     // A search resolves hundreds of tests, and each would mount a disk.
     static WORKS_WITH: OnceLock<PathBuf> = OnceLock::new();
     if WORKS_WITH.get().is_none_or(|known| known != trampoline) {
-        try_disk(trampoline).map_err(|error| error.to_string())?;
+        try_mount_disk(trampoline).map_err(|error| error.to_string())?;
         WORKS_WITH.get_or_init(|| trampoline.to_owned());
     }
     Ok(())
 }
 
-fn try_disk(trampoline: &Path) -> io::Result<()> {
+fn try_mount_disk(trampoline: &Path) -> io::Result<()> {
     if !helper::is_tribunal(trampoline) {
         return Err(io::Error::other(helper::INSTALL));
     }

@@ -70,7 +70,7 @@ pub(super) async fn pause_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> E
 
 /// Returns the first of these nodes whose client port is served.
 pub(super) async fn first_responding(supervisor: &Supervisor, nodes: &[NodeId]) -> Option<NodeId> {
-    let responses = futures_util::future::join_all(nodes.iter().map(|id| responds(supervisor, *id))).await;
+    let responses = futures_util::future::join_all(nodes.iter().map(|id| is_client_port_served(supervisor, *id))).await;
     nodes
         .iter()
         .zip(responses)
@@ -79,7 +79,7 @@ pub(super) async fn first_responding(supervisor: &Supervisor, nodes: &[NodeId]) 
 
 /// Returns whether a program serves the node's client port. The kernel accepts connections for a stopped program,
 /// but does not close them.
-async fn responds(supervisor: &Supervisor, node: NodeId) -> bool {
+async fn is_client_port_served(supervisor: &Supervisor, node: NodeId) -> bool {
     let Some(mut stream) = connect(supervisor, node).await else {
         return false;
     };

@@ -10,7 +10,7 @@ use tribunal_history::{FaultKind, Incarnation, NodeId};
 use super::layout::Layout;
 use super::node::{Lifecycle, Node};
 use crate::error::WorldError;
-use crate::host::{Host, Job, Running};
+use crate::host::{Host, Job, RunningProgram};
 use crate::system::NodeStart;
 use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};
 use crate::system::template::{Place, Values};
@@ -47,7 +47,10 @@ impl Launcher {
 
     /// Returns true if every host allows the fault, or if the system file injects it with commands of its own.
     pub(super) fn supports(&self, fault: FaultKind) -> bool {
-        let is_replaced = self.layout.file().is_some_and(|file| file.faults.contains_key(&fault));
+        let is_replaced = self
+            .layout
+            .system_file()
+            .is_some_and(|file| file.faults.contains_key(&fault));
         is_replaced || self.hosts.values().all(|host| host.lacks(fault).is_none())
     }
 
@@ -60,9 +63,9 @@ impl Launcher {
     }
 
     /// Starts the program of a node that is not up.
-    pub(super) fn start(&self, node: &Node, incarnation: Incarnation) -> Result<Arc<dyn Running>, WorldError> {
+    pub(super) fn start(&self, node: &Node, incarnation: Incarnation) -> Result<Arc<dyn RunningProgram>, WorldError> {
         let layout = &self.layout;
-        let mut job = match layout.file() {
+        let mut job = match layout.system_file() {
             Some(file) => self.file_node_job(file, node)?,
             None => self.etcd_node_job(node, incarnation),
         };
@@ -87,17 +90,20 @@ impl Launcher {
             false => (1..=config.nodes).map(NodeId).collect(),
         };
         peers.insert(id);
-        let advertised: Vec<_> = peers.into_iter().map(|peer| (peer, layout.advertised(peer))).collect();
+        let advertised: Vec<_> = peers
+            .into_iter()
+            .map(|peer| (peer, layout.advertised_address(peer)))
+            .collect();
         let mut arguments = system.arguments(&NodeStart {
             node: id,
             incarnation,
-            data: &layout.data(id),
-            evidence: &layout.evidence(id, incarnation),
+            data: &layout.data_dir(id),
+            evidence: &layout.evidence_path(id, incarnation),
             client: layout.addresses.client(id),
             peer: layout.addresses.peer(id),
             advertised: &advertised,
             // The address block is unique to this run, so the token is too.
-            token: &format!("tribunal-{}", layout.addresses.local(NodeId(1))),
+            token: &format!("tribunal-{}", layout.addresses.local_client(NodeId(1))),
             heartbeat: config.heartbeat,
             election: config.election,
             joins: node.has_joined,
@@ -110,20 +116,20 @@ impl Launcher {
         }
         arguments.extend(self.etcd_flags.iter().map(Into::into));
         arguments.insert(0, system.program().into());
-        Job::new(arguments, layout.log(id)).data(layout.data(id))
+        Job::new(arguments, layout.log_path(id)).data(layout.data_dir(id))
     }
 
     /// Returns the job that starts a node of a system file.
     fn file_node_job(&self, file: &SystemFile, node: &Node) -> Result<Job, WorldError> {
         let details = &self.layout.details;
-        let role = details.roles.of(node.id);
-        let values = self.values(file, node.id);
+        let role = details.roles.role_of(node.id);
+        let values = self.placeholder_values(file, node.id);
         self.write_files(file, node.id, &values)?;
         let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
         let bootstrap = role
             .bootstrap
             .as_ref()
-            .filter(|_| !node.has_joined && details.roles.is_first(node.id));
+            .filter(|_| !node.has_joined && details.roles.is_first_in_role(node.id));
         let first_start = bootstrap.or(role.first_start.as_ref()).filter(|_| has_no_data);
         let join = details.membership.as_ref().and_then(|commands| commands.join.as_ref());
         let command = join.filter(|_| node.has_joined).or(first_start);
@@ -131,7 +137,7 @@ impl Launcher {
 
         let mut words = command.render(&values);
         let Some(cwd) = &role.cwd else {
-            return Ok(self.job(file, node.id, words, self.layout.log(node.id)));
+            return Ok(self.build_job(file, node.id, words, self.layout.log_path(node.id)));
         };
 
         // `./server` is still the program beside the system file. A bare name is looked up in `PATH`.
@@ -139,24 +145,24 @@ impl Launcher {
         if let Some(program) = words.first_mut().filter(|word| word.as_encoded_bytes().contains(&b'/')) {
             *program = directory.join(&program).into();
         }
-        let job = self.job(file, node.id, words, self.layout.log(node.id));
+        let job = self.build_job(file, node.id, words, self.layout.log_path(node.id));
         Ok(job.working_directory(directory.join(values.fill(cwd))))
     }
 
     /// Writes those files of a node that do not exist: the system may have stored its state in the others.
     pub(super) fn write_files(&self, file: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
-        for (name, text) in &node_command(file, self.layout.details.roles.of(node))?.files {
-            let path = self.layout.data(node).join(name);
+        for (name, text) in &node_command(file, self.layout.details.roles.role_of(node))?.files {
+            let path = self.layout.data_dir(node).join(name);
             self.host(node).write_new(&path, values.fill(text).as_bytes())?;
         }
         Ok(())
     }
 
     /// Returns the job for a node's program or for one of its commands, with the user and the variables of its role.
-    pub(super) fn job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
-        let role = self.layout.details.roles.of(node);
-        let starts_node = log == self.layout.log(node);
-        let job = Job::new(words, log).data(self.layout.data(node));
+    pub(super) fn build_job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
+        let role = self.layout.details.roles.role_of(node);
+        let starts_node = log == self.layout.log_path(node);
+        let job = Job::new(words, log).data(self.layout.data_dir(node));
         let mut job = job.directory(&file.folder).user(role.user.clone());
         if let Some(path) = self.layout.details.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
@@ -171,25 +177,25 @@ impl Launcher {
             job = job.env(crate::embedded::WORKLOAD_VARIABLE, workload);
         }
         if !role.env.is_empty() {
-            let values = self.values(file, node);
+            let values = self.placeholder_values(file, node);
             for (name, value) in &role.env {
                 job = job.env(name, values.fill(value));
             }
         }
         match &role.image {
-            Some(image) => image.enter(job, starts_node, role.data_path.as_deref()),
+            Some(image) => image.apply_to_job(job, starts_node, role.data_path.as_deref()),
             None => job,
         }
     }
 
     /// Returns the node that has this name, address or URL, unless several have it.
     pub(super) fn node_named(&self, text: &str) -> Option<NodeId> {
-        let file = self.layout.file()?;
+        let file = self.layout.system_file()?;
         let nodes = Vec::from_iter(
             self.layout
                 .nodes
                 .iter()
-                .map(|&node| (node, self.own_values(file, node))),
+                .map(|&node| (node, self.node_placeholder_values(file, node))),
         );
         let only = |matches: &dyn Fn(NodeId, &Values) -> bool| {
             let mut found = nodes.iter().filter(|(node, values)| matches(*node, values));
@@ -212,14 +218,16 @@ impl Launcher {
     }
 
     /// Returns the values of the placeholders in the system file for a node.
-    pub(super) fn values(&self, file: &SystemFile, node: NodeId) -> Values {
+    pub(super) fn placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let members: BTreeSet<NodeId> = self.layout.members().into_iter().chain([node]).collect();
-        let members = members.into_iter().map(|member| self.own_values(file, member));
-        self.own_values(file, node).with_members(members.collect())
+        let members = members
+            .into_iter()
+            .map(|member| self.node_placeholder_values(file, member));
+        self.node_placeholder_values(file, node).with_members(members.collect())
     }
 
-    /// Like [`Launcher::values`], without the placeholders that list the members.
-    pub(super) fn own_values(&self, file: &SystemFile, node: NodeId) -> Values {
+    /// Like [`Launcher::placeholder_values`], without the placeholders that list the members.
+    pub(super) fn node_placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let layout = &self.layout;
         let role = layout.details.roles.name_of(node);
         let clients = layout.nodes.iter().map(|&node| (node, layout.client_address(node)));
@@ -231,10 +239,10 @@ impl Launcher {
         let place = |&node| Place {
             node,
             peer: layout.addresses.peer(node),
-            link: layout.advertised(node),
+            link: layout.advertised_address(node),
         };
         let places: Vec<Place> = layout.nodes.iter().map(place).collect();
-        let data = std::path::absolute(layout.data(node)).unwrap_or_else(|_| layout.data(node));
+        let data = std::path::absolute(layout.data_dir(node)).unwrap_or_else(|_| layout.data_dir(node));
         let [directory, data] = [&file.folder, &data].map(|path| self.host(node).locate(path));
         Values::of_node(node, (&directory, &data), layout.addresses.client(node), &places)
             .with_role(role)

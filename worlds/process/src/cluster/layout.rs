@@ -31,7 +31,7 @@ pub(super) struct Layout {
 }
 
 impl Layout {
-    pub(super) fn file(&self) -> Option<&SystemFile> {
+    pub(super) fn system_file(&self) -> Option<&SystemFile> {
         self.config.system.file()
     }
 
@@ -51,13 +51,13 @@ impl Layout {
     }
 
     /// Returns those of `nodes` to which clients connect.
-    pub(super) fn serving(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    pub(super) fn serving_nodes(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         nodes.retain(|node| self.details.roles.serves_clients(*node));
         nodes
     }
 
     /// Returns the address that a node's peers use.
-    pub(super) fn advertised(&self, node: NodeId) -> SocketAddr {
+    pub(super) fn advertised_address(&self, node: NodeId) -> SocketAddr {
         match self.config.bypass_links {
             true => self.addresses.peer(node),
             false => self.addresses.link(node),
@@ -66,7 +66,7 @@ impl Layout {
 
     /// Returns the `HOST:PORT` at which a node listens for clients.
     pub(super) fn client_address(&self, node: NodeId) -> String {
-        let endpoint = self.file().and_then(|file| file.endpoint(node));
+        let endpoint = self.system_file().and_then(|file| file.endpoint(node));
         endpoint.map_or_else(|| self.addresses.client(node).to_string(), str::to_owned)
     }
 
@@ -74,11 +74,11 @@ impl Layout {
         node_directory(&self.config.run_dir, node)
     }
 
-    pub(super) fn data(&self, node: NodeId) -> PathBuf {
+    pub(super) fn data_dir(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("data")
     }
 
-    pub(super) fn log(&self, node: NodeId) -> PathBuf {
+    pub(super) fn log_path(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("log")
     }
 
@@ -91,11 +91,11 @@ impl Layout {
     }
 
     /// Returns the directory with the copies and the originals of a node's damaged files.
-    pub(super) fn backups(&self, node: NodeId) -> PathBuf {
+    pub(super) fn backup_dir(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("set-aside")
     }
 
-    pub(super) fn evidence(&self, node: NodeId, incarnation: Incarnation) -> PathBuf {
+    pub(super) fn evidence_path(&self, node: NodeId, incarnation: Incarnation) -> PathBuf {
         let name = format!("{node}-{incarnation}.bin");
         self.config.run_dir.join("evidence").join(name)
     }
@@ -113,18 +113,18 @@ impl Layout {
             control
                 .set(&HEALTHY)
                 .and_then(|()| control.set_seed(self.config.seed.wrapping_add(node.0.into())))
-                .map_err(WorldError::file("write to", control.folder()))?;
+                .map_err(WorldError::file_error_mapper("write to", control.folder()))?;
         }
         // etcd warns about data that others may read.
-        let data = self.data(node);
+        let data = self.data_dir(node);
         let created = DirBuilder::new().recursive(true).mode(0o700).create(&data);
-        created.map_err(WorldError::file("make", data))
+        created.map_err(WorldError::file_error_mapper("make", data))
     }
 
     /// Removes the data of all nodes, unless it is to be kept.
     pub(super) fn remove_data(&self) -> Result<(), WorldError> {
         let nodes = self.nodes.iter().filter(|_| !self.config.keep_data);
-        let mut directories = nodes.flat_map(|node| [self.data(*node), self.backups(*node)]);
+        let mut directories = nodes.flat_map(|node| [self.data_dir(*node), self.backup_dir(*node)]);
         directories.try_for_each(|directory| remove_directory(&directory))
     }
 }
@@ -139,12 +139,12 @@ pub(super) fn disk_control(run_dir: &Path, node: NodeId) -> Control {
 }
 
 pub(super) fn make_directory(path: &Path) -> Result<(), WorldError> {
-    fs::create_dir_all(path).map_err(WorldError::file("make", path))
+    fs::create_dir_all(path).map_err(WorldError::file_error_mapper("make", path))
 }
 
 pub(super) fn remove_directory(path: &Path) -> Result<(), WorldError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
-        removed => removed.map_err(WorldError::file("remove", path)),
+        removed => removed.map_err(WorldError::file_error_mapper("remove", path)),
     }
 }

@@ -18,31 +18,35 @@ const CLAIM_DURATION_MIN: Duration = Duration::from_millis(60);
 
 /// The leaders known so far.
 #[derive(Debug, Default)]
-pub(super) struct Leaders {
+pub(super) struct LeaderTracker {
     /// The leader of each term; never changed once recorded.
     terms: BTreeMap<Term, NodeId>,
     /// The last claim, and the time since which it has been made.
-    claim: Option<(Claim, Instant)>,
+    claim: Option<(LeaderClaim, Instant)>,
 }
 
 /// A node's claim to lead a term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Claim {
+pub(super) struct LeaderClaim {
     pub(super) term: Term,
     pub(super) node: NodeId,
 }
 
-impl Leaders {
+impl LeaderTracker {
     /// Returns the most likely of these claims.
-    pub(super) fn current(&self, claims: impl IntoIterator<Item = Claim>) -> Option<Claim> {
+    pub(super) fn most_likely_claim(&self, claims: impl IntoIterator<Item = LeaderClaim>) -> Option<LeaderClaim> {
         claims
             .into_iter()
-            .max_by_key(|claim| (claim.term, self.belongs_to_another(*claim), claim.node))
+            .max_by_key(|claim| (claim.term, self.term_has_other_leader(*claim), claim.node))
     }
 
     /// Processes the present claims, and returns a claim that is to be recorded.
-    pub(super) fn observe(&mut self, claims: impl IntoIterator<Item = Claim>, now: Instant) -> Option<Claim> {
-        let Some(current) = self.current(claims) else {
+    pub(super) fn observe(
+        &mut self,
+        claims: impl IntoIterator<Item = LeaderClaim>,
+        now: Instant,
+    ) -> Option<LeaderClaim> {
+        let Some(current) = self.most_likely_claim(claims) else {
             self.claim = None;
             return None;
         };
@@ -65,7 +69,7 @@ impl Leaders {
             .is_some_and(|(claim, _)| self.terms.get(&claim.term) == Some(&claim.node))
     }
 
-    fn belongs_to_another(&self, claim: Claim) -> bool {
+    fn term_has_other_leader(&self, claim: LeaderClaim) -> bool {
         self.terms.get(&claim.term).is_some_and(|node| *node != claim.node)
     }
 }
@@ -74,16 +78,16 @@ impl Leaders {
 mod tests {
     use super::*;
 
-    fn claim(node: u16, term: u64) -> Claim {
-        Claim {
+    fn claim(node: u16, term: u64) -> LeaderClaim {
+        LeaderClaim {
             term: Term(term),
             node: NodeId(node),
         }
     }
 
     /// Processes each set of claims for long enough, and returns the recorded ones.
-    fn recorded_claims(polls: &[&[Claim]]) -> Vec<Claim> {
-        let mut leaders = Leaders::default();
+    fn recorded_claims(polls: &[&[LeaderClaim]]) -> Vec<LeaderClaim> {
+        let mut leaders = LeaderTracker::default();
         let began = Instant::now();
         let times = (0..).map(|poll| began + CLAIM_DURATION_MIN * poll);
         let twice = polls.iter().flat_map(|claims| [claims, claims]);
@@ -108,7 +112,7 @@ mod tests {
 
     #[test]
     fn transient_leader_claim_is_not_recorded() {
-        let mut leaders = Leaders::default();
+        let mut leaders = LeaderTracker::default();
         let began = Instant::now();
         for (after_ms, claims, noted) in [
             (0, claim(1, 1), None),
@@ -127,8 +131,8 @@ mod tests {
         let noted = recorded_claims(&[&[claim(3, 2)], &[claim(3, 2), claim(1, 2)], &[claim(3, 2), claim(1, 3)]]);
         assert_eq!(noted, [claim(3, 2), claim(1, 3)]);
 
-        let mut leaders = Leaders::default();
+        let mut leaders = LeaderTracker::default();
         leaders.terms.insert(Term(2), NodeId(3));
-        assert_eq!(leaders.current([claim(3, 2), claim(1, 2)]), Some(claim(1, 2)));
+        assert_eq!(leaders.most_likely_claim([claim(3, 2), claim(1, 2)]), Some(claim(1, 2)));
     }
 }

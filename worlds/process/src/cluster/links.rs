@@ -14,17 +14,17 @@ use super::active_faults::{ActiveFault, ActiveFaults};
 use super::layout::Layout;
 use super::{fault_error, lock};
 use crate::children::Process;
-use crate::client::ClientCuts;
+use crate::client::ClientPartitions;
 use crate::harness::Harness;
 use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
-use crate::network::{Dialer, LinkLayer, Rule, Site, unix_sockets};
+use crate::network::{Dialer, LinkLayer, NetworkHost, RuleGuard, unix_sockets};
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]
 pub(super) struct ClusterNetwork {
     layout: Arc<Layout>,
     pub(super) dialer: Dialer,
-    pub(super) client_cuts: ClientCuts,
+    pub(super) client_cuts: ClientPartitions,
     /// Locked before `faults`, whenever both are needed.
     links: Mutex<LinkLayer>,
     faults: ActiveFaults<ImpairedLinks>,
@@ -39,13 +39,13 @@ type LinkFault = ActiveFault<ImpairedLinks>;
 pub(super) struct ImpairedLinks {
     pairs: BTreeSet<Pair>,
     /// Its rule in the switch, on the private network. Dropping the fault ends the rule.
-    rule: Option<Rule>,
-    bypass: Bypass,
+    rule: Option<RuleGuard>,
+    bypass: BypassSearch,
 }
 
 /// The result of looking for a path around the proxies.
 #[derive(Debug)]
-enum Bypass {
+enum BypassSearch {
     Unchecked,
     NotFound,
     Found(String),
@@ -78,7 +78,7 @@ impl ClusterNetwork {
         Self {
             layout,
             dialer: links.dialer(),
-            client_cuts: ClientCuts::new(links.dialer()),
+            client_cuts: ClientPartitions::new(links.dialer()),
             links: Mutex::new(links),
             faults: ActiveFaults::default(),
             processes: Mutex::default(),
@@ -98,10 +98,11 @@ impl ClusterNetwork {
     pub(super) fn is_isolated(&self, node: NodeId) -> bool {
         let others = || self.layout.nodes.iter().copied().filter(|other| *other != node);
         others().next().is_some()
-            && (others().all(|other| self.is_cut((other, node))) || others().all(|other| self.is_cut((node, other))))
+            && (others().all(|other| self.is_partitioned((other, node)))
+                || others().all(|other| self.is_partitioned((node, other))))
     }
 
-    fn is_cut(&self, pair: Pair) -> bool {
+    fn is_partitioned(&self, pair: Pair) -> bool {
         let cuts = |active: &LinkFault| degradation(&active.fault).is_none() && active.state.pairs.contains(&pair);
         self.faults.lock().iter().any(cuts)
     }
@@ -127,7 +128,7 @@ impl ClusterNetwork {
                     .layout
                     .nodes
                     .iter()
-                    .map(|from| (Site::Node(*from), Site::Node(node)));
+                    .map(|from| (NetworkHost::Node(*from), NetworkHost::Node(node)));
                 routes.map(|route| network.delivered_bytes(route)).sum()
             }
         }
@@ -138,7 +139,7 @@ impl ClusterNetwork {
         let links = lock(&self.links);
         let rule = match &*links {
             LinkLayer::Switch { network, .. } => {
-                Some(network.impair_nodes(&pairs, nodes, impairment(degradation(fault))))
+                Some(network.impair_nodes(&pairs, nodes, effect_to_impairment(degradation(fault))))
             }
             _ if degradation(fault).is_some_and(|effect| !LinkConfig::default().add(effect)) => {
                 let kind = fault.kind();
@@ -153,10 +154,10 @@ impl ClusterNetwork {
                 ));
             }
         };
-        let bypass = Bypass::Unchecked;
+        let bypass = BypassSearch::Unchecked;
         self.faults.add(fault, nodes, ImpairedLinks { pairs, rule, bypass });
         if let Some(proxies) = links.proxies() {
-            self.enforce(proxies);
+            self.apply_active_faults(proxies);
         }
         Ok(())
     }
@@ -169,10 +170,10 @@ impl ClusterNetwork {
                 &ended
                     .pairs
                     .into_iter()
-                    .filter(|pair| !self.is_cut(*pair))
+                    .filter(|pair| !self.is_partitioned(*pair))
                     .collect::<Vec<_>>(),
             );
-            self.enforce(proxies);
+            self.apply_active_faults(proxies);
         }
     }
 
@@ -192,7 +193,7 @@ impl ClusterNetwork {
     }
 
     /// Applies the faults in effect to the proxies, but does not heal links whose cuts have ended.
-    fn enforce(&self, proxies: &Links) {
+    fn apply_active_faults(&self, proxies: &Links) {
         let mut configs: BTreeMap<Pair, LinkConfig> = BTreeMap::new();
         for active in self.faults.lock().iter() {
             match degradation(&active.fault) {
@@ -208,24 +209,25 @@ impl ClusterNetwork {
     }
 
     /// Returns whether a fault has affected traffic. The proof names the paths that could lead around the switch.
-    pub(super) async fn effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    pub(super) async fn observed_effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let effect = self.effect_on_links(harness, fault, nodes).await;
         let Effect::Proved(proof) = &effect else { return effect };
-        let bypasses = self
-            .faults
-            .with(fault, nodes, |active| active.state.rule.as_ref().map(Rule::bypasses));
+        let bypasses = self.faults.with_oldest_match(fault, nodes, |active| {
+            active.state.rule.as_ref().map(RuleGuard::bypasses)
+        });
         let Some(mut paths) = bypasses.flatten() else {
             return effect;
         };
         let processes = lock(&self.processes).clone();
         let run_dir = self.layout.config.run_dir.clone();
-        let pairs = self.faults.with(fault, nodes, |active| {
+        let pairs = self.faults.with_oldest_match(fault, nodes, |active| {
             Vec::from_iter(active.state.pairs.iter().copied())
         });
         let cut = pairs.filter(|_| degradation(fault).is_none());
         let scan = move || {
-            let sockets = unix_sockets::shared(&processes, &std::path::absolute(&run_dir).unwrap_or(run_dir));
-            let connection = cut.and_then(|cut| unix_sockets::connection(&processes, &sockets, &cut));
+            let sockets =
+                unix_sockets::find_shared_sockets(&processes, &std::path::absolute(&run_dir).unwrap_or(run_dir));
+            let connection = cut.and_then(|cut| unix_sockets::find_connection(&processes, &sockets, &cut));
             (sockets, connection)
         };
 
@@ -236,8 +238,9 @@ impl ClusterNetwork {
             .unwrap_or_default();
         if let Some(connection) = connection {
             let path = format!("{connection}; make the nodes use the network");
-            self.faults
-                .with(fault, nodes, |active| active.state.bypass = Bypass::Found(path.clone()));
+            self.faults.with_oldest_match(fault, nodes, |active| {
+                active.state.bypass = BypassSearch::Found(path.clone())
+            });
             return unverified_effect(&path);
         }
 
@@ -255,15 +258,15 @@ impl ClusterNetwork {
     async fn effect_on_links(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let (effect, processes, pairs) = {
             let (links, faults) = (lock(&self.links), self.faults.lock());
-            let Some(active) = faults.iter().find(|active| active.is(fault, nodes)) else {
+            let Some(active) = faults.iter().find(|active| active.matches(fault, nodes)) else {
                 return Effect::NotYet("it is not in effect".to_owned());
             };
-            let effect = active.proof(&self.layout, links.proxies());
+            let effect = active.effect_from_counters(&self.layout, links.proxies());
             // The sockets are read when the cut begins, and again before it counts as proved.
             let needs_check = match &active.state.bypass {
-                Bypass::Found(path) => return unverified_effect(path),
-                Bypass::Unchecked => true,
-                Bypass::NotFound => matches!(effect, Effect::Proved(_)),
+                BypassSearch::Found(path) => return unverified_effect(path),
+                BypassSearch::Unchecked => true,
+                BypassSearch::NotFound => matches!(effect, Effect::Proved(_)),
             };
             match links.proxies().filter(|_| needs_check && degradation(fault).is_none()) {
                 Some(proxies) => (effect, proxies.processes(), active.state.pairs.clone()),
@@ -271,24 +274,24 @@ impl ClusterNetwork {
             }
         };
         let Ok(sockets) = harness
-            .spawn_blocking("the scan of sockets", move || bypass::sockets(&processes))
+            .spawn_blocking("the scan of sockets", move || bypass::list_node_sockets(&processes))
             .await
         else {
             return unverified_effect("cannot read the sockets of the nodes");
         };
         let at = &self.layout.addresses;
         let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
-        let path = bypass::find(&sockets, &pairs, ports);
+        let path = bypass::find_bypass(&sockets, &pairs, ports);
         let path = path.map(|path| format!("{path}; use --network private to cut all traffic"));
-        self.faults.with(fault, nodes, |active| {
-            active.state.bypass = path.clone().map_or(Bypass::NotFound, Bypass::Found)
+        self.faults.with_oldest_match(fault, nodes, |active| {
+            active.state.bypass = path.clone().map_or(BypassSearch::NotFound, BypassSearch::Found)
         });
         path.map_or(effect, |path| unverified_effect(&path))
     }
 }
 
 /// Returns the rule of the switch for an effect; no effect means a cut.
-fn impairment(effect: Option<LinkEffect>) -> Impairment {
+fn effect_to_impairment(effect: Option<LinkEffect>) -> Impairment {
     let time = Duration::from_millis;
     match effect {
         None => Impairment::Cut,
@@ -308,11 +311,11 @@ fn unverified_effect(path: &str) -> Effect {
 
 impl LinkFault {
     /// Returns the proof from the counters of the switch or of the proxies.
-    fn proof(&self, layout: &Layout, links: Option<&Links>) -> Effect {
+    fn effect_from_counters(&self, layout: &Layout, links: Option<&Links>) -> Effect {
         let ImpairedLinks { pairs, rule, .. } = &self.state;
         let effect = degradation(&self.fault);
         let affected = |&(from, to): &Pair| match (rule, links) {
-            (Some(rule), _) => rule.affected((Site::Node(from), Site::Node(to))),
+            (Some(rule), _) => rule.affected_traffic((NetworkHost::Node(from), NetworkHost::Node(to))),
             (None, Some(links)) if effect.is_some() => links.touched(from, to),
             (None, Some(links)) => links.blocked(from, to),
             (None, None) => BlockedTraffic::default(),
@@ -325,7 +328,7 @@ impl LinkFault {
             (Some(_), _) => "delayed",
         };
         let Fault::Isolate { direction, .. } = self.fault else {
-            return match sum(pairs.iter().map(affected)) {
+            return match sum_blocked_traffic(pairs.iter().map(affected)) {
                 total if total.is_empty() => Effect::NotYet(format!("no traffic on its links was {what}")),
                 total => Effect::Proved(format!("{what} {}", TrafficText(total))),
             };
@@ -334,14 +337,20 @@ impl LinkFault {
         // nothing. For a system file one direction is enough: a node that only responds is silent without requests.
         let mut proofs = Vec::new();
         for &node in &self.nodes {
-            let inbound = ("to", sum(pairs.iter().filter(|pair| pair.1 == node).map(affected)));
-            let outbound = ("from", sum(pairs.iter().filter(|pair| pair.0 == node).map(affected)));
+            let inbound = (
+                "to",
+                sum_blocked_traffic(pairs.iter().filter(|pair| pair.1 == node).map(affected)),
+            );
+            let outbound = (
+                "from",
+                sum_blocked_traffic(pairs.iter().filter(|pair| pair.0 == node).map(affected)),
+            );
             let ways = match direction {
                 Direction::Both => vec![inbound, outbound],
                 Direction::Inbound => vec![inbound],
                 Direction::Outbound => vec![outbound],
             };
-            let is_described = layout.file().is_some();
+            let is_described = layout.system_file().is_some();
             let is_enough = is_described && ways.iter().any(|(_, blocked)| !blocked.is_empty());
             for (way, blocked) in ways {
                 if blocked.is_empty() && !is_enough {
@@ -354,7 +363,7 @@ impl LinkFault {
     }
 }
 
-fn sum(blocked: impl Iterator<Item = BlockedTraffic>) -> BlockedTraffic {
+fn sum_blocked_traffic(blocked: impl Iterator<Item = BlockedTraffic>) -> BlockedTraffic {
     blocked.fold(BlockedTraffic::default(), |sum, next| BlockedTraffic {
         bytes: sum.bytes + next.bytes,
         dials: sum.dials + next.dials,

@@ -88,7 +88,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_cause_is_shown_even_if_a_long_shutdown_follows() {
+    fn log_summary_keeps_error_before_long_shutdown_output() {
         let file = tempfile::NamedTempFile::new().expect("a temporary file");
         let retries: String = (0..50).map(|n| format!("cannot reach peer, attempt {n}\n")).collect();
         let shutdown: String = (0..3000).map(|n| format!("stopping worker {n}\n")).collect();

@@ -12,7 +12,7 @@ use tribunal_history::{FaultKind, MemberId, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_world::operator::RemovalPermit;
 
-use super::admin::{MEMBERS_MIN, may_leave};
+use super::admin::{MEMBERS_MIN, removal_permit};
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
 use super::{fault_error, lock};
@@ -31,13 +31,13 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 /// The changes of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct MemberChanges {
-    all: Mutex<Vec<Arc<Change>>>,
+    all: Mutex<Vec<Arc<MemberChange>>>,
     /// Held by the change whose turn it is.
     turn: Arc<tokio::sync::Mutex<()>>,
 }
 
 #[derive(Debug)]
-struct Change {
+struct MemberChange {
     kind: FaultKind,
     node: NodeId,
     is_abandoned: AtomicBool,
@@ -48,7 +48,7 @@ struct Change {
 impl MemberChanges {
     /// Starts a change in the background.
     pub(super) fn start(&self, monitor: &Arc<Monitor>, kind: FaultKind, node: NodeId) {
-        let change = Arc::new(Change {
+        let change = Arc::new(MemberChange {
             kind,
             node,
             is_abandoned: AtomicBool::new(false),
@@ -67,7 +67,7 @@ impl MemberChanges {
         harness.spawn("a membership change", async move {
             let _turn = turn.lock().await;
             let layout = &monitor.supervisor.layout;
-            if let (Some(file), Some(commands)) = (layout.file(), &layout.details.membership) {
+            if let (Some(file), Some(commands)) = (layout.system_file(), &layout.details.membership) {
                 let task = ChangeTask {
                     monitor: &monitor,
                     supervisor: &monitor.supervisor,
@@ -87,30 +87,30 @@ impl MemberChanges {
     }
 
     /// Returns the effect of the latest change.
-    pub(super) fn effect(&self) -> Effect {
+    pub(super) fn latest_effect(&self) -> Effect {
         let latest = lock(&self.all).last().map(|change| lock(&change.effect).clone());
         latest.unwrap_or_else(|| Effect::NotYet("no change was requested".to_owned()))
     }
 
     /// Abandons the changes that have not begun.
-    pub(super) fn abandon(&self) {
+    pub(super) fn abandon_queued(&self) {
         for change in lock(&self.all).iter() {
             change.is_abandoned.store(true, Ordering::SeqCst);
         }
     }
 
     /// Waits for the changes that have begun.
-    pub(super) async fn settle(&self) -> Result<(), FaultError> {
-        self.abandon();
+    pub(super) async fn wait_until_idle(&self) -> Result<(), FaultError> {
+        self.abandon_queued();
         let deadline = Instant::now() + SETTLE_TIMEOUT;
-        let is_open = |change: &&Arc<Change>| !change.is_over.load(Ordering::SeqCst);
+        let is_open = |change: &&Arc<MemberChange>| !change.is_over.load(Ordering::SeqCst);
         loop {
             let Some(change) = lock(&self.all).iter().find(is_open).cloned() else {
                 return Ok(());
             };
             if Instant::now() > deadline {
                 let (Effect::NotYet(reason) | Effect::Proved(reason)) = lock(&change.effect).clone();
-                let Change { kind, node, .. } = *change;
+                let MemberChange { kind, node, .. } = *change;
                 return Err(FaultError(format!(
                     "{kind} of {node} did not complete within {SETTLE_TIMEOUT:?}: {reason}"
                 )));
@@ -126,12 +126,12 @@ struct ChangeTask<'a> {
     supervisor: &'a Supervisor,
     file: &'a SystemFile,
     commands: &'a MembershipCommands,
-    change: &'a Change,
+    change: &'a MemberChange,
 }
 
 impl ChangeTask<'_> {
     async fn run(&self) -> Result<String, FaultError> {
-        let Change { kind, node, .. } = *self.change;
+        let MemberChange { kind, node, .. } = *self.change;
         let members = self.supervisor.layout.membership.members();
         if members.contains_key(&node) == (kind == FaultKind::MemberGrow) {
             return Err(FaultError(format!(
@@ -144,12 +144,12 @@ impl ChangeTask<'_> {
         }
         // An addition needs a quorum of the same nodes as a removal does: the members other than this one.
         loop {
-            match may_leave(self.supervisor, node) {
+            match removal_permit(self.supervisor, node) {
                 RemovalPermit::Never(reason) => return Err(FaultError(reason)),
                 RemovalPermit::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(FaultError(reason));
                 }
-                RemovalPermit::Later(reason) => self.wait(reason).await?,
+                RemovalPermit::Later(reason) => self.wait_to_retry(reason).await?,
                 RemovalPermit::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(fault_error("its time was over before it could begin"));
                 }
@@ -157,31 +157,31 @@ impl ChangeTask<'_> {
             }
         }
         Ok(match kind {
-            FaultKind::MemberGrow => self.add().await?,
-            FaultKind::MemberShrink => self.remove().await?,
-            _ => format!("{}; then {}", self.remove().await?, self.add().await?),
+            FaultKind::MemberGrow => self.add_member().await?,
+            FaultKind::MemberShrink => self.remove_member().await?,
+            _ => format!("{}; then {}", self.remove_member().await?, self.add_member().await?),
         })
     }
 
-    async fn remove(&self) -> Result<String, FaultError> {
+    async fn remove_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
         supervisor.lock().node(node).is_leaving = true;
-        let proof = self.apply("remove", &self.commands.remove, false).await?;
+        let proof = self.run_until_confirmed("remove", &self.commands.remove, false).await?;
         supervisor.layout.membership.remove(node);
         while let Err(error) = supervisor.wipe(node).await {
-            self.wait(error.to_string()).await?;
+            self.wait_to_retry(error.to_string()).await?;
         }
         Ok(proof)
     }
 
-    async fn add(&self) -> Result<String, FaultError> {
+    async fn add_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
         if self.commands.start_first {
             self.start_node().await?;
         }
-        let proof = self.apply("add", &self.commands.add, true).await?;
+        let proof = self.run_until_confirmed("add", &self.commands.add, true).await?;
         if !self.commands.start_first {
             self.start_node().await?;
         }
@@ -202,9 +202,9 @@ impl ChangeTask<'_> {
                 .commands
                 .prepare_node(self.file, node)
                 .await
-                .and_then(|()| supervisor.join(node));
+                .and_then(|()| supervisor.start_new_member(node));
             let Err(error) = started else { break };
-            self.wait(error.to_string()).await?;
+            self.wait_to_retry(error.to_string()).await?;
             supervisor.wipe(node).await.map_err(fault_error)?;
         }
         while supervisor
@@ -213,19 +213,20 @@ impl ChangeTask<'_> {
             .process()
             .is_some_and(|process| !process.is_ready)
         {
-            self.wait(format!("{node} was started and is not ready yet")).await?;
+            self.wait_to_retry(format!("{node} was started and is not ready yet"))
+                .await?;
         }
         Ok(())
     }
 
     /// Runs a command until it is certain whether the node `is_member`, and returns the proof.
-    async fn apply(&self, key: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
+    async fn run_until_confirmed(&self, key: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
         let node = self.change.node;
         let mut has_succeeded = false;
         loop {
             let mut reason = format!("`{key}` succeeded, but `list` does not show the change");
             if !has_succeeded {
-                match self.command(command).await {
+                match self.run_on_other_member(command).await {
                     Ok(_) => has_succeeded = true,
                     Err(error) => reason = format!("`{key}`: {error}"),
                 }
@@ -233,9 +234,9 @@ impl ChangeTask<'_> {
             match &self.commands.list {
                 None if has_succeeded => return Ok(format!("`{key}` succeeded for {node}")),
                 None => {}
-                Some(list) => match self.command(list).await {
+                Some(list) => match self.run_on_other_member(list).await {
                     // An empty list proves nothing.
-                    Ok(output) if !output.is_empty() && self.lists(&output) == is_member => {
+                    Ok(output) if !output.is_empty() && self.is_node_listed(&output) == is_member => {
                         let verb = if is_member { "has" } else { "no longer has" };
                         return Ok(format!("the list of members {verb} {node}"));
                     }
@@ -243,34 +244,36 @@ impl ChangeTask<'_> {
                     _ => {}
                 },
             }
-            self.wait(reason).await?;
+            self.wait_to_retry(reason).await?;
         }
     }
 
     /// Returns true if the output of `list` has the name or a peer address of the node.
-    fn lists(&self, output: &str) -> bool {
-        let values = self.supervisor.launcher.values(self.file, self.change.node);
+    fn is_node_listed(&self, output: &str) -> bool {
+        let values = self.supervisor.launcher.placeholder_values(self.file, self.change.node);
         let mut names = ["{name}", "{link}", "{peer}"].into_iter();
         names.any(|name| has_word(output, &values.fill(name)))
     }
 
     /// Runs a command on another member that is reachable, preferably the leader.
-    async fn command(&self, command: &Template) -> Result<String, FaultError> {
+    async fn run_on_other_member(&self, command: &Template) -> Result<String, FaultError> {
         let layout = &self.supervisor.layout;
         let probes = &self.monitor.probes;
         let node = self.change.node;
-        let members = layout.serving(layout.members());
+        let members = layout.serving_nodes(layout.members());
         let leader = probes.clients.leader.get().filter(|leader| members.contains(leader));
         let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
         let via = others.find(|other| self.supervisor.is_reachable(*other));
         let via = via.ok_or_else(|| fault_error("no other member is reachable"))?;
-        let mut call = probes.commands.on_node(self.file, command, via, COMMAND_TIMEOUT);
-        call.values = self.supervisor.launcher.values(self.file, node);
+        let mut call = probes
+            .commands
+            .invocation_on_node(self.file, command, via, COMMAND_TIMEOUT);
+        call.values = self.supervisor.launcher.placeholder_values(self.file, node);
         probes.commands.run(call).await.map_err(fault_error)
     }
 
     /// Records why the change is not complete, and waits before the next attempt.
-    async fn wait(&self, reason: String) -> Result<(), FaultError> {
+    async fn wait_to_retry(&self, reason: String) -> Result<(), FaultError> {
         if self.supervisor.lock().is_closed {
             return Err(FaultError(reason));
         }
@@ -290,7 +293,7 @@ fn has_word(text: &str, word: &str) -> bool {
 }
 
 #[test]
-fn a_member_is_listed_only_by_its_whole_name() {
+fn member_lookup_matches_only_whole_words() {
     let list = "8e9e05c5, started, n12, http://127.0.0.1:23801\n{\"name\":\"n2\"}";
     for (word, expected) in [
         ("n2", true),

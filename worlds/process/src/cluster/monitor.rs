@@ -12,12 +12,12 @@ use tonic::transport::Channel;
 use tribunal_history::{MemberId, NodeId};
 
 use super::commands::FatalError;
-use super::leaders::{Claim, Leaders};
+use super::leaders::{LeaderClaim, LeaderTracker};
 use super::lock;
 use super::log_summary::log_summary;
-use super::named_leaders::NamedLeaders;
+use super::named_leaders::ReportedLeaders;
 use super::node::{Lifecycle, Node, NodeProcess};
-use super::probes::{Probe, ProbeError, Probes};
+use super::probes::{Probe, ProbeError, ProbeRunner};
 use super::status::{self, NodeStatus, StatusError, Statuses};
 use super::supervisor::Supervisor;
 use crate::error::WorldError;
@@ -40,20 +40,24 @@ const READY_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duratio
 #[derive(Debug)]
 pub(super) struct Monitor {
     pub(super) supervisor: Arc<Supervisor>,
-    pub(super) probes: Probes,
+    pub(super) probes: ProbeRunner,
     /// True once all nodes of a system file have been ready. Until then, only the start probes them.
     pub(super) has_started: AtomicBool,
     pub(super) channels: BTreeMap<NodeId, Channel>,
-    leaders: Mutex<Leaders>,
-    named_leaders: Mutex<NamedLeaders>,
+    leaders: Mutex<LeaderTracker>,
+    named_leaders: Mutex<ReportedLeaders>,
 }
 
 impl Monitor {
-    pub(super) fn new(supervisor: Arc<Supervisor>, probes: Probes) -> Self {
+    pub(super) fn new(supervisor: Arc<Supervisor>, probes: ProbeRunner) -> Self {
         let channel = |&id| {
             (
                 id,
-                status::channel(&supervisor.network.dialer, id, supervisor.layout.addresses.local(id)),
+                status::lazy_channel(
+                    &supervisor.network.dialer,
+                    id,
+                    supervisor.layout.addresses.local_client(id),
+                ),
             )
         };
         Self {
@@ -70,26 +74,28 @@ impl Monitor {
     pub(super) async fn run(self: Arc<Self>) {
         let nodes = async {
             loop {
-                match self.supervisor.layout.file() {
+                match self.supervisor.layout.system_file() {
                     Some(file) => self.probe_starting_nodes(file).await,
                     None => drop(self.poll_statuses().await),
                 }
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let ((), ()) = tokio::join!(nodes, self.follow_named_leader());
+        let ((), ()) = tokio::join!(nodes, self.track_reported_leader());
     }
 
     /// Returns the current leader, as far as the nodes that respond know.
     pub(super) async fn leader(&self) -> Option<NodeId> {
-        match self.supervisor.layout.file() {
+        match self.supervisor.layout.system_file() {
             Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
                 self.probe_leader(file).await
             }
             Some(_) => self.probes.clients.leader.get(),
             None => {
                 let statuses = self.poll_statuses().await;
-                lock(&self.leaders).current(claims(&statuses)).map(|claim| claim.node)
+                lock(&self.leaders)
+                    .most_likely_claim(leader_claims(&statuses))
+                    .map(|claim| claim.node)
             }
         }
     }
@@ -97,13 +103,13 @@ impl Monitor {
     /// Requests the status of a node, whatever its state.
     pub(super) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
         let channel = self.channels.get(&node).ok_or(StatusError::UnknownNode(node))?;
-        status::fetch(channel.clone(), self.supervisor.layout.addresses.local(node)).await
+        status::fetch(channel.clone(), self.supervisor.layout.addresses.local_client(node)).await
     }
 
     /// Polls the status of all running nodes.
     async fn poll_statuses(&self) -> Statuses {
         let running = |node: &Node| node.process()?.is_running().then_some((node.id, node.incarnation));
-        let running: Vec<_> = self.supervisor.reap().nodes().filter_map(running).collect();
+        let running: Vec<_> = self.supervisor.lock_and_reap().nodes().filter_map(running).collect();
         let responses = join_all(running.iter().map(|(node, _)| self.status(*node))).await;
         let mut table = self.supervisor.lock();
         let mut statuses = Statuses::new();
@@ -121,8 +127,9 @@ impl Monitor {
             }
             statuses.insert(id, response);
         }
-        status::name_leaders(&mut statuses);
-        if let Some(Claim { term, node }) = lock(&self.leaders).observe(claims(&statuses), Instant::now()) {
+        status::infer_missing_leaders(&mut statuses);
+        if let Some(LeaderClaim { term, node }) = lock(&self.leaders).observe(leader_claims(&statuses), Instant::now())
+        {
             self.supervisor.record_leader(&table, node, term);
         }
         statuses
@@ -132,8 +139,8 @@ impl Monitor {
         let is_starting = |process: &NodeProcess| !process.is_ready && process.is_running();
         let starting = self
             .supervisor
-            .reap()
-            .select(&self.supervisor.layout.nodes, is_starting);
+            .lock_and_reap()
+            .filter_up_nodes(&self.supervisor.layout.nodes, is_starting);
         if self.has_started.load(Ordering::SeqCst) {
             self.probe_readiness(file, &starting).await;
         }
@@ -158,32 +165,40 @@ impl Monitor {
         let layout = &self.supervisor.layout;
         let running = match layout.config.system.is_running() {
             true => layout.nodes.clone(),
-            false => self.supervisor.lock().select(&layout.nodes, NodeProcess::is_running),
+            false => self
+                .supervisor
+                .lock()
+                .filter_up_nodes(&layout.nodes, NodeProcess::is_running),
         };
         let probes = layout
-            .serving(running)
+            .serving_nodes(running)
             .into_iter()
-            .map(|node| self.named_leader(file, node));
+            .map(|node| self.leader_reported_by(file, node));
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
         for named in join_all(probes).await.into_iter().flatten() {
             *votes.entry(named).or_default() += 1;
         }
-        lock(&self.named_leaders).current(&votes)
+        lock(&self.named_leaders).leader_from_votes(&votes)
     }
 
     /// Returns the leader as one node sees it.
-    pub(super) async fn named_leader(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
+    pub(super) async fn leader_reported_by(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
         match (&file.client, &file.leader) {
             (ClientKind::Etcd(_), Some(probe)) if probe.is_client() => {
                 self.status(node).await.ok()?.leads().then_some(node)
             }
-            _ => self.probes.named_leader(file, node).await,
+            _ => self.probes.leader_reported_by(file, node).await,
         }
     }
 
     /// Records changes of the leader until the future is dropped, if the system file has a `leader` probe.
-    pub(super) async fn follow_named_leader(&self) {
-        let Some(file) = self.supervisor.layout.file().filter(|file| file.leader.is_some()) else {
+    pub(super) async fn track_reported_leader(&self) {
+        let Some(file) = self
+            .supervisor
+            .layout
+            .system_file()
+            .filter(|file| file.leader.is_some())
+        else {
             return;
         };
         while !self.has_started.load(Ordering::SeqCst) {
@@ -207,7 +222,7 @@ impl Monitor {
     pub(super) async fn wait_until_ready(&self, timeout: Duration, is_starting: bool) -> Result<(), WorldError> {
         let began = Instant::now();
         loop {
-            let unready = match self.supervisor.layout.file() {
+            let unready = match self.supervisor.layout.system_file() {
                 Some(file) => self.unready_by_probes(file).await,
                 None => self.unready_by_statuses(&self.poll_statuses().await),
             };
@@ -218,18 +233,20 @@ impl Monitor {
                 return Ok(());
             };
             if is_starting {
-                self.supervisor.harness.wait_for(format_args!("the nodes: {reason}"));
+                self.supervisor
+                    .harness
+                    .record_start_step(format_args!("the nodes: {reason}"));
             }
             if began.elapsed() > timeout {
-                return Err(self.not_ready(node, timeout, reason));
+                return Err(self.not_ready_error(node, timeout, reason));
             }
             tokio::time::sleep((began.elapsed() / 20).clamp(READY_INTERVAL.0, READY_INTERVAL.1)).await;
         }
     }
 
     /// Returns the error for a start that took too long, with the log of `node`.
-    pub(super) fn not_ready(&self, node: NodeId, within: Duration, what: String) -> WorldError {
-        let log = self.supervisor.layout.log(node);
+    pub(super) fn not_ready_error(&self, node: NodeId, within: Duration, what: String) -> WorldError {
+        let log = self.supervisor.layout.log_path(node);
         WorldError::NotReady {
             within,
             what,
@@ -240,7 +257,7 @@ impl Monitor {
 
     /// Returns an error if the start cannot succeed any more: a node has exited, or one of its commands cannot work.
     pub(super) fn check_startup(&self) -> Result<(), WorldError> {
-        let table = self.supervisor.reap();
+        let table = self.supervisor.lock_and_reap();
         let exited = table.nodes().find_map(|node| match node.lifecycle {
             Lifecycle::Down { status, .. } => Some(FatalError {
                 node: node.id,
@@ -248,7 +265,7 @@ impl Monitor {
                     Some(cause) => format!("{status}; {cause}"),
                     None => status.to_string(),
                 },
-                log: self.supervisor.layout.log(node.id),
+                log: self.supervisor.layout.log_path(node.id),
             }),
             _ => None,
         });
@@ -314,10 +331,10 @@ impl Monitor {
 }
 
 /// Returns the claims of the nodes that report themselves as the leader.
-fn claims(statuses: &Statuses) -> impl Iterator<Item = Claim> {
+fn leader_claims(statuses: &Statuses) -> impl Iterator<Item = LeaderClaim> {
     statuses.iter().filter_map(|(node, status)| {
         let status = status.as_ref().ok().filter(|status| status.leads())?;
-        Some(Claim {
+        Some(LeaderClaim {
             term: status.term,
             node: *node,
         })

@@ -9,7 +9,7 @@ use tribunal_history::{Incarnation, NodeId, Term};
 
 /// The leaders seen so far.
 #[derive(Debug, Default)]
-pub(super) struct NamedLeaders {
+pub(super) struct ReportedLeaders {
     /// Number of polls so far.
     polls: u64,
     /// For each node that is named at present, the poll since which it has been named.
@@ -20,9 +20,9 @@ pub(super) struct NamedLeaders {
     terms: u64,
 }
 
-impl NamedLeaders {
+impl ReportedLeaders {
     /// Processes how many nodes name each leader at present, and returns the leader.
-    pub(super) fn current(&mut self, votes: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
+    pub(super) fn leader_from_votes(&mut self, votes: &BTreeMap<NodeId, usize>) -> Option<NodeId> {
         self.polls += 1;
         self.since.retain(|node, _| votes.contains_key(node));
         for node in votes.keys() {
@@ -52,7 +52,7 @@ mod tests {
 
     #[test]
     fn ignores_claim_of_deposed_leader() {
-        let mut leaders = NamedLeaders::default();
+        let mut leaders = ReportedLeaders::default();
         for (named, leader) in [
             (votes([(3, 1)]), Some(3)),
             (votes([(1, 1), (3, 1)]), Some(1)),
@@ -62,13 +62,13 @@ mod tests {
             (votes([(1, 2), (3, 1)]), Some(1)),
             (votes([]), None),
         ] {
-            assert_eq!(leaders.current(&named), leader.map(NodeId), "{named:?}");
+            assert_eq!(leaders.leader_from_votes(&named), leader.map(NodeId), "{named:?}");
         }
     }
 
     #[test]
     fn leader_gets_new_term_after_restart_but_not_after_missed_probe() {
-        let mut leaders = NamedLeaders::default();
+        let mut leaders = ReportedLeaders::default();
         let at = |node, incarnation| Some((NodeId(node), Incarnation(incarnation)));
         for (leader, term) in [
             (at(1, 0), Some(1)),

@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use tribunal_history::{Incarnation, NodeId};
 
-use super::damage::Damage;
+use super::damage::NodeFileDamage;
 use crate::children::ExitStatus;
-use crate::host::Running;
+use crate::host::RunningProgram;
 
 /// A node of the cluster and its state.
 #[derive(Debug, Default)]
@@ -29,7 +29,7 @@ pub(super) struct Node {
     /// Number of disk faults in effect because of which a correct node may exit.
     pub(super) failing_disk_faults: u32,
     /// The damage to its files that has not been undone. A correct node may exit because of it.
-    pub(super) damage: Option<Damage>,
+    pub(super) damage: Option<NodeFileDamage>,
 }
 
 /// The state of a node's process.
@@ -53,7 +53,7 @@ pub(super) enum Lifecycle {
 /// The process of a node that is up.
 #[derive(Debug)]
 pub(super) struct NodeProcess {
-    pub(super) program: Arc<dyn Running>,
+    pub(super) program: Arc<dyn RunningProgram>,
     /// True once it has responded.
     pub(super) is_ready: bool,
     /// True if we sent SIGSTOP.
@@ -67,7 +67,7 @@ pub(super) struct NodeProcess {
 }
 
 impl NodeProcess {
-    pub(super) fn new(program: Arc<dyn Running>) -> Self {
+    pub(super) fn new(program: Arc<dyn RunningProgram>) -> Self {
         Self {
             program,
             is_ready: false,

@@ -98,7 +98,7 @@ pub(super) enum ProbeError {
 
 /// Runs the probes of a system file.
 #[derive(Debug)]
-pub(super) struct Probes {
+pub(super) struct ProbeRunner {
     pub(super) commands: CommandRunner,
     pub(super) clients: ClientFactory,
     /// The client that is kept for each node, once a probe has needed it.
@@ -107,7 +107,7 @@ pub(super) struct Probes {
     leader_errors: Mutex<BTreeSet<String>>,
 }
 
-impl Probes {
+impl ProbeRunner {
     pub(super) fn new(commands: CommandRunner, clients: ClientFactory) -> Self {
         Self {
             commands,
@@ -118,14 +118,14 @@ impl Probes {
     }
 
     /// Ends the clients that are kept. The next probe starts a new one.
-    pub(super) fn end_clients(&self) {
+    pub(super) fn close_clients(&self) {
         lock(&self.kept).clear();
     }
 
     /// Runs a probe on a node, and returns its output.
     pub(super) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
         let details = &self.commands.layout().details;
-        let role = details.roles.of(node);
+        let role = details.roles.role_of(node);
         let timeouts = &details.timeouts;
         let (command, timeout) = match probe {
             Probe::Ready => {
@@ -137,10 +137,10 @@ impl Probes {
             Probe::Setup => (None, timeouts.start),
         };
         match command {
-            None => self.connect(node).await.map(|()| String::new()),
-            Some(command) if command.is_client() => self.ask_client(node, probe, timeout).await,
+            None => self.check_client_port(node).await.map(|()| String::new()),
+            Some(command) if command.is_client() => self.probe_through_client(node, probe, timeout).await,
             Some(command) => {
-                let mut call = self.commands.on_node(file, command, node, timeout);
+                let mut call = self.commands.invocation_on_node(file, command, node, timeout);
                 if probe == Probe::Holds {
                     call.limits.output_max = DUMP_BYTES_MAX;
                 }
@@ -150,7 +150,7 @@ impl Probes {
     }
 
     /// Checks that a node's client port is open.
-    async fn connect(&self, node: NodeId) -> Result<(), ProbeError> {
+    async fn check_client_port(&self, node: NodeId) -> Result<(), ProbeError> {
         let address = self.commands.layout().client_address(node);
         match tokio::time::timeout(CONNECT_TIMEOUT, self.clients.dialer.connect(node, &address)).await {
             Ok(Ok(_)) => Ok(()),
@@ -160,7 +160,12 @@ impl Probes {
     }
 
     /// Sends a request to the client that is kept for a node. Returns the response as a program would print it.
-    pub(super) async fn ask_client(&self, node: NodeId, probe: Probe, timeout: Duration) -> Result<String, ProbeError> {
+    pub(super) async fn probe_through_client(
+        &self,
+        node: NodeId,
+        probe: Probe,
+        timeout: Duration,
+    ) -> Result<String, ProbeError> {
         let deadline = Instant::now() + timeout;
         let client = match lock(&self.kept).entry(node) {
             Entry::Occupied(entry) => Arc::clone(entry.get()),
@@ -187,28 +192,28 @@ impl Probes {
         match (response.as_error(), probe) {
             (Some((ErrorCode::NOT_SUPPORTED, _)), _) => Err(fatal(ProbeError::Unsupported(probe.name()))),
             (Some((code, text)), _) => Err(ProbeError::Rejected(code, text.to_owned())),
-            (None, Probe::Leader) => Ok(response.get("leader").map(text_of).unwrap_or_default()),
+            (None, Probe::Leader) => Ok(response.get("leader").map(json_to_text).unwrap_or_default()),
             (None, Probe::Holds) => {
                 let items = response
                     .get("value")
                     .and_then(Value::as_array)
                     .ok_or(ProbeError::NoList)?;
-                Ok(items.iter().map(text_of).collect::<Vec<_>>().join("\n"))
+                Ok(items.iter().map(json_to_text).collect::<Vec<_>>().join("\n"))
             }
             (None, Probe::Ready | Probe::Setup) => Ok(String::new()),
         }
     }
 
     /// Returns the output of `holds` on each member, if the system file has that probe.
-    pub(super) async fn dumps(&self) -> Option<Vec<(NodeId, Result<String, ProbeError>)>> {
+    pub(super) async fn dump_members(&self) -> Option<Vec<(NodeId, Result<String, ProbeError>)>> {
         let layout = self.commands.layout();
-        let file = layout.file().filter(|file| file.holds.is_some())?;
+        let file = layout.system_file().filter(|file| file.holds.is_some())?;
         let dump = |node| async move { (node, self.run(file, Probe::Holds, node).await) };
-        Some(join_all(layout.serving(layout.members()).into_iter().map(dump)).await)
+        Some(join_all(layout.serving_nodes(layout.members()).into_iter().map(dump)).await)
     }
 
     /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
-    pub(super) async fn named_leader(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
+    pub(super) async fn leader_reported_by(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
         let named = self.ask_for_leader(file, asked).await;
         match named.inspect_err(|error| self.log_leader_error(asked, error)).ok()? {
             LeaderAnswer::Itself => Some(asked),
@@ -217,7 +222,7 @@ impl Probes {
         }
     }
 
-    /// Like [`Probes::named_leader`], but says why there is no answer.
+    /// Like [`ProbeRunner::leader_reported_by`], but says why there is no answer.
     pub(super) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
         let output = self.run(file, Probe::Leader, asked).await?;
         let word = output.split_whitespace().next().unwrap_or_default();
@@ -244,6 +249,6 @@ impl Probes {
     }
 }
 
-fn text_of(value: &Value) -> String {
+fn json_to_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

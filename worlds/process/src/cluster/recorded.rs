@@ -48,7 +48,7 @@ impl RecordedCluster {
         let routing = (!is_alone && follows_leader).then(|| Arc::clone(&monitor));
         let monitor_task = monitor.supervisor.harness.spawn("the cluster's monitor", async move {
             if let Some(monitor) = routing {
-                monitor.follow_named_leader().await;
+                monitor.track_reported_leader().await;
             }
         });
         Ok(Self(Cluster {
@@ -65,7 +65,7 @@ impl RecordedCluster {
 
     /// Runs the system's build command, if it has one.
     pub async fn build(&self) -> Result<(), WorldError> {
-        self.0.target.monitor.probes.commands.build().await
+        self.0.target.monitor.probes.commands.run_build_command().await
     }
 
     /// Does what precedes the test, and returns the files that it leaves. A single node usually needs only its `init`.
@@ -78,21 +78,21 @@ impl RecordedCluster {
             let control = self.control(node);
             control
                 .keep_all_writes()
-                .map_err(WorldError::file("write to", control.folder()))?;
+                .map_err(WorldError::file_error_mapper("write to", control.folder()))?;
         }
 
-        let role = layout.details.roles.of(NodeId(1));
+        let role = layout.details.roles.role_of(NodeId(1));
         let is_special = role.first_start.is_some() || role.bootstrap.is_some() || role.image.is_some();
         if layout.nodes.len() > 1 || is_special || layout.details.api.is_some() || !layout.details.setup.is_empty() {
             startup::start_nodes(monitor).await?;
-            match layout.file() {
+            match layout.system_file() {
                 Some(_) => {
                     drop(try_join_all(layout.nodes.iter().map(|node| monitor.supervisor.terminate(*node))).await?)
                 }
                 // etcd's leader would wait for seconds to hand over its role.
                 None => self.kill(&layout.nodes).await?,
             }
-        } else if let Some(file) = layout.file() {
+        } else if let Some(file) = layout.system_file() {
             monitor.probes.commands.prepare_node(file, NodeId(1)).await?;
         }
         monitor.has_started.store(true, Ordering::SeqCst);
@@ -102,9 +102,12 @@ impl RecordedCluster {
             let control = self.control(node);
             control
                 .set(&Faults::default())
-                .map_err(WorldError::file("write to", control.folder()))?;
-            let data = layout.data(node);
-            files.insert(node, FileTree::load(&data).map_err(WorldError::file("read", &data))?);
+                .map_err(WorldError::file_error_mapper("write to", control.folder()))?;
+            let data = layout.data_dir(node);
+            files.insert(
+                node,
+                FileTree::load(&data).map_err(WorldError::file_error_mapper("read", &data))?,
+            );
         }
         Ok(files)
     }
@@ -113,7 +116,7 @@ impl RecordedCluster {
     pub fn clear_logs(&self) -> Result<(), WorldError> {
         let layout = &self.0.layout;
         let clear = |node| {
-            for log in [layout.log(node), layout.client_log(node), layout.command_log(node)] {
+            for log in [layout.log_path(node), layout.client_log(node), layout.command_log(node)] {
                 File::create(log)?;
             }
             for entry in fs::read_dir(layout.directory(node))? {
@@ -125,20 +128,22 @@ impl RecordedCluster {
             Ok(())
         };
         let mut nodes = layout.nodes.iter();
-        nodes.try_for_each(|&node| clear(node).map_err(WorldError::file("write to", layout.directory(node))))
+        nodes.try_for_each(|&node| {
+            clear(node).map_err(WorldError::file_error_mapper("write to", layout.directory(node)))
+        })
     }
 
     /// Ends the client processes that serve probes. A driver may refuse a server that is behind what it has seen.
     pub fn reset_probes(&self) {
-        self.0.target.monitor.probes.end_clients();
+        self.0.target.monitor.probes.close_clients();
     }
 
     /// Starts a node on these files, with a new recording. It must be down.
     pub fn start(&self, node: NodeId, files: &FileTree, settings: &RecordingSettings) -> Result<(), WorldError> {
         let layout = &self.0.layout;
-        let saved = files.save(&layout.data(node));
+        let saved = files.save(&layout.data_dir(node));
         let recording = saved.and_then(|()| self.control(node).start_recording(settings));
-        recording.map_err(WorldError::file("write to", layout.directory(node)))?;
+        recording.map_err(WorldError::file_error_mapper("write to", layout.directory(node)))?;
 
         let supervisor = &self.0.target.supervisor;
         supervisor.start(&mut supervisor.lock(), node)
@@ -147,7 +152,7 @@ impl RecordedCluster {
     /// Probes a node once, and returns the reason if it is not ready.
     pub async fn unready(&self, node: NodeId) -> Option<String> {
         let monitor = &self.0.target.monitor;
-        match self.0.layout.file() {
+        match self.0.layout.system_file() {
             Some(file) => (monitor.probes.run(file, Probe::Ready, node).await.err()).map(|error| error.to_string()),
             None => match monitor.status(node).await {
                 Ok(status) => status.leader.is_none().then(|| "it knows no leader".to_owned()),
@@ -158,7 +163,7 @@ impl RecordedCluster {
 
     /// Returns the exit status and the last message of a node, if it is down.
     pub fn exit(&self, node: NodeId) -> Option<String> {
-        let mut table = self.0.target.supervisor.reap();
+        let mut table = self.0.target.supervisor.lock_and_reap();
         let state = table.node(node);
         let Lifecycle::Down { status, .. } = state.lifecycle else {
             return None;
@@ -202,7 +207,7 @@ impl RecordedCluster {
     pub async fn check_integrity(&self, node: NodeId, within: Duration) -> Option<String> {
         let layout = &self.0.layout;
         let commands = &self.0.target.monitor.probes.commands;
-        let call = commands.on_node(layout.file()?, layout.details.integrity.as_ref()?, node, within);
+        let call = commands.invocation_on_node(layout.system_file()?, layout.details.integrity.as_ref()?, node, within);
         commands.run(call).await.err().map(|error| error.to_string())
     }
 
@@ -210,8 +215,8 @@ impl RecordedCluster {
     pub fn provided_files(&self, node: NodeId) -> Vec<PathBuf> {
         let layout = &self.0.layout;
         let command = layout
-            .file()
-            .and_then(|file| node_command(file, layout.details.roles.of(node)).ok());
+            .system_file()
+            .and_then(|file| node_command(file, layout.details.roles.role_of(node)).ok());
         command
             .iter()
             .flat_map(|command| command.files.keys())
@@ -226,7 +231,7 @@ impl RecordedCluster {
 
     /// Returns the path of a node's output.
     pub fn log(&self, node: NodeId) -> PathBuf {
-        self.0.layout.log(node)
+        self.0.layout.log_path(node)
     }
 
     /// Returns the number of bytes that a node and its clients have printed.

@@ -69,8 +69,8 @@ impl RestartFaults {
         Ok(())
     }
 
-    pub(super) fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let proof = self.0.with(fault, nodes, |active| active.state.clone());
+    pub(super) fn observed_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let proof = self.0.with_oldest_match(fault, nodes, |active| active.state.clone());
         proof.map_or_else(|| Effect::NotYet("it was not started anew".to_owned()), Effect::Proved)
     }
 

@@ -50,10 +50,10 @@ impl SlowFaults {
         self.0.add(fault, nodes, Throttle { stops, alive, task });
     }
 
-    pub(super) fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    pub(super) fn observed_effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         match self
             .0
-            .with(fault, nodes, |active| active.state.stops.load(Ordering::Relaxed))
+            .with_oldest_match(fault, nodes, |active| active.state.stops.load(Ordering::Relaxed))
             .unwrap_or(0)
         {
             stops if stops < STOPS_MIN => Effect::NotYet(format!("stopped {stops} times so far")),
@@ -86,11 +86,11 @@ async fn throttle(
     // A node that cannot be signaled is exiting.
     loop {
         let stopped = {
-            let mut table = supervisor.reap();
+            let mut table = supervisor.lock_and_reap();
             if table.is_closed {
                 return;
             }
-            let running = table.select(&nodes, NodeProcess::is_running);
+            let running = table.filter_up_nodes(&nodes, NodeProcess::is_running);
             table.signal(&running, Signal::SIGSTOP, |_| ()).unwrap_or_default()
         };
         stops.fetch_add((!stopped.is_empty()).into(), Ordering::Relaxed);
@@ -98,7 +98,7 @@ async fn throttle(
         {
             let mut table = supervisor.lock();
             // Another fault may have paused a node in the meantime.
-            let unpaused = table.select(&stopped, |process| !process.is_paused);
+            let unpaused = table.filter_up_nodes(&stopped, |process| !process.is_paused);
             table.signal(&unpaused, Signal::SIGCONT, |_| ()).unwrap_or_default();
         }
         if is_over || timeout(PERIOD - stopped_for, ended.changed()).await.is_ok() {

@@ -27,7 +27,7 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
         declared.tls().map_err(|error| layout.client_error(&error))?;
     }
 
-    if let Some(file) = layout.file().filter(|_| !system.is_running()) {
+    if let Some(file) = layout.system_file().filter(|_| !system.is_running()) {
         start_roles(monitor, file, timeout).await?;
     } else {
         if system.writes_evidence() {
@@ -41,7 +41,9 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
         }
         monitor.wait_until_ready(timeout, true).await?;
     }
-    let Some(file) = layout.file() else { return Ok(()) };
+    let Some(file) = layout.system_file() else {
+        return Ok(());
+    };
     monitor.has_started.store(true, Ordering::SeqCst);
     set_up(monitor, file, timeout).await?;
     wait_for_leader(monitor, file, timeout).await
@@ -51,7 +53,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
     let layout = &monitor.supervisor.layout;
     let commands = &monitor.probes.commands;
     for image in layout.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
-        monitor.supervisor.harness.wait_for("an image to be unpacked");
+        monitor.supervisor.harness.record_start_step("an image to be unpacked");
         image.unpack(&file.folder, &layout.config.trampoline).await?;
     }
     try_join_all(
@@ -83,7 +85,7 @@ async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) ->
         monitor.wait_until_ready(timeout, true).await?;
 
         let roles = &layout.details.roles;
-        if roles.of(group[0]).waits_for_leader && roles.is_first(group[0]) {
+        if roles.role_of(group[0]).waits_for_leader && roles.is_first_in_role(group[0]) {
             wait_for_first_election(monitor, file, group[0], timeout).await?;
         }
     }
@@ -101,19 +103,19 @@ async fn wait_for_first_election(
     monitor
         .supervisor
         .harness
-        .wait_for(format_args!("{node} to name a leader"));
+        .record_start_step(format_args!("{node} to name a leader"));
 
-    while monitor.named_leader(file, node).await.is_none() {
+    while monitor.leader_reported_by(file, node).await.is_none() {
         monitor.check_startup()?;
         if Instant::now() > deadline {
-            return Err(no_leader(monitor, file, node, timeout).await);
+            return Err(no_leader_error(monitor, file, node, timeout).await);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     Ok(())
 }
 
-async fn no_leader(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: Duration) -> WorldError {
+async fn no_leader_error(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: Duration) -> WorldError {
     let output = match monitor.probes.run(file, Probe::Leader, node).await {
         Ok(text) if monitor.probes.clients.declared.is_some() => {
             format!("selected {text:?}; if that is a node, set `client.node_id`")
@@ -121,7 +123,7 @@ async fn no_leader(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: 
         Ok(text) => format!("printed {text:?}"),
         Err(error) => format!("failed: {error}"),
     };
-    monitor.not_ready(
+    monitor.not_ready_error(
         node,
         timeout,
         format!("there is no leader; on {node}, `leader` {output}"),
@@ -130,7 +132,7 @@ async fn no_leader(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: 
 
 async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let layout = &monitor.supervisor.layout;
-    let nodes = layout.serving(layout.members());
+    let nodes = layout.serving_nodes(layout.members());
     for step in &layout.details.setup {
         match nodes.first() {
             Some(node) if !step.is_client() => monitor.probes.commands.run_step(file, "setup", step, *node).await?,
@@ -145,7 +147,7 @@ async fn set_up(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Resu
         // The setup is not under test, so a kill must not undo it.
         for node in layout.members() {
             let synced = sync_disk(&layout.disk_control(node)).await;
-            synced.map_err(WorldError::file("sync", layout.data(node)))?;
+            synced.map_err(WorldError::file_error_mapper("sync", layout.data_dir(node)))?;
         }
     }
     Ok(())
@@ -166,7 +168,7 @@ async fn set_up_built_in(
             return Err(layout.client_error(&error));
         }
         if Instant::now() > deadline {
-            return Err(monitor.not_ready(node, timeout, error.to_string()));
+            return Err(monitor.not_ready_error(node, timeout, error.to_string()));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -176,20 +178,23 @@ async fn set_up_built_in(
 /// Sends `setup` to the client of each node in turn, until one succeeds: only the leader may be able to.
 async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration) -> Result<(), WorldError> {
     let deadline = Instant::now() + timeout;
-    monitor.supervisor.harness.wait_for("the client's response to `setup`");
+    monitor
+        .supervisor
+        .harness
+        .record_start_step("the client's response to `setup`");
     for node in nodes.iter().cycle() {
         let left = deadline.saturating_duration_since(Instant::now());
         let left = left.max(monitor.supervisor.layout.details.timeouts.probe);
-        let Err(error) = monitor.probes.ask_client(*node, Probe::Setup, left).await else {
+        let Err(error) = monitor.probes.probe_through_client(*node, Probe::Setup, left).await else {
             break;
         };
         monitor.check_startup()?;
         monitor
             .supervisor
             .harness
-            .retry(format_args!("`setup` on {node}"), &error);
+            .record_start_retry(format_args!("`setup` on {node}"), &error);
         if Instant::now() > deadline {
-            return Err(monitor.not_ready(*node, timeout, format!("`setup` failed on {node}: {error}")));
+            return Err(monitor.not_ready_error(*node, timeout, format!("`setup` failed on {node}: {error}")));
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
@@ -200,18 +205,18 @@ async fn set_up_by_client(monitor: &Monitor, nodes: &[NodeId], timeout: Duration
 async fn wait_for_leader(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let layout = &monitor.supervisor.layout;
     let deadline = Instant::now() + timeout;
-    monitor.supervisor.harness.wait_for("`leader` to name a node");
+    monitor.supervisor.harness.record_start_step("`leader` to name a node");
     while layout.details.route == Route::Leader
         && file.leader.is_some()
         && monitor.probes.clients.leader.get().is_none()
     {
         monitor.check_startup()?;
         if let Some(&node) = layout
-            .serving(layout.members())
+            .serving_nodes(layout.members())
             .first()
             .filter(|_| Instant::now() > deadline)
         {
-            return Err(no_leader(monitor, file, node, timeout).await);
+            return Err(no_leader_error(monitor, file, node, timeout).await);
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }

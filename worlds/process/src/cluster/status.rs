@@ -73,7 +73,7 @@ pub(super) enum StatusError {
 pub(super) type Statuses = BTreeMap<NodeId, Result<NodeStatus, StatusError>>;
 
 /// Returns a channel to a node that connects when it is first needed, and reconnects whenever necessary.
-pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Channel {
+pub(super) fn lazy_channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Channel {
     let dialer = dialer.clone();
     let connector = tower::service_fn(move |_| {
         let dialer = dialer.clone();
@@ -87,12 +87,12 @@ pub(super) fn channel(dialer: &Dialer, node: NodeId, client: SocketAddr) -> Chan
 
 /// Requests the status of a node.
 pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
-    let status = tokio::time::timeout(STATUS_TIMEOUT, request(channel, client)).await;
+    let status = tokio::time::timeout(STATUS_TIMEOUT, request_status(channel, client)).await;
     status.map_err(|_| StatusError::TimedOut)?
 }
 
 /// Names the leader of each follower that has not done so: the node that leads the follower's term.
-pub(super) fn name_leaders(statuses: &mut Statuses) {
+pub(super) fn infer_missing_leaders(statuses: &mut Statuses) {
     let leaders = statuses.values().flatten().filter(|status| status.leads());
     let leaders: BTreeMap<Term, MemberId> = leaders.map(|status| (status.term, status.member)).collect();
     for status in statuses.values_mut().flatten() {
@@ -102,7 +102,7 @@ pub(super) fn name_leaders(statuses: &mut Statuses) {
     }
 }
 
-async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
+async fn request_status(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
     let response = match MaintenanceClient::new(channel.clone())
         .status(StatusRequest::default())
         .await
@@ -123,7 +123,7 @@ async fn request(channel: Channel, client: SocketAddr) -> Result<NodeStatus, Sta
 
 /// Takes the node's role from its metrics, and the rest from the header of a watch that it rejects.
 async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
-    let (header, metrics) = tokio::join!(watch_header(channel), metrics(client));
+    let (header, metrics) = tokio::join!(fetch_watch_header(channel), fetch_metrics(client));
     let header = header?.ok_or(StatusError::NoHeader)?;
     let metrics = metrics?;
     let after = |prefix: &str| metrics.lines().find_map(|line| line.strip_prefix(prefix));
@@ -143,7 +143,7 @@ async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<Nod
     })
 }
 
-async fn watch_header(channel: Channel) -> Result<Option<ResponseHeader>, tonic::Status> {
+async fn fetch_watch_header(channel: Channel) -> Result<Option<ResponseHeader>, tonic::Status> {
     let create = WatchRequest {
         request_union: Some(RequestUnion::CreateRequest(WatchCreateRequest::default())),
     };
@@ -155,7 +155,7 @@ async fn watch_header(channel: Channel) -> Result<Option<ResponseHeader>, tonic:
         .and_then(|response| response.header))
 }
 
-async fn metrics(client: SocketAddr) -> std::io::Result<String> {
+async fn fetch_metrics(client: SocketAddr) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(client).await?;
     // HTTP/1.0, so that the response is not split into chunks.
     let request = format!("GET /metrics HTTP/1.0\r\nHost: {client}\r\n\r\n");

@@ -22,7 +22,7 @@ use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, log_size, read_t
 use super::{lock, wait_until};
 use crate::error::WorldError;
 use crate::harness::Harness;
-use crate::host::Running;
+use crate::host::RunningProgram;
 
 /// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.
 const REAP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -82,7 +82,7 @@ impl NodeTable {
     }
 
     /// Returns those of `nodes` that are up with a process for which `is_wanted` holds.
-    pub(super) fn select(&self, nodes: &[NodeId], is_wanted: impl Fn(&NodeProcess) -> bool) -> Vec<NodeId> {
+    pub(super) fn filter_up_nodes(&self, nodes: &[NodeId], is_wanted: impl Fn(&NodeProcess) -> bool) -> Vec<NodeId> {
         let is_selected = |id: &NodeId| self.nodes[id].process().is_some_and(&is_wanted);
         nodes.iter().copied().filter(is_selected).collect()
     }
@@ -143,7 +143,7 @@ impl Supervisor {
     }
 
     /// Like [`Supervisor::lock`], and first reaps the nodes that have exited.
-    pub(super) fn reap(&self) -> MutexGuard<'_, NodeTable> {
+    pub(super) fn lock_and_reap(&self) -> MutexGuard<'_, NodeTable> {
         let mut table = self.lock();
         let is_closed = table.is_closed;
         let exits: Vec<_> = table
@@ -211,7 +211,7 @@ impl Supervisor {
         } else if is_expected {
             record(NodeState::Exited, format!("{status}: files of it are damaged"));
         } else {
-            let log = self.layout.log(id);
+            let log = self.layout.log_path(id);
             // The lines of earlier incarnations say nothing about this exit.
             let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
             let last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
@@ -232,7 +232,7 @@ impl Supervisor {
     /// would leave every write of the run unproved.
     fn ensure_evidence(&self, node: NodeId, incarnation: Incarnation) {
         if self.layout.config.system.writes_evidence()
-            && let Ok(mut file) = File::create_new(self.layout.evidence(node, incarnation))
+            && let Ok(mut file) = File::create_new(self.layout.evidence_path(node, incarnation))
             // An empty file would be read as a truncated one.
             && let Err(error) = file.write_all(&MAGIC)
         {
@@ -242,11 +242,11 @@ impl Supervisor {
     }
 
     pub(super) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
-        self.reap().exits.clone()
+        self.lock_and_reap().exits.clone()
     }
 
     /// Returns the program of a node that is up.
-    pub(super) fn program(&self, node: NodeId) -> Option<Arc<dyn Running>> {
+    pub(super) fn program(&self, node: NodeId) -> Option<Arc<dyn RunningProgram>> {
         self.lock()
             .node(node)
             .process()
@@ -289,7 +289,7 @@ impl Supervisor {
         waits
     }
 
-    fn record(&self, table: &mut NodeTable, id: NodeId, state: NodeState) {
+    fn record_node_state(&self, table: &mut NodeTable, id: NodeId, state: NodeState) {
         if !table.is_closed {
             self.recorder.node(id, table.node(id).incarnation, state, "");
         }
@@ -305,7 +305,7 @@ impl Supervisor {
     pub(super) fn set_ready(&self, table: &mut NodeTable, id: NodeId) {
         if let Some(process) = table.node(id).process_mut().filter(|process| !process.is_ready) {
             process.is_ready = true;
-            self.record(table, id, NodeState::Ready);
+            self.record_node_state(table, id, NodeState::Ready);
         }
     }
 
@@ -320,7 +320,7 @@ impl Supervisor {
             Lifecycle::Up(_) => return Ok(()),
             Lifecycle::Down { .. } | Lifecycle::Removed => Incarnation(node.incarnation.0 + 1),
         };
-        node.log_start = log_size(&self.layout.log(id));
+        node.log_start = log_size(&self.layout.log_path(id));
         let program = self.launcher.start(node, incarnation)?;
         let pid = program.pid();
         self.harness
@@ -338,7 +338,7 @@ impl Supervisor {
 
     /// Starts those of `nodes` that are down because of a fault. With `also_crashed`, it starts all that are down.
     pub(super) fn restart(&self, nodes: &[NodeId], also_crashed: bool) -> Result<(), WorldError> {
-        let mut table = self.reap();
+        let mut table = self.lock_and_reap();
         let mut result = Ok(());
         for &id in nodes {
             let is_due =
@@ -353,19 +353,19 @@ impl Supervisor {
 
     /// Sends SIGSTOP to those of `nodes` that are up, and returns them.
     pub(super) fn pause(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
-        let mut table = self.reap();
+        let mut table = self.lock_and_reap();
         let paused = table.signal(nodes, Signal::SIGSTOP, |process| process.is_paused = true)?;
         for &node in &paused {
-            self.record(&mut table, node, NodeState::Paused);
+            self.record_node_state(&mut table, node, NodeState::Paused);
         }
         Ok(paused)
     }
 
     pub(super) fn resume(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
-        let mut table = self.reap();
-        let paused = table.select(nodes, |process| process.is_paused);
+        let mut table = self.lock_and_reap();
+        let paused = table.filter_up_nodes(nodes, |process| process.is_paused);
         for node in table.signal(&paused, Signal::SIGCONT, |process| process.is_paused = false)? {
-            self.record(&mut table, node, NodeState::Resumed);
+            self.record_node_state(&mut table, node, NodeState::Resumed);
         }
         Ok(())
     }
@@ -374,7 +374,7 @@ impl Supervisor {
     pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
         super::disks::cut_power(self, nodes).await;
         let killed = self
-            .reap()
+            .lock_and_reap()
             .signal(nodes, Signal::SIGKILL, |process| process.is_killed = true)?;
         self.wait_until_reaped(&killed).await?;
         Ok(killed)
@@ -382,7 +382,12 @@ impl Supervisor {
 
     /// Waits until those of `nodes` that were killed have been reaped.
     pub(super) async fn wait_until_reaped(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
-        let survivor = || self.reap().select(nodes, |process| process.is_killed).first().copied();
+        let survivor = || {
+            self.lock_and_reap()
+                .filter_up_nodes(nodes, |process| process.is_killed)
+                .first()
+                .copied()
+        };
         wait_until(REAP_TIMEOUT, || survivor().is_none()).await;
         match survivor().and_then(|node| self.program(node)) {
             None => Ok(()),
@@ -397,11 +402,11 @@ impl Supervisor {
     /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
     pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
         let began = Instant::now();
-        let image = self.layout.details.roles.of(node).image.as_ref();
+        let image = self.layout.details.roles.role_of(node).image.as_ref();
         let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);
-        self.reap()
+        self.lock_and_reap()
             .signal(&[node], signal, |process| process.is_terminated = true)?;
-        if !wait_until(TERMINATE_TIMEOUT, || !self.reap().node(node).is_up()).await {
+        if !wait_until(TERMINATE_TIMEOUT, || !self.lock_and_reap().node(node).is_up()).await {
             self.kill(&[node]).await?;
         }
         Ok(began.elapsed())
@@ -434,18 +439,18 @@ impl Supervisor {
     /// that is still starting has no visible effect.
     pub(super) async fn wait_for_slow_starts(&self, nodes: &[NodeId]) {
         let is_over = || {
-            let table = self.reap();
+            let table = self.lock_and_reap();
             table.is_hurried
                 || table
-                    .select(nodes, |process| !process.is_ready && !process.is_paused)
+                    .filter_up_nodes(nodes, |process| !process.is_ready && !process.is_paused)
                     .is_empty()
         };
-        if self.layout.file().is_some() {
+        if self.layout.system_file().is_some() {
             wait_until(RESTART_TIMEOUT, is_over).await;
         }
     }
 
-    /// Stops a node whose member was removed, and deletes its data. Only [`Supervisor::join`] starts it again.
+    /// Stops a node whose member was removed, and deletes its data. Only [`Supervisor::start_new_member`] starts it again.
     pub(super) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
         self.kill(&[id]).await?;
         let mut table = self.lock();
@@ -453,11 +458,11 @@ impl Supervisor {
         node.lifecycle = Lifecycle::Removed;
         node.is_leaving = false;
         node.damage = None;
-        remove_directory(&self.layout.data(id))
+        remove_directory(&self.layout.data_dir(id))
     }
 
     /// Starts a new member on a node without data.
-    pub(super) fn join(&self, id: NodeId) -> Result<(), WorldError> {
+    pub(super) fn start_new_member(&self, id: NodeId) -> Result<(), WorldError> {
         let mut table = self.lock();
         if table.node(id).is_up() {
             return Ok(());
@@ -476,7 +481,7 @@ impl Supervisor {
         let _ = self
             .lock()
             .signal(&self.layout.nodes, Signal::SIGCONT, |process| process.is_paused = false);
-        wait_until(timeout, || !self.reap().nodes().any(Node::is_up)).await;
+        wait_until(timeout, || !self.lock_and_reap().nodes().any(Node::is_up)).await;
     }
 
     /// Kills and reaps all remaining nodes, and closes the hosts and the network. It needs no async runtime.
@@ -487,7 +492,7 @@ impl Supervisor {
         let _ = self
             .lock()
             .signal(&self.layout.nodes, Signal::SIGKILL, |process| process.is_killed = true);
-        while self.reap().nodes().any(Node::is_up) && Instant::now() < deadline {
+        while self.lock_and_reap().nodes().any(Node::is_up) && Instant::now() < deadline {
             thread::sleep(super::POLL_INTERVAL);
         }
         self.launcher.close();

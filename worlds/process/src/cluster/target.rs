@@ -11,7 +11,7 @@ use tribunal_nemesis::{Effect, FaultError, Target, fault_name};
 use super::admin::AdminRequests;
 use super::clocks::ClockFaults;
 use super::command_faults::{CommandFaults, FaultCommands};
-use super::damage::{self, is_damage};
+use super::damage::{self, is_damage_fault};
 use super::disks::DiskFaults;
 use super::links::is_link_fault;
 use super::members::{MemberChanges, SETTLE_TIMEOUT};
@@ -58,7 +58,7 @@ impl ClusterTarget {
 
     /// Returns the address at which a node serves clients.
     pub fn endpoint(&self, node: NodeId) -> SocketAddr {
-        self.supervisor.layout.addresses.local(node)
+        self.supervisor.layout.addresses.local_client(node)
     }
 
     /// Requests the status of a node, whatever its state; the error is human-readable.
@@ -83,7 +83,7 @@ impl ClusterTarget {
     }
 
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
-        require_any(self.supervisor.kill(nodes).await, nodes)
+        require_any_signaled(self.supervisor.kill(nodes).await, nodes)
     }
 
     /// Starts those of `nodes` that are down because of a fault.
@@ -91,12 +91,14 @@ impl ClusterTarget {
         self.supervisor.restart(nodes, false).map_err(fault_error)
     }
 
-    async fn repair(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
-        damage::repair(&self.supervisor, nodes).await.map_err(fault_error)
+    async fn repair_files(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
+        damage::repair_and_restart(&self.supervisor, nodes)
+            .await
+            .map_err(fault_error)
     }
 
     /// Stops the nodes, damages their files, and starts them again.
-    async fn damage(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    async fn damage_files(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         if fault.kind() == FaultKind::OldFiles {
             damage::copy_files(&self.supervisor, nodes).await.map_err(fault_error)?;
         }
@@ -107,7 +109,7 @@ impl ClusterTarget {
         }
         nodes
             .iter()
-            .for_each(|node| damage::damage(&self.supervisor, *node, fault));
+            .for_each(|node| damage::damage_node_files(&self.supervisor, *node, fault));
         self.restart(nodes)
     }
 
@@ -130,16 +132,20 @@ impl ClusterTarget {
 
     /// Waits for restarted nodes, unless another fault may keep them from becoming ready: that fault could not end
     /// during the wait.
-    async fn wait_unless_disturbed(&self, nodes: &[NodeId]) {
+    async fn wait_until_ready_unless_faulted(&self, nodes: &[NodeId]) {
         let members = self.nodes();
-        let are_all_up = self.supervisor.lock().select(&members, |process| !process.is_paused) == members;
+        let are_all_up = self
+            .supervisor
+            .lock()
+            .filter_up_nodes(&members, |process| !process.is_paused)
+            == members;
         if are_all_up && !self.supervisor.network.has_faults() {
             self.supervisor.wait_for_slow_starts(nodes).await;
         }
     }
 
     /// Returns true if the fault changes the members through the commands of a system file.
-    fn is_commanded_change(&self, fault: &Fault) -> bool {
+    fn is_member_change_by_command(&self, fault: &Fault) -> bool {
         self.supervisor.layout.details.membership.is_some() && fault.kind().group() == "membership"
     }
 }
@@ -198,15 +204,15 @@ impl Target for ClusterTarget {
         supervisor
             .harness
             .log(|| tracing::info!(kind = %fault_name(fault), ?nodes, "starting a fault"));
-        if let Some(commands) = FaultCommands::of(&supervisor.layout, fault) {
+        if let Some(commands) = FaultCommands::for_fault(&supervisor.layout, fault) {
             return faults.commands.start(&self.monitor, commands, fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => self.kill(nodes).await?,
-            Fault::Pause { .. } => require_any(supervisor.pause(nodes), nodes)?,
+            Fault::Pause { .. } => require_any_signaled(supervisor.pause(nodes), nodes)?,
             Fault::Slow { percent, .. } => faults.slow.start(supervisor, fault, *percent, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.start(supervisor, fault, nodes).await?,
-            _ if is_damage(fault) => self.damage(fault, nodes).await?,
+            _ if is_damage_fault(fault) => self.damage_files(fault, nodes).await?,
             _ if is_link_fault(fault) => supervisor.network.start(fault, nodes)?,
             // A running node reads from its cache.
             Fault::Disk { effect, .. } if fault.kind() == FaultKind::LatentSector => {
@@ -218,8 +224,8 @@ impl Target for ClusterTarget {
             }
             Fault::Disk { effect, .. } => faults.disks.start(supervisor, fault, *effect, nodes)?,
             Fault::Clock { effect, .. } => faults.clocks.start(supervisor, &faults.slow, *effect, nodes).await?,
-            Fault::CutClients { direction, .. } => supervisor.network.client_cuts.cut(nodes, *direction),
-            _ if let (true, &[node]) = (self.is_commanded_change(fault), nodes) => {
+            Fault::CutClients { direction, .. } => supervisor.network.client_cuts.partition(nodes, *direction),
+            _ if let (true, &[node]) = (self.is_member_change_by_command(fault), nodes) => {
                 faults.members.start(&self.monitor, fault.kind(), node);
             }
             _ if is_admin_request(fault) => self.requests.start(fault, nodes),
@@ -234,23 +240,28 @@ impl Target for ClusterTarget {
         if faults.commands.trigger_fired_during_start(fault, nodes) {
             return Effect::Proved("its command was running when a trigger fired".to_owned());
         }
-        if let Some(commands) = FaultCommands::of(&supervisor.layout, fault) {
+        if let Some(commands) = FaultCommands::for_fault(&supervisor.layout, fault) {
             return commands
-                .effect(&self.monitor.probes.commands, supervisor, fault, nodes)
+                .observed_effect(&self.monitor.probes.commands, supervisor, fault, nodes)
                 .await;
         }
         match fault {
             Fault::Kill { .. } => kill_and_pause::kill_effect(supervisor, nodes).await,
             Fault::Pause { .. } => kill_and_pause::pause_effect(supervisor, nodes).await,
-            Fault::Slow { .. } => faults.slow.effect(fault, nodes),
-            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.effect(fault, nodes),
-            _ if is_damage(fault) => damage::effect(supervisor, nodes),
-            _ if is_link_fault(fault) => supervisor.network.effect(&supervisor.harness, fault, nodes).await,
-            Fault::Disk { .. } => faults.disks.effect(supervisor, fault, nodes),
-            Fault::Clock { .. } => faults.clocks.effect(supervisor, nodes).await,
-            Fault::CutClients { .. } => supervisor.network.client_cuts.effect(nodes),
-            _ if self.is_commanded_change(fault) => faults.members.effect(),
-            _ if is_admin_request(fault) => self.requests.effect(fault, nodes),
+            Fault::Slow { .. } => faults.slow.observed_effect(fault, nodes),
+            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.observed_effect(fault, nodes),
+            _ if is_damage_fault(fault) => damage::observed_effect(supervisor, nodes),
+            _ if is_link_fault(fault) => {
+                supervisor
+                    .network
+                    .observed_effect(&supervisor.harness, fault, nodes)
+                    .await
+            }
+            Fault::Disk { .. } => faults.disks.observed_effect(supervisor, fault, nodes),
+            Fault::Clock { .. } => faults.clocks.observed_effect(supervisor, nodes).await,
+            Fault::CutClients { .. } => supervisor.network.client_cuts.observed_effect(nodes),
+            _ if self.is_member_change_by_command(fault) => faults.members.latest_effect(),
+            _ if is_admin_request(fault) => self.requests.observed_effect(fault, nodes),
             _ => Effect::NotYet(unsupported_message(fault)),
         }
     }
@@ -261,21 +272,21 @@ impl Target for ClusterTarget {
         supervisor
             .harness
             .log(|| tracing::info!(kind = %fault_name(fault), ?nodes, "ending a fault"));
-        if FaultCommands::of(&supervisor.layout, fault).is_some() {
+        if FaultCommands::for_fault(&supervisor.layout, fault).is_some() {
             return faults.commands.stop(&self.monitor.probes.commands, fault, nodes).await;
         }
         match fault {
             Fault::Kill { .. } => {
                 let restarted = self.restart(nodes);
-                self.wait_unless_disturbed(nodes).await;
+                self.wait_until_ready_unless_faulted(nodes).await;
                 // A node may reject files that were damaged earlier.
-                restarted.and(self.repair(nodes).await)?;
+                restarted.and(self.repair_files(nodes).await)?;
             }
             Fault::Pause { .. } => supervisor.resume(nodes).map_err(fault_error)?,
             Fault::Slow { .. } => faults.slow.stop(Some((fault, nodes))).await,
             Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.stop(supervisor, fault, nodes).await?,
             _ if is_link_fault(fault) => supervisor.network.stop(fault, nodes),
-            _ if is_damage(fault) => self.repair(nodes).await?,
+            _ if is_damage_fault(fault) => self.repair_files(nodes).await?,
             Fault::Clock { .. } => faults.clocks.stop(supervisor, nodes).await?,
             Fault::CutClients { .. } => supervisor.network.client_cuts.heal(nodes),
             // Slow syncs stop no node. One that is down was killed by another fault, which restarts it.
@@ -289,10 +300,10 @@ impl Target for ClusterTarget {
                 };
                 let ended = faults.disks.stop(supervisor, fault, nodes).await;
                 let restarted = self.restart(nodes);
-                self.wait_unless_disturbed(nodes).await;
+                self.wait_until_ready_unless_faulted(nodes).await;
                 killed.map_err(fault_error).and(ended).and(restarted)?;
             }
-            _ if self.is_commanded_change(fault) => faults.members.abandon(),
+            _ if self.is_member_change_by_command(fault) => faults.members.abandon_queued(),
             _ if is_admin_request(fault) => self.requests.stop(fault, nodes),
             _ => return Err(FaultError(unsupported_message(fault))),
         }
@@ -324,8 +335,13 @@ impl Target for ClusterTarget {
             .resume(nodes)
             .and(supervisor.restart(nodes, true))
             .map_err(fault_error);
-        let repaired = self.repair(nodes).await;
-        let settled = self.requests.operator.settle().await.and(faults.members.settle().await);
+        let repaired = self.repair_files(nodes).await;
+        let settled = self
+            .requests
+            .operator
+            .settle()
+            .await
+            .and(faults.members.wait_until_idle().await);
         settled.and(running).and(repaired).and(undone)
     }
 }
@@ -335,7 +351,7 @@ fn unsupported_message(fault: &Fault) -> String {
 }
 
 /// Returns an error unless a signal for `nodes` has reached at least one of them.
-fn require_any(reached: Result<Vec<NodeId>, WorldError>, nodes: &[NodeId]) -> Result<(), FaultError> {
+fn require_any_signaled(reached: Result<Vec<NodeId>, WorldError>, nodes: &[NodeId]) -> Result<(), FaultError> {
     if reached.map_err(fault_error)?.is_empty() {
         let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
         return Err(FaultError(format!("{} was not running", names.join(" "))));

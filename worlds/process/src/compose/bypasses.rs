@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 /// Describes each such path in a rewritten project, whose services `nodes` are the nodes.
-pub(super) fn find(config: &Value, nodes: &[String]) -> BTreeSet<String> {
+pub(super) fn find_bypasses(config: &Value, nodes: &[String]) -> BTreeSet<String> {
     let mut paths = BTreeSet::new();
     // The services that mount each source, and the path of a writable mount.
     let mut sources: BTreeMap<&str, (BTreeSet<&String>, Option<&str>)> = BTreeMap::new();
@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shared_mount_is_a_bypass_only_with_a_writer() {
+    fn shared_mount_bypasses_partition_only_if_writable() {
         let mount = |source, is_read_only| json!({"type": "volume", "source": source, "target": format!("/{source}"), "read_only": is_read_only});
         let config = json!({"services": {
             "a": {"volumes": [mount("own", false), mount("sockets", true), mount("certs", true)]},
@@ -62,7 +62,7 @@ mod tests {
             "prometheus": {"volumes": [mount("metrics", false)], "volumes_from": ["grafana:ro"]},
         }});
         assert_eq!(
-            Vec::from_iter(find(&config, &["a".to_owned(), "b".to_owned()])),
+            Vec::from_iter(find_bypasses(&config, &["a".to_owned(), "b".to_owned()])),
             [
                 "the files or memory that b shares with a",
                 "the service grafana, which uses the host's network",

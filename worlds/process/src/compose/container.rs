@@ -23,7 +23,7 @@ use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
 use crate::children::{ExitStatus, Process};
 use crate::error::WorldError;
-use crate::host::{ClockChange, Host, Job, Limits, Output, ProcessState, Running};
+use crate::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram};
 use crate::network::Dialer;
 
 /// Interval between checks whether the container has exited.
@@ -57,7 +57,7 @@ impl Container {
         }
     }
 
-    fn failure(&self) -> impl Fn(io::Error) -> WorldError + use<> {
+    fn spawn_error_mapper(&self) -> impl Fn(io::Error) -> WorldError + use<> {
         let program = self.project.engine.kind.program();
         move |source| WorldError::Spawn {
             program: program.into(),
@@ -66,22 +66,26 @@ impl Container {
     }
 }
 
-fn append_to(log: &Path) -> Result<File, WorldError> {
+fn open_for_append(log: &Path) -> Result<File, WorldError> {
     let file = File::options().create(true).append(true).open(log);
-    file.map_err(WorldError::file("open", log))
+    file.map_err(WorldError::file_error_mapper("open", log))
 }
 
 impl Host for Container {
     /// Starts the container. The Compose file has its command, so only the job's log is used.
-    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
+    fn start(&self, job: Job) -> Result<Arc<dyn RunningProgram>, WorldError> {
         let (sender, requests) = mpsc::channel();
         let status = Arc::<ContainerState>::default();
         let monitor = ContainerMonitor {
-            id: self.project.container(self.node).ok_or(WorldError::Closed)?.to_owned(),
+            id: self
+                .project
+                .container_id(self.node)
+                .ok_or(WorldError::Closed)?
+                .to_owned(),
             project: Arc::clone(&self.project),
             node: self.node,
             dialer: self.dialer.clone(),
-            log: append_to(job.log())?,
+            log: open_for_append(job.log())?,
             stop_signal: OnceLock::new(),
             status: Arc::clone(&status),
             is_attached: Arc::clone(&self.is_attached),
@@ -92,18 +96,18 @@ impl Host for Container {
             .project
             .harness
             .spawn_thread("the monitor of a container", supervise);
-        thread.map_err(self.failure())?;
+        thread.map_err(self.spawn_error_mapper())?;
         Ok(Arc::new(Incarnation { sender, status }))
     }
 
-    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>> {
+    fn run(&self, job: Job, limits: CommandLimits) -> BoxFuture<'_, Result<CommandOutput, WorldError>> {
         Box::pin(async move {
-            let id = self.project.container(self.node);
+            let id = self.project.container_id(self.node);
             let id = id.filter(|_| self.is_attached.load(Ordering::SeqCst));
-            let id = id.ok_or_else(|| self.failure()(io::Error::other("the container is not up")))?;
+            let id = id.ok_or_else(|| self.spawn_error_mapper()(io::Error::other("the container is not up")))?;
             let words = [&[OsString::from("exec"), id.into()], job.words()].concat();
             let project = Arc::clone(&self.project);
-            let log = append_to(job.log())?;
+            let log = open_for_append(job.log())?;
             let ran = self
                 .project
                 .harness
@@ -114,14 +118,16 @@ impl Host for Container {
             let (status, stdout) = ran
                 .await
                 .unwrap_or_else(|panic| Err(panic.into()))
-                .map_err(self.failure())?;
+                .map_err(self.spawn_error_mapper())?;
             let ending = status.map(|status| ExitStatus::from_raw(status.into_raw()));
-            Ok(Output { ending, stdout })
+            Ok(CommandOutput { ending, stdout })
         })
     }
 
     fn write_new(&self, path: &Path, _: &[u8]) -> Result<(), WorldError> {
-        Err(WorldError::file("write", path)(io::ErrorKind::Unsupported.into()))
+        Err(WorldError::file_error_mapper("write", path)(
+            io::ErrorKind::Unsupported.into(),
+        ))
     }
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {
@@ -131,7 +137,7 @@ impl Host for Container {
     fn has_name(&self, name: &str) -> bool {
         let own = self.project.address(self.node);
         self.project
-            .names()
+            .host_names()
             .iter()
             .any(|(address, other)| *address == own && other == name)
     }
@@ -156,7 +162,7 @@ struct ContainerState {
 
 /// A request to the monitor.
 #[derive(Debug)]
-enum Request {
+enum MonitorRequest {
     Signal(Signal),
     /// Responds once the engine has carried out every earlier request.
     Confirm(oneshot::Sender<()>),
@@ -164,11 +170,11 @@ enum Request {
 
 #[derive(Debug)]
 struct Incarnation {
-    sender: mpsc::Sender<Request>,
+    sender: mpsc::Sender<MonitorRequest>,
     status: Arc<ContainerState>,
 }
 
-impl Running for Incarnation {
+impl RunningProgram for Incarnation {
     fn pid(&self) -> u32 {
         1
     }
@@ -183,7 +189,7 @@ impl Running for Incarnation {
 
     fn signal(&self, signal: Signal) -> Result<(), WorldError> {
         // The monitor is gone only if the container is.
-        let _ = self.sender.send(Request::Signal(signal));
+        let _ = self.sender.send(MonitorRequest::Signal(signal));
         Ok(())
     }
 
@@ -192,7 +198,7 @@ impl Running for Incarnation {
             // A slow engine must not make a short pause look as if it had no effect.
             let (confirm, confirmed) = oneshot::channel();
             // Both fail only if the container has exited, and then it has no processes.
-            let _ = self.sender.send(Request::Confirm(confirm));
+            let _ = self.sender.send(MonitorRequest::Confirm(confirm));
             let _ = confirmed.await;
             let all = self.root().map(|root| [vec![root], root.descendants()].concat());
             let mut states: Vec<ProcessState> = all.iter().flatten().filter_map(Process::state).collect();
@@ -228,7 +234,7 @@ struct ContainerMonitor {
 }
 
 impl ContainerMonitor {
-    fn run(self, is_restart: bool, requests: &mpsc::Receiver<Request>) {
+    fn run(self, is_restart: bool, requests: &mpsc::Receiver<MonitorRequest>) {
         if let Err(error) = self.supervise(is_restart, requests) {
             // The report comes first, or the exit would count as a crash of the node. The janitor removes the container.
             if !self.project.engine.is_closed() {
@@ -237,12 +243,12 @@ impl ContainerMonitor {
                     .harness
                     .report(format_args!("lost control of the container of {node}: {error}"));
             }
-            self.exited(FAILED);
+            self.record_exit(FAILED);
         }
     }
 
     /// Records the exit, unless it is already known. Engines report a signal as a shell does.
-    fn exited(&self, code: i32) {
+    fn record_exit(&self, code: i32) {
         self.status.exit_status.get_or_init(|| {
             self.is_attached.store(false, Ordering::SeqCst);
             let is_signal = (129..=159).contains(&code);
@@ -251,36 +257,36 @@ impl ContainerMonitor {
     }
 
     /// Runs a command of the engine on the container.
-    fn engine(&self, arguments: &[&str]) -> Result<String, EngineError> {
+    fn run_engine_command(&self, arguments: &[&str]) -> Result<String, EngineError> {
         self.project.engine.run(&[arguments, &[&self.id]].concat())
     }
 
     /// Returns once the container has exited.
-    fn supervise(&self, is_restart: bool, requests: &mpsc::Receiver<Request>) -> Result<(), ComposeError> {
+    fn supervise(&self, is_restart: bool, requests: &mpsc::Receiver<MonitorRequest>) -> Result<(), ComposeError> {
         let engine = &self.project.engine;
         let mut logs = engine.command(&["logs", "--follow"]);
         if is_restart {
             // The engine would ignore a start until it has noticed the exit.
-            self.engine(&["wait"])?;
+            self.run_engine_command(&["wait"])?;
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             logs.arg(format!("--since={}.{:09}", now.as_secs(), now.subsec_nanos()));
-            self.engine(&["start"])?;
+            self.run_engine_command(&["start"])?;
         }
-        let root = self.attach()?;
+        let root = self.attach_to_switch()?;
         let is_alive = || root.is_some_and(|root| root.is_alive());
-        let logs = self.follow(logs);
+        let logs = self.follow_logs(logs);
         let mut logs = logs.map_err(ComposeError::io("follow the log"))?;
         let mut is_killed = false;
         let mut is_following = true;
         while is_alive() && !engine.is_closed() {
             match requests.recv_timeout(POLL_INTERVAL) {
-                Ok(Request::Signal(signal)) => match self.send(signal) {
+                Ok(MonitorRequest::Signal(signal)) => match self.send_signal(signal) {
                     Ok(()) => is_killed |= signal == Signal::SIGKILL,
                     Err(error) if is_alive() => return Err(error.into()),
                     // The container has exited in the meantime.
                     Err(_) => {}
                 },
-                Ok(Request::Confirm(confirm)) => _ = confirm.send(()),
+                Ok(MonitorRequest::Confirm(confirm)) => _ = confirm.send(()),
                 Err(mpsc::RecvTimeoutError::Timeout) => {}
                 Err(mpsc::RecvTimeoutError::Disconnected) => break,
             }
@@ -292,20 +298,20 @@ impl ContainerMonitor {
         }
         let was_killed = is_killed && !is_alive();
         if was_killed {
-            self.exited(128 + Signal::SIGKILL as i32);
+            self.record_exit(128 + Signal::SIGKILL as i32);
         }
-        let code = (!was_killed).then(|| self.engine(&["wait"]));
+        let code = (!was_killed).then(|| self.run_engine_command(&["wait"]));
         // The last line of the log explains a crash.
         engine
-            .finish(logs, LOG_TIMEOUT)
+            .wait_or_kill(logs, LOG_TIMEOUT)
             .map_err(ComposeError::io("follow the log"))?;
         if let Some(code) = code.transpose()? {
-            self.exited(code.parse().map_err(|_| ComposeError::InvalidExitCode(code.clone()))?);
+            self.record_exit(code.parse().map_err(|_| ComposeError::InvalidExitCode(code.clone()))?);
         }
         Ok(())
     }
 
-    fn follow(&self, mut logs: Command) -> io::Result<Child> {
+    fn follow_logs(&self, mut logs: Command) -> io::Result<Child> {
         logs.arg(&self.id)
             .stdout(self.log.try_clone()?)
             .stderr(self.log.try_clone()?);
@@ -313,8 +319,8 @@ impl ContainerMonitor {
     }
 
     /// Attaches the switch to the container's new network namespace. Returns its first process, unless it has exited.
-    fn attach(&self) -> Result<Option<Process>, ComposeError> {
-        let facts = self.engine(&["inspect", "--format", "{{.State.Pid}} {{.Config.StopSignal}}"])?;
+    fn attach_to_switch(&self) -> Result<Option<Process>, ComposeError> {
+        let facts = self.run_engine_command(&["inspect", "--format", "{{.State.Pid}} {{.Config.StopSignal}}"])?;
         let (pid, stop_signal) = facts.split_once(' ').unwrap_or((&facts, "SIGTERM"));
         self.stop_signal.get_or_init(|| stop_signal.to_owned());
         let Some((root, namespace)) = self.project.namespace_of(&self.id, pid)? else {
@@ -328,13 +334,13 @@ impl ContainerMonitor {
         Ok(Some(*self.status.root.get_or_init(|| root)))
     }
 
-    fn send(&self, signal: Signal) -> Result<(), EngineError> {
+    fn send_signal(&self, signal: Signal) -> Result<(), EngineError> {
         let is_paused = self.status.is_paused.load(Ordering::SeqCst);
         let name = match (signal, self.stop_signal.get()) {
             (Signal::SIGSTOP | Signal::SIGCONT, _) => {
                 let pauses = signal == Signal::SIGSTOP;
                 if pauses != is_paused {
-                    self.engine(&[if pauses { "pause" } else { "unpause" }])?;
+                    self.run_engine_command(&[if pauses { "pause" } else { "unpause" }])?;
                     self.status.is_paused.store(pauses, Ordering::SeqCst);
                 }
                 return Ok(());
@@ -342,10 +348,10 @@ impl ContainerMonitor {
             (Signal::SIGTERM, Some(stop_signal)) => stop_signal.as_str(),
             _ => signal.as_str(),
         };
-        let kill = || self.engine(&["kill", "--signal", name]).map(drop);
+        let kill = || self.run_engine_command(&["kill", "--signal", name]).map(drop);
         match kill() {
             // Some engines do not signal a paused container.
-            Err(_) if is_paused => self.send(Signal::SIGCONT).and_then(|()| kill()),
+            Err(_) if is_paused => self.send_signal(Signal::SIGCONT).and_then(|()| kill()),
             result => result,
         }
     }

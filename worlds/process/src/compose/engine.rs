@@ -72,7 +72,7 @@ impl Engine {
         let mut reasons = Vec::new();
         for &kind in wanted.as_ref().map_or(EngineKind::ALL, std::slice::from_ref) {
             let engine = Self::new(kind, helper);
-            match engine.check() {
+            match engine.check_available() {
                 Ok(()) => return Ok(engine),
                 Err(reason) => reasons.push(reason),
             }
@@ -81,7 +81,7 @@ impl Engine {
     }
 
     /// Returns an error unless the engine is installed, runs on this machine and responds.
-    pub(super) fn check(&self) -> Result<(), EngineError> {
+    pub(super) fn check_available(&self) -> Result<(), EngineError> {
         let program = self.kind.program();
         let path = std::env::var_os("PATH").unwrap_or_default();
         if !std::env::split_paths(&path).any(|directory| directory.join(program).is_file()) {
@@ -130,11 +130,11 @@ impl Engine {
     /// Runs the engine's program, and returns its trimmed output.
     pub(super) fn run(&self, arguments: &[&str]) -> Result<String, EngineError> {
         let title = format!("{} {}", self.kind.program(), arguments[0]);
-        self.output(&title, self.command(arguments), TIMEOUT)
+        self.run_for_output(&title, self.command(arguments), TIMEOUT)
     }
 
     /// Runs a command of Compose, and returns its trimmed output. `options` select the files and the project.
-    pub(super) fn compose(
+    pub(super) fn run_compose(
         &self,
         options: &[OsString],
         arguments: &[&str],
@@ -147,12 +147,12 @@ impl Engine {
         let mut command = helper::command(&self.helper, None);
         command.args(words).args(options).args(arguments);
         command.envs(host.iter().map(|host| ("DOCKER_HOST", host)));
-        self.output(&format!("{} {}", words.join(" "), arguments[0]), command, within)
+        self.run_for_output(&format!("{} {}", words.join(" "), arguments[0]), command, within)
     }
 
     /// Returns the output of `compose config`, in which the project has the name that the user's own copy would have.
     pub(super) fn project_config(&self, options: &[OsString]) -> Result<Value, ComposeError> {
-        let config = |options: &[OsString]| self.compose(options, &["config", "--format", "json"], TIMEOUT);
+        let config = |options: &[OsString]| self.run_compose(options, &["config", "--format", "json"], TIMEOUT);
         // Compose cannot derive a name from every directory.
         let named = [options, &["--project-name=tribunal".into()]].concat();
         Ok(serde_json::from_str(&config(options).or_else(|_| config(&named))?)?)
@@ -173,7 +173,7 @@ impl Engine {
         let works = |words: &Vec<&str>| {
             let mut command = helper::command(&self.helper, None);
             command.args(words).arg("version");
-            self.output("", command, TIMEOUT).is_ok()
+            self.run_for_output("", command, TIMEOUT).is_ok()
         };
         let words = [vec!["docker", "compose"], vec!["docker-compose"]]
             .into_iter()
@@ -181,7 +181,7 @@ impl Engine {
         Ok((words.ok_or(EngineError::NoCompose)?, host))
     }
 
-    fn output(&self, title: &str, command: Command, within: Duration) -> Result<String, EngineError> {
+    fn run_for_output(&self, title: &str, command: Command, within: Duration) -> Result<String, EngineError> {
         let failed = |error: io::Error| EngineError::CannotRun {
             command: title.to_owned(),
             error,
@@ -193,7 +193,7 @@ impl Engine {
         match ran.map_err(failed)? {
             (Some(status), output) if status.success() => Ok(String::from_utf8_lossy(&output).trim().to_owned()),
             (Some(_), _) => {
-                let errors = read(&mut errors, OUTPUT_MAX).map_err(failed)?;
+                let errors = read_from_start(&mut errors, OUTPUT_MAX).map_err(failed)?;
                 let errors = String::from_utf8_lossy(&errors);
                 let last = errors.lines().rfind(|line| !line.trim().is_empty()).unwrap_or_default();
                 Err(EngineError::Failed {
@@ -219,12 +219,12 @@ impl Engine {
     ) -> io::Result<(Option<ExitStatus>, Vec<u8>)> {
         let mut output = tempfile::tempfile()?;
         command.stdout(output.try_clone()?).stderr(errors);
-        let status = self.finish(spawn(&mut command)?, within)?;
-        Ok((status, read(&mut output, output_max)?))
+        let status = self.wait_or_kill(spawn(&mut command)?, within)?;
+        Ok((status, read_from_start(&mut output, output_max)?))
     }
 
     /// Waits for a child, and kills it if it takes too long or the engine is closed.
-    pub(super) fn finish(&self, mut child: Child, within: Duration) -> io::Result<Option<ExitStatus>> {
+    pub(super) fn wait_or_kill(&self, mut child: Child, within: Duration) -> io::Result<Option<ExitStatus>> {
         let deadline = Instant::now() + within;
         while Instant::now() < deadline && !self.is_closed() {
             if let Some(status) = child.try_wait()? {
@@ -252,7 +252,7 @@ pub(super) fn spawn(command: &mut Command) -> io::Result<Child> {
     command.stdin(Stdio::null()).spawn()
 }
 
-fn read(file: &mut File, bytes_max: u64) -> io::Result<Vec<u8>> {
+fn read_from_start(file: &mut File, bytes_max: u64) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     file.rewind()?;
     file.take(bytes_max).read_to_end(&mut bytes)?;

@@ -11,7 +11,7 @@ use super::mounts::MountError;
 /// The engine is not available, or one of its commands failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum EngineError {
-    #[error("no container engine is available; install and start Docker or Podman{}", indented(.0))]
+    #[error("no container engine is available; install and start Docker or Podman{}", format_indented(.0))]
     NoneAvailable(Vec<Self>),
     #[error("{0} is not in PATH")]
     NotInstalled(&'static str),
@@ -92,6 +92,6 @@ impl ComposeError {
     }
 }
 
-fn indented(errors: &[EngineError]) -> String {
+fn format_indented(errors: &[EngineError]) -> String {
     errors.iter().map(|error| format!("\n  {error}")).collect()
 }

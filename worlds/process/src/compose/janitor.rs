@@ -20,7 +20,7 @@ use super::error::{ComposeError, EngineError};
 use crate::children::Process;
 use crate::system::versions::Versions;
 
-/// The label of everything that a run creates. Its value is an [`Owner`].
+/// The label of everything that a run creates. Its value is an [`ClusterOwner`].
 pub(super) const LABEL: &str = "tribunal.owner";
 
 /// Maximum number of passes. A command that was interrupted may still create something during the first.
@@ -35,14 +35,14 @@ const KINDS: [(&str, &str, &[&str]); 3] = [
 
 /// Identifies one cluster of one process on this machine.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Owner {
+pub(super) struct ClusterOwner {
     boot: String,
     pid_namespace: u64,
     process: Process,
     cluster: u32,
 }
 
-impl Owner {
+impl ClusterOwner {
     /// Returns a new owner in this process.
     pub(super) fn current() -> Result<Self, ComposeError> {
         Self::from_proc().map_err(ComposeError::io("identify this process"))
@@ -74,7 +74,7 @@ impl Owner {
     }
 
     /// Returns the name of its Compose project.
-    pub(super) fn project(&self) -> String {
+    pub(super) fn project_name(&self) -> String {
         let Process { pid, started_ticks } = self.process;
         format!("tribunal-{pid}-{started_ticks}-{}", self.cluster)
     }
@@ -85,7 +85,7 @@ impl Owner {
     }
 }
 
-impl fmt::Display for Owner {
+impl fmt::Display for ClusterOwner {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Process { pid, started_ticks } = self.process;
         write!(
@@ -101,8 +101,8 @@ impl fmt::Display for Owner {
 pub(super) struct Janitor(Child);
 
 impl Janitor {
-    pub(super) fn start(engine: &Engine, owner: &Owner) -> Result<Self, ComposeError> {
-        if let Some(marker) = marker(engine.kind, &owner.to_string()) {
+    pub(super) fn start(engine: &Engine, owner: &ClusterOwner) -> Result<Self, ComposeError> {
+        if let Some(marker) = marker_path(engine.kind, &owner.to_string()) {
             // Without it, the next run still finds the label.
             let _ = marker.parent().map(fs::create_dir_all).map(|_| fs::write(marker, ""));
         }
@@ -130,26 +130,26 @@ pub fn serve_janitor(engine: &str, owner: &str, helper: &Path) -> Result<(), Str
     let engine = Engine::new(*kind.ok_or("unknown engine")?, helper);
     // An error on the pipe also means that Tribunal is gone.
     let _ = io::copy(&mut io::stdin(), &mut io::sink());
-    remove(&engine, owner).map_err(|error| error.to_string())
+    remove_owned_objects(&engine, owner).map_err(|error| error.to_string())
 }
 
 /// Returns the file that exists while an engine may have objects of an owner.
-fn marker(engine: EngineKind, owner: &str) -> Option<PathBuf> {
-    let cache = Versions::of_user().folder()?.to_owned();
+fn marker_path(engine: EngineKind, owner: &str) -> Option<PathBuf> {
+    let cache = Versions::of_user().directory()?.to_owned();
     Some(cache.join("containers").join(engine.program()).join(owner))
 }
 
-fn list(engine: &Engine, (kind, flags): (&str, &str), label: &str) -> Result<String, EngineError> {
+fn list_labeled_objects(engine: &Engine, (kind, flags): (&str, &str), label: &str) -> Result<String, EngineError> {
     engine.run(&[kind, "ls", flags, "--filter", &format!("label={label}")])
 }
 
-fn remove(engine: &Engine, owner: &str) -> Result<(), EngineError> {
+fn remove_owned_objects(engine: &Engine, owner: &str) -> Result<(), EngineError> {
     let mut result = Ok(());
     for pass in 0..PASSES_MAX {
         result = Ok(());
         let mut is_clean = true;
         for (kind, flags, options) in KINDS {
-            let ids = list(engine, (kind, flags), &format!("{LABEL}={owner}"))?;
+            let ids = list_labeled_objects(engine, (kind, flags), &format!("{LABEL}={owner}"))?;
             let ids: Vec<&str> = ids.lines().collect();
             if ids.is_empty() {
                 continue;
@@ -164,7 +164,7 @@ fn remove(engine: &Engine, owner: &str) -> Result<(), EngineError> {
         }
         if is_clean {
             // A stale marker only makes `doctor` look at the engine once more.
-            let _ = marker(engine.kind, owner).map(fs::remove_file);
+            let _ = marker_path(engine.kind, owner).map(fs::remove_file);
             break;
         }
     }
@@ -173,10 +173,10 @@ fn remove(engine: &Engine, owner: &str) -> Result<(), EngineError> {
 
 /// Removes the objects of runs whose process has exited, and returns the number of these runs.
 pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, ComposeError> {
-    let observer = Owner::current()?;
+    let observer = ClusterOwner::current()?;
     let mut labels = owners_with_marker(engine.kind);
     for (kind, flags, _) in KINDS {
-        let ids = list(engine, (kind, flags), LABEL)?;
+        let ids = list_labeled_objects(engine, (kind, flags), LABEL)?;
         let field = if kind == "container" {
             ".Config.Labels"
         } else {
@@ -189,14 +189,16 @@ pub(super) fn remove_abandoned(engine: &Engine) -> Result<usize, ComposeError> {
             labels.extend(found.lines().map(str::to_owned));
         }
     }
-    labels.retain(|label| Owner::parse(label).is_some_and(|owner| owner.is_gone(&observer)));
-    labels.iter().try_for_each(|label| remove(engine, label))?;
+    labels.retain(|label| ClusterOwner::parse(label).is_some_and(|owner| owner.is_gone(&observer)));
+    labels
+        .iter()
+        .try_for_each(|label| remove_owned_objects(engine, label))?;
     Ok(labels.len())
 }
 
 /// Returns the owners that have a marker.
 fn owners_with_marker(engine: EngineKind) -> BTreeSet<String> {
-    let entries = marker(engine, "").and_then(|directory| fs::read_dir(directory).ok());
+    let entries = marker_path(engine, "").and_then(|directory| fs::read_dir(directory).ok());
     let entries = entries.into_iter().flatten().flatten();
     entries
         .filter_map(|entry| entry.file_name().into_string().ok())
@@ -208,16 +210,16 @@ fn owners_with_marker(engine: EngineKind) -> BTreeSet<String> {
 /// # Errors
 /// Returns the reason if there are such runs and the engine is not available, or does not remove something.
 pub fn remove_leftovers(kind: EngineKind, helper: &Path) -> Result<usize, String> {
-    let observer = Owner::current().map_err(|error| error.to_string())?;
+    let observer = ClusterOwner::current().map_err(|error| error.to_string())?;
     if !owners_with_marker(kind)
         .iter()
-        .filter_map(|label| Owner::parse(label))
+        .filter_map(|label| ClusterOwner::parse(label))
         .any(|owner| owner.is_gone(&observer))
     {
         return Ok(0);
     }
     let engine = Engine::new(kind, helper);
-    engine.check().map_err(|error| error.to_string())?;
+    engine.check_available().map_err(|error| error.to_string())?;
     remove_abandoned(&engine).map_err(|error| error.to_string())
 }
 
@@ -227,10 +229,10 @@ mod tests {
 
     #[test]
     fn owner_is_gone_only_after_confirmed_exit() {
-        let own = Owner::current().expect("we run");
-        assert_eq!(Owner::parse(&own.to_string()), Some(own.clone()));
-        assert_eq!(Owner::parse("somebody else"), None);
-        let changed = |change: fn(&mut Owner)| {
+        let own = ClusterOwner::current().expect("we run");
+        assert_eq!(ClusterOwner::parse(&own.to_string()), Some(own.clone()));
+        assert_eq!(ClusterOwner::parse("somebody else"), None);
+        let changed = |change: fn(&mut ClusterOwner)| {
             let mut other = own.clone();
             change(&mut other);
             other.is_gone(&own)

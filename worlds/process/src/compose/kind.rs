@@ -9,7 +9,7 @@ use crate::addresses::Addresses;
 use crate::cluster::ClusterConfig;
 use crate::error::WorldError;
 use crate::host::{Deployment, Host, HostKind};
-use crate::network::{NetworkMode, PrivateNetwork, Wiring};
+use crate::network::{NetworkMode, NetworkWiring, PrivateNetwork};
 
 impl HostKind for Compose {
     /// Creates the switch and the host of the clients. Each container is attached when it has started.
@@ -26,8 +26,14 @@ impl HostKind for Compose {
         let addresses = Addresses::claim_with_ports(config.nodes, config.base_port)?;
         let directory = config.run_dir.join("network");
         let chosen = project.addresses().clone();
-        let network = PrivateNetwork::routed(&config.trampoline, &directory, chosen, project.names(), config.seed);
-        let wiring = Wiring::private(network, addresses, nodes)?;
+        let network = PrivateNetwork::start_routed(
+            &config.trampoline,
+            &directory,
+            chosen,
+            project.host_names(),
+            config.seed,
+        );
+        let wiring = NetworkWiring::from_private_network(network, addresses, nodes)?;
         let open = |&node| Box::new(Container::new(Arc::clone(&project), node, wiring.links.dialer())) as Box<dyn Host>;
         let hosts = nodes.iter().map(open).collect();
         let timeout = config.system.details()?.timeouts.build;

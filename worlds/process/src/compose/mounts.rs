@@ -86,7 +86,7 @@ pub(super) enum MountError {
 }
 
 /// A bind mount of a service.
-struct Bind<'a> {
+struct BindMount<'a> {
     service: &'a str,
     /// The path on this machine, with its links resolved.
     host_path: PathBuf,
@@ -110,14 +110,14 @@ impl PrivateMounts {
         root: &Path,
     ) -> Result<Self, MountError> {
         reject_foreign_containers(config)?;
-        let mut binds = binds(config);
-        if let Some(unknown) = settings.keys().find(|key| !binds.iter().any(|it| it.is_at(key))) {
+        let mut binds = collect_bind_mounts(config);
+        if let Some(unknown) = settings.keys().find(|key| !binds.iter().any(|it| it.has_target(key))) {
             return Err(MountError::UnknownTarget(unknown.clone()));
         }
         // Parents come first, because a mount inside a private path must be private too.
         binds.sort_by(|one, other| one.host_path.cmp(&other.host_path));
         let mut mounts = Self {
-            root: resolve(root),
+            root: resolve_path(root),
             modes: BTreeMap::new(),
         };
         for group in binds.chunk_by_mut(|one, other| one.host_path == other.host_path) {
@@ -126,7 +126,7 @@ impl PrivateMounts {
             let mode = choose_mode(group, settings, is_nested)?;
             if mode != MountMode::Share {
                 for bind in group {
-                    bind.entry["source"] = escape(&mounts.private_path(&host_path)).into();
+                    bind.entry["source"] = escape_dollars(&mounts.private_path(&host_path)).into();
                 }
                 mounts.modes.insert(host_path, mode);
             }
@@ -182,8 +182,8 @@ impl Drop for PrivateMounts {
     }
 }
 
-impl Bind<'_> {
-    fn is_at(&self, target: &str) -> bool {
+impl BindMount<'_> {
+    fn has_target(&self, target: &str) -> bool {
         Path::new(&self.target) == Path::new(target)
     }
 
@@ -201,11 +201,11 @@ impl Bind<'_> {
 
 /// Chooses the mode of a host path from all of its mounts.
 fn choose_mode(
-    group: &[Bind<'_>],
+    group: &[BindMount<'_>],
     settings: &BTreeMap<String, MountMode>,
     is_nested: bool,
 ) -> Result<MountMode, MountError> {
-    let is_used = |(target, _): &(&String, &MountMode)| group.iter().any(|bind| bind.is_at(target));
+    let is_used = |(target, _): &(&String, &MountMode)| group.iter().any(|bind| bind.has_target(target));
     if let Some((_, mode)) = settings.iter().find(is_used) {
         return Ok(*mode);
     }
@@ -232,7 +232,7 @@ fn choose_mode(
     if metadata.is_file() || fs::read_dir(&host_path).is_ok_and(|mut entries| entries.next().is_none()) {
         return Ok(MountMode::Copy);
     }
-    let mut guesses = group.iter().filter_map(Bind::guess_mode);
+    let mut guesses = group.iter().filter_map(BindMount::guess_mode);
     let agreed = guesses.next().filter(|first| guesses.all(|other| other == *first));
     agreed.ok_or(MountError::Ambiguous {
         service,
@@ -285,7 +285,7 @@ fn reject_foreign_containers(config: &Value) -> Result<(), MountError> {
 
 /// Returns every bind mount. Named volumes that are bound to a directory become bind mounts, and those with other
 /// external storage, such as NFS, become ordinary volumes.
-fn binds(config: &mut Value) -> Vec<Bind<'_>> {
+fn collect_bind_mounts(config: &mut Value) -> Vec<BindMount<'_>> {
     let mut directories = BTreeMap::new();
     let volumes = config.get_mut("volumes").and_then(Value::as_object_mut);
     for (name, volume) in volumes.into_iter().flatten() {
@@ -310,11 +310,11 @@ fn binds(config: &mut Value) -> Vec<Bind<'_>> {
                     json!({"type": "bind", "source": directory, "target": entry["target"], "read_only": is_read_only});
             }
             if entry["type"] == "bind" {
-                let host_path = PathBuf::from(unescape(&entry["source"]));
-                binds.push(Bind {
+                let host_path = PathBuf::from(unescape_dollars(&entry["source"]));
+                binds.push(BindMount {
                     service,
-                    host_path: resolve(&host_path),
-                    target: unescape(&entry["target"]),
+                    host_path: resolve_path(&host_path),
+                    target: unescape_dollars(&entry["target"]),
                     entry,
                 });
             }
@@ -325,7 +325,7 @@ fn binds(config: &mut Value) -> Vec<Bind<'_>> {
 
 /// Resolves the links and `..` in a path whose end may not exist. The result never leads out of a directory to which it
 /// is appended.
-fn resolve(path: &Path) -> PathBuf {
+fn resolve_path(path: &Path) -> PathBuf {
     let mut resolved = std::env::current_dir().unwrap_or_else(|_| "/".into());
     for part in path {
         if part == ".." {
@@ -339,11 +339,11 @@ fn resolve(path: &Path) -> PathBuf {
 }
 
 /// Compose doubles each `$` in its output, so that the output can be read as a Compose file again.
-fn unescape(text: &Value) -> String {
+fn unescape_dollars(text: &Value) -> String {
     text.as_str().unwrap_or_default().replace("$$", "$")
 }
 
-fn escape(path: &Path) -> String {
+fn escape_dollars(path: &Path) -> String {
     path.to_string_lossy().replace('$', "$$")
 }
 
@@ -385,7 +385,7 @@ mod tests {
         let root = project.join("private");
         let _mounts = PrivateMounts::create(&mut config, &settings, &root).map_err(|it| it.to_string())?;
         assert_eq!(config["volumes"]["named"], json!({}));
-        let describe = |entry: &Value| match PathBuf::from(unescape(&entry["source"])) {
+        let describe = |entry: &Value| match PathBuf::from(unescape_dollars(&entry["source"])) {
             path if !path.starts_with(&root) => "original".to_owned(),
             path if path.is_file() => fs::read_to_string(path).expect("read"),
             path => format!("{} entries", fs::read_dir(path).expect("listed").count()),

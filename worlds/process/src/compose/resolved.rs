@@ -29,7 +29,7 @@ impl ResolvedProject {
     /// Returns an error if the file cannot be read, is not YAML, or has no active service.
     pub fn read(path: &Path, helper: &Path) -> Result<Self, String> {
         let declared = project_services(path).map_err(|error| error.to_string())?;
-        let config = config(path, helper);
+        let config = read_compose_config(path, helper);
         let services = declared.into_iter().filter_map(|service| match &config {
             Ok(config) => Some((service.name.clone(), config["services"].get(&service.name)?.clone())),
             Err(_) => service
@@ -67,7 +67,7 @@ impl ResolvedProject {
 }
 
 /// Returns the output of `compose config`, which needs no running engine.
-fn config(path: &Path, helper: &Path) -> Result<Value, ComposeError> {
+fn read_compose_config(path: &Path, helper: &Path) -> Result<Value, ComposeError> {
     let files = project_files(path).into_iter();
     let options: Vec<OsString> = files.flat_map(|file| ["--file".into(), file.into()]).collect();
     Engine::new(EngineKind::Docker, helper).project_config(&options)

@@ -12,7 +12,7 @@ use tribunal_history::NodeId;
 
 use super::error::ComposeError;
 use super::janitor::LABEL;
-use crate::network::{RoutedAddresses, Site};
+use crate::network::{NetworkHost, RoutedAddresses};
 
 /// Maximum number of replicas of a service. A /24 network has no addresses for more.
 const REPLICAS_MAX: u64 = 250;
@@ -40,7 +40,7 @@ impl Subnet {
 }
 
 /// Returns a random /24 network in `10.128.0.0/9` that no narrower route of this machine uses.
-pub(super) fn free_subnet() -> Result<Subnet, ComposeError> {
+pub(super) fn find_free_subnet() -> Result<Subnet, ComposeError> {
     let table = fs::read_to_string("/proc/net/route").unwrap_or_default();
     let route = |line: &str| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -72,7 +72,7 @@ pub(super) struct IsolatedProject {
 }
 
 /// Returns the object under a key, which is created if it is missing or null.
-fn object<'a>(parent: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<String, Value> {
+fn get_or_insert_object<'a>(parent: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<String, Value> {
     let value = parent.entry(key).or_insert(Value::Null);
     if !value.is_object() {
         *value = json!({});
@@ -80,12 +80,12 @@ fn object<'a>(parent: &'a mut Map<String, Value>, key: &str) -> &'a mut Map<Stri
     value.as_object_mut().expect("it was just made an object")
 }
 
-fn children(parent: &mut Map<String, Value>, key: &str) -> Vec<String> {
-    object(parent, key).keys().cloned().collect()
+fn child_keys(parent: &mut Map<String, Value>, key: &str) -> Vec<String> {
+    get_or_insert_object(parent, key).keys().cloned().collect()
 }
 
 /// Rewrites `config`. `nodes` are the services that become n1, n2, …, and `spare` is used if their network has no subnet.
-pub(super) fn rewrite(
+pub(super) fn isolate_project(
     mut config: Value,
     nodes: &[String],
     owner: &str,
@@ -93,7 +93,7 @@ pub(super) fn rewrite(
 ) -> Result<IsolatedProject, ComposeError> {
     let project = config["name"].as_str().map(str::to_owned);
     let replica_names = split_replicas(&mut config, nodes);
-    let network = network_of(&config, nodes)?;
+    let network = single_node_network(&config, nodes)?;
     let pools = config["networks"][&network]["ipam"]["config"].as_array();
     let given = pools
         .into_iter()
@@ -112,8 +112,8 @@ pub(super) fn rewrite(
     };
     config.retain(|key, _| key != "name" && !key.starts_with("x-"));
     for section in ["networks", "volumes"] {
-        for name in children(&mut config, section) {
-            let resource = object(object(&mut config, section), &name);
+        for name in child_keys(&mut config, section) {
+            let resource = get_or_insert_object(get_or_insert_object(&mut config, section), &name);
             if resource.get("external").is_some_and(|external| *external != false) {
                 // A new network can stand in for the user's. A new volume would lack the contents that the services expect.
                 if section == "volumes" {
@@ -122,10 +122,10 @@ pub(super) fn rewrite(
                 resource.clear();
             }
             resource.remove("name");
-            object(resource, "labels").insert(LABEL.to_owned(), owner.into());
+            get_or_insert_object(resource, "labels").insert(LABEL.to_owned(), owner.into());
         }
     }
-    let shared = object(object(&mut config, "networks"), &network);
+    let shared = get_or_insert_object(get_or_insert_object(&mut config, "networks"), &network);
     // The switch carries only IPv4.
     shared.insert("enable_ipv6".to_owned(), false.into());
     let subnet = format!("{}/{}", Ipv4Addr::from_bits(spare.first), spare.prefix);
@@ -136,15 +136,15 @@ pub(super) fn rewrite(
     let mut rewritten = IsolatedProject {
         config: Value::Null,
         addresses: RoutedAddresses {
-            sites: [(Site::Clients, allocate()?)].into(),
+            sites: [(NetworkHost::Clients, allocate()?)].into(),
             ..RoutedAddresses::default()
         },
         names: Vec::new(),
         native_images: BTreeSet::new(),
     };
-    for name in children(&mut config, "services") {
-        let service = object(object(&mut config, "services"), &name);
-        object(service, "labels").insert(LABEL.to_owned(), owner.into());
+    for name in child_keys(&mut config, "services") {
+        let service = get_or_insert_object(get_or_insert_object(&mut config, "services"), &name);
+        get_or_insert_object(service, "labels").insert(LABEL.to_owned(), owner.into());
         service.remove("ports");
         // `compose config` has printed only the services whose profiles are active.
         service.remove("profiles");
@@ -173,7 +173,7 @@ pub(super) fn rewrite(
         if let Some(node) = node {
             // Only Tribunal restarts a node.
             service.insert("restart".to_owned(), "no".into());
-            object(service, "deploy").remove("restart_policy");
+            get_or_insert_object(service, "deploy").remove("restart_policy");
             aliases.extend(service.get("hostname").cloned());
             aliases.extend((!nodes.contains(&node.to_string())).then(|| node.to_string().into()));
         }
@@ -184,7 +184,7 @@ pub(super) fn rewrite(
             .unwrap_or_default()
             .keys()
         {
-            let endpoint = object(object(service, "networks"), joined);
+            let endpoint = get_or_insert_object(get_or_insert_object(service, "networks"), joined);
             let own = endpoint.get("aliases").and_then(Value::as_array).cloned();
             let all = [own.unwrap_or_default(), aliases.clone()].concat();
             let all: BTreeSet<&str> = all.iter().filter_map(Value::as_str).collect();
@@ -197,7 +197,7 @@ pub(super) fn rewrite(
             let address = pinned.map_or_else(&mut allocate, Ok)?;
             endpoint.insert("ipv4_address".to_owned(), address.to_string().into());
             match node {
-                Some(node) => rewritten.addresses.sites.insert(Site::Node(node), address),
+                Some(node) => rewritten.addresses.sites.insert(NetworkHost::Node(node), address),
                 None => rewritten.addresses.services.insert(name.clone(), address),
             };
             let names = [name.as_str()].into_iter().chain(all);
@@ -207,7 +207,7 @@ pub(super) fn rewrite(
     }
     // Clients and commands use `{name}` as a host name.
     for node in (1..).take(nodes.len()).map(NodeId) {
-        let own = rewritten.addresses.sites[&Site::Node(node)];
+        let own = rewritten.addresses.sites[&NetworkHost::Node(node)];
         let name = node.to_string();
         if rewritten
             .names
@@ -219,7 +219,7 @@ pub(super) fn rewrite(
     }
     // While containers stop and start, Podman's DNS server can be unreachable for half a minute.
     for node in nodes {
-        let service = object(object(&mut config, "services"), node);
+        let service = get_or_insert_object(get_or_insert_object(&mut config, "services"), node);
         let own = match service.remove("extra_hosts") {
             Some(Value::Array(entries)) => entries,
             Some(Value::Object(entries)) => {
@@ -263,9 +263,9 @@ fn split_replicas(config: &mut Value, nodes: &[String]) -> Vec<String> {
             continue;
         };
         service.remove("scale");
-        object(&mut service, "deploy").remove("replicas");
-        for network in children(&mut service, "networks") {
-            let endpoint = object(object(&mut service, "networks"), &network);
+        get_or_insert_object(&mut service, "deploy").remove("replicas");
+        for network in child_keys(&mut service, "networks") {
+            let endpoint = get_or_insert_object(get_or_insert_object(&mut service, "networks"), &network);
             let aliases = endpoint.get("aliases").and_then(Value::as_array).cloned();
             endpoint.insert(
                 "aliases".to_owned(),
@@ -294,7 +294,7 @@ fn split_replicas(config: &mut Value, nodes: &[String]) -> Vec<String> {
 }
 
 /// Returns the network of the nodes, if they have exactly one: traffic on another would bypass the switch.
-fn network_of(config: &Value, nodes: &[String]) -> Result<String, ComposeError> {
+fn single_node_network(config: &Value, nodes: &[String]) -> Result<String, ComposeError> {
     let mut networks = BTreeSet::new();
     for name in nodes {
         let service = &config["services"][name];
@@ -338,11 +338,11 @@ mod tests {
 
     fn rewritten(config: Value) -> Result<IsolatedProject, String> {
         let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
-        rewrite(config, &["b".to_owned(), "a".to_owned()], "me", spare).map_err(|error| error.to_string())
+        isolate_project(config, &["b".to_owned(), "a".to_owned()], "me", spare).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn the_project_shares_no_name_and_no_port_with_the_original() {
+    fn rewritten_project_shares_no_names_or_ports_with_original() {
         let IsolatedProject {
             config,
             names,
@@ -395,7 +395,7 @@ mod tests {
         config["services"]["b"]["deploy"] = json!({"replicas": 2});
         config["services"]["a"]["depends_on"] = json!({"b": {"condition": "service_started"}});
         let spare = Subnet::parse("10.200.0.0/24").expect("a subnet");
-        let rewritten = rewrite(config, &["b-1".to_owned(), "b-2".to_owned()], "me", spare).expect("valid");
+        let rewritten = isolate_project(config, &["b-1".to_owned(), "b-2".to_owned()], "me", spare).expect("valid");
         let services = &rewritten.config["services"];
         let text = rewritten.config.to_string();
         assert!(!text.contains("external") && !text.contains("replicas"), "{text}");

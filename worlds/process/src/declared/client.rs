@@ -15,10 +15,10 @@ use tribunal_history::{CauseCode, NodeId};
 use tribunal_maelstrom::{Body, ErrorCode, excerpt};
 use tribunal_workload::Failure;
 
-use super::Declaration;
-use super::function::{Function, Output, RuleKind, decode};
+use super::ClientDeclaration;
+use super::function::{DeclaredFunction, OutputKind, RuleKind, unquote_value};
 use super::request::Request;
-use super::rule::text_of;
+use super::rule::json_to_text;
 use super::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
 use super::wire::{Connection, Response};
 use crate::system::template::Values;
@@ -34,7 +34,7 @@ pub(crate) struct NodeEndpoint {
 
 impl NodeEndpoint {
     pub(crate) fn new(values: &Values, dial: Dial) -> Self {
-        let placeholders = NODE_PLACEHOLDERS.map(|name| (name, decode(values.get(name).into())));
+        let placeholders = NODE_PLACEHOLDERS.map(|name| (name, unquote_value(values.get(name).into())));
         Self {
             placeholders: placeholders.into(),
             dial,
@@ -47,7 +47,7 @@ type FindNode = Box<dyn Fn(&str) -> Option<NodeId> + Send + Sync>;
 
 /// What the declared clients of a cluster share.
 pub(crate) struct DeclaredCluster {
-    declaration: Arc<Declaration>,
+    declaration: Arc<ClientDeclaration>,
     nodes: BTreeMap<NodeId, NodeEndpoint>,
     find_node: FindNode,
     tls: OnceLock<Tls>,
@@ -63,7 +63,7 @@ struct Transcript {
 
 impl DeclaredCluster {
     pub(crate) fn new(
-        declaration: Arc<Declaration>,
+        declaration: Arc<ClientDeclaration>,
         nodes: BTreeMap<NodeId, NodeEndpoint>,
         find_node: FindNode,
     ) -> Self {
@@ -95,7 +95,7 @@ impl DeclaredCluster {
         lines
     }
 
-    fn record(&self, identity: fmt::Arguments<'_>, line: fmt::Arguments<'_>) {
+    fn record_exchange(&self, identity: fmt::Arguments<'_>, line: fmt::Arguments<'_>) {
         let mut transcript = self.transcript.lock().unwrap_or_else(PoisonError::into_inner);
         if transcript.seen.len() < TRANSCRIPT_MAX && transcript.seen.insert(identity.to_string()) {
             transcript.unread.push(line.to_string());
@@ -112,14 +112,14 @@ impl DeclaredCluster {
 
         let name = match &self.declaration.server_name {
             Some(name) => name.render(&endpoint.placeholders, Escaping::Plain),
-            None => text_of(&endpoint.placeholders["host"]),
+            None => json_to_text(&endpoint.placeholders["host"]),
         };
         tls.connect(&name, socket).await
     }
 
     /// Returns the node that a response names. Clients connect only to its known address, never to one in a response.
     fn node_named(&self, name: &Value) -> Option<NodeId> {
-        let name = text_of(&decode(name.clone()));
+        let name = json_to_text(&unquote_value(name.clone()));
         let by_id = self.declaration.node_id.as_ref().and_then(|id| {
             let mut nodes = self.nodes.iter();
             nodes.find_map(|(node, endpoint)| {
@@ -159,7 +159,7 @@ impl DeclaredClient {
         })
     }
 
-    pub(crate) async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
+    pub(crate) async fn ensure_connected(&mut self, within: Duration) -> Result<(), Failure> {
         let node = self.node;
         let connection = self.take_connection(node, Instant::now() + within).await?;
         self.idle_connections().insert(node, connection);
@@ -170,7 +170,7 @@ impl DeclaredClient {
         let deadline = Instant::now() + within;
         let cluster = Arc::clone(&self.cluster);
         let name = message.kind().unwrap_or_default();
-        let Some(function) = cluster.declaration.function(self.workload.as_deref(), name) else {
+        let Some(function) = cluster.declaration.find_function(self.workload.as_deref(), name) else {
             return Ok(Body::error(
                 ErrorCode::NOT_SUPPORTED,
                 format!("[client] does not declare `{name}`"),
@@ -190,12 +190,12 @@ impl DeclaredClient {
                 continue;
             }
 
-            if function.signature.output == Output::Leader
+            if function.signature.output == OutputKind::Leader
                 && let Some(leader) = cluster.node_named(&value)
             {
                 value = leader.to_string().into();
             }
-            return Ok(function.reply(kind, value, &response));
+            return Ok(function.to_reply_body(kind, value, &response));
         }
     }
 
@@ -203,11 +203,11 @@ impl DeclaredClient {
     async fn call(
         &mut self,
         node: NodeId,
-        function: &Function,
+        function: &DeclaredFunction,
         message: &Body,
         deadline: Instant,
     ) -> Result<(RuleKind, Value, Response), Failure> {
-        let mut arguments = arguments_of(message);
+        let mut arguments = placeholder_arguments(message);
         arguments.extend(self.cluster.nodes[&node].placeholders.clone());
         let request = function.request.render(&arguments);
         let request = request.map_err(|error| Failure::NotSent(format!("the request is invalid: {error}")))?;
@@ -217,10 +217,10 @@ impl DeclaredClient {
             // The response to a probe often has counters, so only its result tells it from the one before.
             let line = format_args!("{node}  {request}  ->  {response}  [{result}]");
             match function.signature.workload {
-                Some(_) => self.cluster.record(line, line),
+                Some(_) => self.cluster.record_exchange(line, line),
                 None => self
                     .cluster
-                    .record(format_args!("{node} {} {result}", function.signature.name), line),
+                    .record_exchange(format_args!("{node} {} {result}", function.signature.name), line),
             }
         };
         let response = exchanged.inspect_err(|failure| match failure {
@@ -232,7 +232,7 @@ impl DeclaredClient {
         match function.classify(&response, &arguments) {
             Ok((kind, value)) => {
                 match function.signature.output {
-                    Output::Leader => record(
+                    OutputKind::Leader => record(
                         &response,
                         &format_args!("ok: {}", excerpt(value.to_string().as_bytes())),
                     ),
@@ -263,7 +263,7 @@ impl DeclaredClient {
     }
 
     async fn take_connection(&mut self, node: NodeId, deadline: Instant) -> Result<Connection, Failure> {
-        if let Some(connection) = self.idle_connections().remove(&node).and_then(Connection::if_usable) {
+        if let Some(connection) = self.idle_connections().remove(&node).and_then(Connection::into_usable) {
             return Ok(connection);
         }
         match timeout_at(deadline, self.cluster.connect(node)).await {
@@ -287,7 +287,7 @@ impl fmt::Debug for DeclaredClient {
 }
 
 /// Returns the values of the placeholders for a request of the client protocol.
-fn arguments_of(message: &Body) -> Arguments {
+fn placeholder_arguments(message: &Body) -> Arguments {
     // A store may remember the IDs of an earlier run, so they start from the time.
     static NEXT_ID: LazyLock<AtomicU64> =
         LazyLock::new(|| (UNIX_EPOCH.elapsed().unwrap_or_default().as_micros() as u64).into());

@@ -8,13 +8,13 @@ use serde_json::Value;
 use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::request::RequestTemplate;
-use super::rule::{Rule, text_of};
+use super::rule::{ResponseRule, json_to_text};
 use super::template::Arguments;
 use super::wire::{Response, Status};
 
 /// What a function returns if it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Output {
+pub(super) enum OutputKind {
     Nothing,
     /// A value, or null.
     Value,
@@ -32,14 +32,14 @@ pub(super) struct Signature {
     pub name: &'static str,
     /// The placeholders that its request must use.
     pub parameters: &'static [&'static str],
-    pub output: Output,
+    pub output: OutputKind,
 }
 
-const fn signature(
+const fn workload_signature(
     workload: &'static str,
     name: &'static str,
     parameters: &'static [&'static str],
-    output: Output,
+    output: OutputKind,
 ) -> Signature {
     Signature {
         workload: Some(workload),
@@ -49,7 +49,7 @@ const fn signature(
     }
 }
 
-const fn probe(name: &'static str, output: Output) -> Signature {
+const fn probe_signature(name: &'static str, output: OutputKind) -> Signature {
     Signature {
         workload: None,
         name,
@@ -59,29 +59,29 @@ const fn probe(name: &'static str, output: Output) -> Signature {
 }
 
 pub(super) const SIGNATURES: &[Signature] = &[
-    signature("register", "read", &["key"], Output::Value),
-    signature("register", "write", &["key", "value"], Output::Nothing),
-    signature("register", "cas", &["key", "from", "to"], Output::Nothing),
-    signature("register", "create", &["key", "value"], Output::Nothing),
-    signature("register", "remove", &["key"], Output::Nothing),
-    signature("set", "add", &["value"], Output::Nothing),
-    signature("set", "read", &[], Output::List),
-    signature("counter", "add", &[], Output::Nothing),
-    signature("counter", "read", &[], Output::Count),
-    signature("queue", "enqueue", &["value"], Output::Nothing),
-    signature("queue", "dequeue", &[], Output::Value),
-    signature("unique-ids", "generate", &[], Output::Id),
-    signature("listing", "add", &["value"], Output::Nothing),
-    signature("listing", "remove", &["value"], Output::Nothing),
-    signature("listing", "list", &[], Output::List),
-    probe("leader", Output::Leader),
-    probe("ready", Output::Nothing),
+    workload_signature("register", "read", &["key"], OutputKind::Value),
+    workload_signature("register", "write", &["key", "value"], OutputKind::Nothing),
+    workload_signature("register", "cas", &["key", "from", "to"], OutputKind::Nothing),
+    workload_signature("register", "create", &["key", "value"], OutputKind::Nothing),
+    workload_signature("register", "remove", &["key"], OutputKind::Nothing),
+    workload_signature("set", "add", &["value"], OutputKind::Nothing),
+    workload_signature("set", "read", &[], OutputKind::List),
+    workload_signature("counter", "add", &[], OutputKind::Nothing),
+    workload_signature("counter", "read", &[], OutputKind::Count),
+    workload_signature("queue", "enqueue", &["value"], OutputKind::Nothing),
+    workload_signature("queue", "dequeue", &[], OutputKind::Value),
+    workload_signature("unique-ids", "generate", &[], OutputKind::Id),
+    workload_signature("listing", "add", &["value"], OutputKind::Nothing),
+    workload_signature("listing", "remove", &["value"], OutputKind::Nothing),
+    workload_signature("listing", "list", &[], OutputKind::List),
+    probe_signature("leader", OutputKind::Leader),
+    probe_signature("ready", OutputKind::Nothing),
 ];
 
 impl Signature {
     /// Returns true if the function returns stored data, of which there may be none.
     pub(super) fn returns_data(&self) -> bool {
-        matches!(self.output, Output::Value | Output::Count | Output::List)
+        matches!(self.output, OutputKind::Value | OutputKind::Count | OutputKind::List)
     }
 
     pub(super) fn allows(&self, kind: RuleKind) -> bool {
@@ -128,7 +128,7 @@ impl RuleKind {
 
 /// The reason why a response is indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Unmatched {
+pub(super) enum IndeterminateReason {
     #[error("no rule matches")]
     NoRule,
     #[error("no rule matches (without a `status`, `{0}` applies only to 2xx)")]
@@ -141,20 +141,24 @@ pub(super) enum Unmatched {
 
 /// A declared function.
 #[derive(Debug)]
-pub(super) struct Function {
+pub(super) struct DeclaredFunction {
     pub signature: &'static Signature,
     pub request: RequestTemplate,
     /// The first rule that matches decides.
-    pub rules: Vec<(RuleKind, Rule)>,
+    pub rules: Vec<(RuleKind, ResponseRule)>,
     /// True if values are sent as long text.
     pub has_padding: bool,
 }
 
-impl Function {
+impl DeclaredFunction {
     /// Returns the kind of the rule that matches a response, and the value that it selects.
-    pub(super) fn classify(&self, response: &Response, arguments: &Arguments) -> Result<(RuleKind, Value), Unmatched> {
+    pub(super) fn classify(
+        &self,
+        response: &Response,
+        arguments: &Arguments,
+    ) -> Result<(RuleKind, Value), IndeterminateReason> {
         let message = self.without_padding(&response.text);
-        let mut unmatched = Unmatched::NoRule;
+        let mut unmatched = IndeterminateReason::NoRule;
 
         for &(kind, ref rule) in &self.rules {
             let text = if kind == RuleKind::Ok {
@@ -164,26 +168,26 @@ impl Function {
             };
             let status = rule.matches_status(response);
             if !status.unwrap_or(kind.applies_to(response.status)) {
-                if status.is_none() && kind != RuleKind::Ok && rule.select(text, arguments).is_some() {
-                    unmatched = Unmatched::NeedsStatus(kind.name());
+                if status.is_none() && kind != RuleKind::Ok && rule.extract_value(text, arguments).is_some() {
+                    unmatched = IndeterminateReason::NeedsStatus(kind.name());
                 }
                 continue;
             }
 
             let returns_text =
-                kind == RuleKind::Ok && !matches!(self.signature.output, Output::Nothing | Output::Leader);
+                kind == RuleKind::Ok && !matches!(self.signature.output, OutputKind::Nothing | OutputKind::Leader);
             if response.may_be_cut && (rule.reads_text() || returns_text) {
-                return Err(Unmatched::BodyMayBeCut(kind.name()));
+                return Err(IndeterminateReason::BodyMayBeCut(kind.name()));
             }
 
-            let Some(selected) = rule.select(text, arguments) else {
+            let Some(selected) = rule.extract_value(text, arguments) else {
                 continue;
             };
             let value = match (kind, self.signature.output) {
-                _ if rule.selects() => selected,
+                _ if rule.extracts_value() => selected,
                 (RuleKind::Redirect, _) => response.location.as_deref().map_or(selected, Value::from),
                 // A rule that selects no name recognizes the response of the leader itself.
-                (RuleKind::Ok, Output::Leader) => true.into(),
+                (RuleKind::Ok, OutputKind::Leader) => true.into(),
                 _ => selected,
             };
             return Ok((kind, value));
@@ -202,7 +206,7 @@ impl Function {
     }
 
     /// Translates a classified response into the client protocol.
-    pub(super) fn reply(&self, kind: RuleKind, value: Value, response: &Response) -> Body {
+    pub(super) fn to_reply_body(&self, kind: RuleKind, value: Value, response: &Response) -> Body {
         let error = |code| Body::error(code, response.to_string());
         let value = match (kind, self.signature.name) {
             (RuleKind::Rejected | RuleKind::Redirect, _) => return error(ErrorCode::TEMPORARILY_UNAVAILABLE),
@@ -210,44 +214,44 @@ impl Function {
             (RuleKind::Mismatch, _) => return error(ErrorCode::PRECONDITION_FAILED),
             (RuleKind::Absent, "cas") => return error(ErrorCode::KEY_DOES_NOT_EXIST),
             (RuleKind::Absent, _) => Value::Null,
-            (RuleKind::Ok, _) => decode(value),
+            (RuleKind::Ok, _) => unquote_value(value),
         };
 
         let success = Body::of_type(&format!("{}_ok", self.signature.name));
         match self.signature.output {
-            Output::Nothing => success,
-            Output::Count if value.is_null() => success.with("value", 0),
-            Output::Value | Output::Count => success.with("value", value),
-            Output::List => success.with("value", elements(value)),
-            Output::Id => success.with("id", value),
-            Output::Leader => success.with("leader", value),
+            OutputKind::Nothing => success,
+            OutputKind::Count if value.is_null() => success.with("value", 0),
+            OutputKind::Value | OutputKind::Count => success.with("value", value),
+            OutputKind::List => success.with("value", split_into_elements(value)),
+            OutputKind::Id => success.with("id", value),
+            OutputKind::Leader => success.with("leader", value),
         }
     }
 }
 
 /// Undoes a store's quoting, so that the texts `17` and `"17"` are both the number 17. Other text stays as it is, and
 /// the checker reports it as a value that nobody wrote.
-pub(super) fn decode(value: Value) -> Value {
+pub(super) fn unquote_value(value: Value) -> Value {
     match value.as_str().map(serde_json::from_str::<Value>) {
         // A long ID would lose digits as a float.
         Some(Ok(Value::Number(number))) if !number.is_i64() => value,
-        Some(Ok(inner)) => decode(inner),
+        Some(Ok(inner)) => unquote_value(inner),
         _ => value,
     }
 }
 
 /// Returns the elements of a JSON array, the keys of an object, or the words of a text.
-fn elements(list: Value) -> Vec<Value> {
+fn split_into_elements(list: Value) -> Vec<Value> {
     match list {
         Value::Null => Vec::new(),
-        Value::Array(items) => items.into_iter().map(decode).collect(),
-        Value::Object(entries) => entries.into_iter().map(|(key, _)| decode(key.into())).collect(),
+        Value::Array(items) => items.into_iter().map(unquote_value).collect(),
+        Value::Object(entries) => entries.into_iter().map(|(key, _)| unquote_value(key.into())).collect(),
         other => {
-            let text = text_of(&other);
+            let text = json_to_text(&other);
             let words = text.split(|c: char| c == ',' || c.is_whitespace());
             words
                 .filter(|word| !word.is_empty())
-                .map(|word| decode(word.into()))
+                .map(|word| unquote_value(word.into()))
                 .collect()
         }
     }

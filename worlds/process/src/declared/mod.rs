@@ -27,7 +27,7 @@ use regex_lite::Regex;
 use tribunal_clients::net::TlsOptions;
 
 pub(crate) use self::client::{DeclaredClient, DeclaredCluster, NodeEndpoint};
-use self::function::Function;
+use self::function::DeclaredFunction;
 pub(crate) use self::request::Headers;
 pub(crate) use self::rule::RuleValue;
 pub(crate) use self::table::{RequestTable, RequestTables, TlsTable};
@@ -58,9 +58,9 @@ impl Protocol {
 
 /// The checked declaration of a client.
 #[derive(Debug)]
-pub(crate) struct Declaration {
+pub(crate) struct ClientDeclaration {
     pub(crate) protocol: Protocol,
-    functions: Vec<Function>,
+    functions: Vec<DeclaredFunction>,
     tls: Option<TlsOptions>,
     /// The name in the nodes' certificates, unless it is their address.
     server_name: Option<TextTemplate>,
@@ -70,16 +70,16 @@ pub(crate) struct Declaration {
     ignore: Option<Regex>,
 }
 
-impl Declaration {
+impl ClientDeclaration {
     /// Returns the names of a workload's functions. Without a workload, returns those of the probes.
-    pub(crate) fn functions_of(&self, workload: Option<&str>) -> BTreeSet<String> {
+    pub(crate) fn function_names(&self, workload: Option<&str>) -> BTreeSet<String> {
         let signatures = self.functions.iter().map(|function| function.signature);
         let own = signatures.filter(|signature| signature.workload == workload);
         own.map(|signature| signature.name.to_owned()).collect()
     }
 
     /// Returns a function of a workload. Without a workload, returns the first one with this name.
-    fn function(&self, workload: Option<&str>, name: &str) -> Option<&Function> {
+    fn find_function(&self, workload: Option<&str>, name: &str) -> Option<&DeclaredFunction> {
         self.functions.iter().find(|function| {
             let signature = function.signature;
             signature.name == name && (workload.is_none() || workload == signature.workload)

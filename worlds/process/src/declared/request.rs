@@ -11,7 +11,7 @@ use tribunal_maelstrom::excerpt;
 
 use super::template::{Arguments, Escaping, TextTemplate};
 use crate::system::file::Spanned;
-use crate::system::file::error::Mistake;
+use crate::system::file::error::SpannedError;
 
 /// HTTP headers in a system file.
 pub(crate) type Headers = BTreeMap<String, Spanned<String>>;
@@ -43,12 +43,12 @@ pub(super) enum RequestTemplate {
 }
 
 impl RequestTemplate {
-    pub(super) fn http<'a>(
+    pub(super) fn parse_http<'a>(
         send: &Spanned<String>,
         headers: impl Iterator<Item = (&'a String, &'a Spanned<String>)>,
         body: Option<&Spanned<String>>,
         known: &[&'static str],
-    ) -> Result<Self, Mistake> {
+    ) -> Result<Self, SpannedError> {
         let malformed = || {
             let message = "expected a method and a path, such as \"GET /keys/{key}\"; put a body into `body`, \
                            and write a space in the path as %20";
@@ -64,9 +64,9 @@ impl RequestTemplate {
 
         let mut all = vec![(HOST, TextTemplate::parse("{client}", send.span(), known)?)];
         for (name, value) in headers {
-            all.push(header(name, value, known)?);
+            all.push(parse_header(name, value, known)?);
         }
-        let body = body.map(|body| http_body(body, &mut all, known)).transpose()?;
+        let body = body.map(|body| parse_http_body(body, &mut all, known)).transpose()?;
         Ok(Self::Http {
             method,
             target,
@@ -75,7 +75,7 @@ impl RequestTemplate {
         })
     }
 
-    pub(super) fn resp(send: &Spanned<String>, known: &[&'static str]) -> Result<Self, Mistake> {
+    pub(super) fn parse_resp(send: &Spanned<String>, known: &[&'static str]) -> Result<Self, SpannedError> {
         let Some(words) = shlex::split(send.get_ref()).filter(|words| !words.is_empty()) else {
             let message = "expected a command whose quotes are closed, such as \"GET {key}\"";
             return Err((send.span(), message.to_owned()));
@@ -84,7 +84,7 @@ impl RequestTemplate {
         Ok(Self::Resp(words.collect::<Result<_, _>>()?))
     }
 
-    pub(super) fn line(send: &Spanned<String>, known: &[&'static str]) -> Result<Self, Mistake> {
+    pub(super) fn parse_line(send: &Spanned<String>, known: &[&'static str]) -> Result<Self, SpannedError> {
         let text = send.get_ref();
         let line = format!("{}\n", text.strip_suffix('\n').unwrap_or(text));
         let line = TextTemplate::parse(&line, send.span(), known)?;
@@ -125,7 +125,11 @@ impl RequestTemplate {
     }
 }
 
-fn header(name: &str, value: &Spanned<String>, known: &[&'static str]) -> Result<(HeaderName, TextTemplate), Mistake> {
+fn parse_header(
+    name: &str,
+    value: &Spanned<String>,
+    known: &[&'static str],
+) -> Result<(HeaderName, TextTemplate), SpannedError> {
     let problem = match name.parse::<HeaderName>() {
         Ok(name) if name == CONTENT_LENGTH || name == TRANSFER_ENCODING => {
             "Tribunal sets the length itself; remove this header"
@@ -140,11 +144,11 @@ fn header(name: &str, value: &Spanned<String>, known: &[&'static str]) -> Result
 }
 
 /// Parses a body. Its content type decides how values are escaped, and is added to `headers` if they have none.
-fn http_body(
+fn parse_http_body(
     text: &Spanned<String>,
     headers: &mut Vec<(HeaderName, TextTemplate)>,
     known: &[&'static str],
-) -> Result<(TextTemplate, Escaping), Mistake> {
+) -> Result<(TextTemplate, Escaping), SpannedError> {
     let body = TextTemplate::parse(text.get_ref(), text.span(), known)?;
     let is_form = text.get_ref().contains('=') && !text.get_ref().contains(char::is_whitespace);
     let guessed = match starts_like_json(&body) {

@@ -11,7 +11,7 @@ use super::Protocol;
 use super::template::{Arguments, Escaping, TextTemplate};
 use super::wire::{Response, Status};
 use crate::system::file::Spanned;
-use crate::system::file::error::{Mistake, unknown};
+use crate::system::file::error::{SpannedError, unknown_name_message};
 
 /// A rule or a list of rules in a system file. It is checked by hand, since serde cannot say why no form fits.
 #[derive(Clone, Debug, Deserialize)]
@@ -30,7 +30,7 @@ impl JsonSchema for RuleValue {
 
 /// Conditions that a response must all meet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Rule {
+pub(super) struct ResponseRule {
     status: Option<u16>,
     /// Selects a part of a JSON response.
     pointer: Option<TextTemplate>,
@@ -38,13 +38,13 @@ pub(super) struct Rule {
     pattern: Option<Regex>,
 }
 
-impl Rule {
+impl ResponseRule {
     /// Parses the alternatives under one key. A pointer may use the `known` placeholders.
     pub(super) fn parse_all(
         value: &Spanned<RuleValue>,
         protocol: Protocol,
         known: &[&'static str],
-    ) -> Result<Vec<Self>, Mistake> {
+    ) -> Result<Vec<Self>, SpannedError> {
         let alternatives = match &value.get_ref().0 {
             toml::Value::Array(list) if !list.is_empty() => list.as_slice(),
             one => std::slice::from_ref(one),
@@ -60,7 +60,7 @@ impl Rule {
         span: Range<usize>,
         protocol: Protocol,
         known: &[&'static str],
-    ) -> Result<Self, Mistake> {
+    ) -> Result<Self, SpannedError> {
         let mistake = |message: &str| Err((span.clone(), message.to_owned()));
         let conditions = match value {
             toml::Value::Integer(_) => vec![("status", value)],
@@ -90,20 +90,20 @@ impl Rule {
                 }
                 ("pointer", _) => return mistake("expected a JSON pointer, such as \"/result/value\""),
                 ("pattern", toml::Value::String(text))
-                    if protocol == Protocol::Http && value.is_str() && is_status(text) =>
+                    if protocol == Protocol::Http && value.is_str() && is_status_pattern(text) =>
                 {
                     return mistake("a pattern is matched against the body; write a status without quotes");
                 }
-                ("pattern", toml::Value::String(text)) => rule.pattern = Some(pattern(text, span.clone())?),
+                ("pattern", toml::Value::String(text)) => rule.pattern = Some(compile_pattern(text, span.clone())?),
                 ("pattern", _) => return mistake("expected a regular expression in quotes, such as '^true$'"),
-                (key, _) => return mistake(&unknown("key", key, ["status", "pointer", "pattern"])),
+                (key, _) => return mistake(&unknown_name_message("key", key, ["status", "pointer", "pattern"])),
             }
         }
         Ok(rule)
     }
 
     /// Returns true if the rule selects a part of a response.
-    pub(super) fn selects(&self) -> bool {
+    pub(super) fn extracts_value(&self) -> bool {
         match &self.pattern {
             Some(pattern) => pattern.captures_len() > 1,
             None => self.pointer.is_some(),
@@ -120,7 +120,7 @@ impl Rule {
     }
 
     /// Returns the selected part of `text`, or all of it. Returns `None` if the pointer or the pattern does not match.
-    pub(super) fn select(&self, text: &str, arguments: &Arguments) -> Option<Value> {
+    pub(super) fn extract_value(&self, text: &str, arguments: &Arguments) -> Option<Value> {
         let selected = match &self.pointer {
             Some(pointer) => {
                 let mut document: Value = serde_json::from_str(text).ok()?;
@@ -134,18 +134,18 @@ impl Rule {
             return Some(selected);
         };
 
-        let text = text_of(&selected);
+        let text = json_to_text(&selected);
         let group = pattern.captures(&text)?.iter().skip(1).flatten().next();
         Some(group.map_or(selected, |group| group.as_str().into()))
     }
 }
 
 /// Returns true for a pattern such as `200` or `^200`.
-fn is_status(pattern: &str) -> bool {
+fn is_status_pattern(pattern: &str) -> bool {
     matches!(pattern.trim_start_matches('^').parse::<u16>(), Ok(200..=599))
 }
 
-pub(super) fn pattern(text: &str, span: Range<usize>) -> Result<Regex, Mistake> {
+pub(super) fn compile_pattern(text: &str, span: Range<usize>) -> Result<Regex, SpannedError> {
     Regex::new(text).map_err(|error| {
         let remedy = "put a backslash before a literal bracket or brace, and use no placeholders";
         (span, format!("invalid regular expression: {error}; {remedy}"))
@@ -153,6 +153,6 @@ pub(super) fn pattern(text: &str, span: Range<usize>) -> Result<Regex, Mistake> 
 }
 
 /// Returns a string as it is, and anything else as JSON.
-pub(super) fn text_of(value: &Value) -> String {
+pub(super) fn json_to_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

@@ -8,14 +8,14 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_clients::net::{TlsOptions, Verification};
 
-use super::function::{Function, Output, RuleKind, SIGNATURES, Signature};
+use super::function::{DeclaredFunction, OutputKind, RuleKind, SIGNATURES, Signature};
 use super::request::{Headers, RequestTemplate};
-use super::rule::{Rule, RuleValue, pattern};
+use super::rule::{ResponseRule, RuleValue, compile_pattern};
 use super::template::{NODE_PLACEHOLDERS, TextTemplate};
-use super::{Declaration, Protocol};
+use super::{ClientDeclaration, Protocol};
 use crate::system::file::Spanned;
 use crate::system::file::client::ClientTable;
-use crate::system::file::error::{Mistake, unknown};
+use crate::system::file::error::{SpannedError, unknown_name_message};
 
 /// The requests of a workload, by function.
 pub(crate) type RequestTables = BTreeMap<Spanned<String>, RequestTable>;
@@ -57,9 +57,9 @@ pub(crate) struct TlsTable {
     verify: Option<bool>,
 }
 
-impl Declaration {
+impl ClientDeclaration {
     /// Returns the client that a table declares, or `None` if it names another kind of client.
-    pub(crate) fn parse(table: &mut ClientTable, directory: &Path) -> Result<Option<Self>, Mistake> {
+    pub(crate) fn parse(table: &mut ClientTable, directory: &Path) -> Result<Option<Self>, SpannedError> {
         let protocol = table.api.as_ref().and_then(|api| {
             let protocol = Protocol::ALL
                 .into_iter()
@@ -67,7 +67,7 @@ impl Declaration {
             Some((protocol, api.span()))
         });
         let Some((protocol, span)) = protocol else {
-            reject(
+            reject_if_present(
                 table.first_declared_key(),
                 "this key needs api = \"http\", \"resp\" or \"line\"; set that, or remove the key",
             )?;
@@ -90,13 +90,13 @@ impl Declaration {
         Ok(Some(Self {
             protocol,
             functions,
-            tls: tls.map(|tls| tls.options(directory)).transpose()?,
+            tls: tls.map(|tls| tls.to_tls_options(directory)).transpose()?,
             server_name: tls.and_then(|tls| tls.server_name.as_ref()).map(of_node).transpose()?,
             node_id: table.node_id.as_ref().map(of_node).transpose()?,
             ignore: table
                 .ignore
                 .as_ref()
-                .map(|text| pattern(text.get_ref(), text.span()))
+                .map(|text| compile_pattern(text.get_ref(), text.span()))
                 .transpose()?,
         }))
     }
@@ -132,30 +132,30 @@ impl ClientTable {
             .min_by_key(|span| span.start)
     }
 
-    fn reject_keys_of_other_clients(&self, protocol: Protocol) -> Result<(), Mistake> {
-        reject(
+    fn reject_keys_of_other_clients(&self, protocol: Protocol) -> Result<(), SpannedError> {
+        reject_if_present(
             span_of(&self.command),
             "the client has both `command` and `api`; remove one",
         )?;
-        reject(
+        reject_if_present(
             span_of(&self.url),
             "this `api` connects to each node's {client}; remove `url`",
         )?;
-        reject(span_of(&self.isolation), "this `api` has no isolation levels")?;
-        reject(
+        reject_if_present(span_of(&self.isolation), "this `api` has no isolation levels")?;
+        reject_if_present(
             self.functions.keys().next().map(Spanned::span),
             "the declared requests are this client's functions; remove `functions`",
         )?;
 
         if protocol != Protocol::Line {
-            reject(span_of(&self.ignore), "this key needs api = \"line\"; remove it")?;
+            reject_if_present(span_of(&self.ignore), "this key needs api = \"line\"; remove it")?;
         }
         if protocol != Protocol::Http {
             let of_requests = self
                 .requests()
                 .flat_map(|request| request.headers.values().chain(&request.body));
             let first = self.headers.values().chain(of_requests).next();
-            reject(
+            reject_if_present(
                 first.map(Spanned::span),
                 "only HTTP has headers and a body; put the whole request into `send`",
             )?;
@@ -183,7 +183,7 @@ impl ClientTable {
         }
     }
 
-    fn declared_functions(&self, protocol: Protocol) -> Result<Vec<Function>, Mistake> {
+    fn declared_functions(&self, protocol: Protocol) -> Result<Vec<DeclaredFunction>, SpannedError> {
         let mut functions = Vec::new();
         for (workload, requests) in self.workloads() {
             let signatures = || {
@@ -196,10 +196,13 @@ impl ClientTable {
                     let known = signatures().map(|signature| signature.name);
                     return Err((
                         name.span(),
-                        format!("{workload}: {}", unknown("function", name.get_ref(), known)),
+                        format!(
+                            "{workload}: {}",
+                            unknown_name_message("function", name.get_ref(), known)
+                        ),
                     ));
                 };
-                functions.push(request.function(signature, self, protocol)?);
+                functions.push(request.to_function(signature, self, protocol)?);
             }
 
             let has = |name: &str| requests.keys().any(|key| key.get_ref() == name);
@@ -210,18 +213,18 @@ impl ClientTable {
             };
             if let Some(missing) = signatures().find(|signature| is_required(signature.name) && !has(signature.name)) {
                 let message = format!("these requests also need `{workload}.{}`; add it", missing.name);
-                reject(requests.keys().next().map(Spanned::span), &message)?;
+                reject_if_present(requests.keys().next().map(Spanned::span), &message)?;
             }
         }
 
         for signature in SIGNATURES.iter().filter(|signature| signature.workload.is_none()) {
-            let request = if signature.output == Output::Leader {
+            let request = if signature.output == OutputKind::Leader {
                 &self.leader
             } else {
                 &self.ready
             };
             if let Some(request) = request {
-                functions.push(request.function(signature, self, protocol)?);
+                functions.push(request.to_function(signature, self, protocol)?);
             }
         }
         Ok(functions)
@@ -229,12 +232,12 @@ impl ClientTable {
 }
 
 impl RequestTable {
-    fn function(
+    fn to_function(
         &self,
         signature: &'static Signature,
         client: &ClientTable,
         protocol: Protocol,
-    ) -> Result<Function, Mistake> {
+    ) -> Result<DeclaredFunction, SpannedError> {
         let mut known = signature.parameters.to_vec();
         if known.contains(&"key") {
             known.push("key_number");
@@ -244,9 +247,9 @@ impl RequestTable {
 
         let headers = || client.headers.iter().chain(&self.headers);
         let request = match protocol {
-            Protocol::Http => RequestTemplate::http(&self.send, headers(), self.body.as_ref(), &known)?,
-            Protocol::Resp => RequestTemplate::resp(&self.send, &known)?,
-            Protocol::Line => RequestTemplate::line(&self.send, &known)?,
+            Protocol::Http => RequestTemplate::parse_http(&self.send, headers(), self.body.as_ref(), &known)?,
+            Protocol::Resp => RequestTemplate::parse_resp(&self.send, &known)?,
+            Protocol::Line => RequestTemplate::parse_line(&self.send, &known)?,
         };
 
         // A request that ignored its key or its value would make a correct store look broken.
@@ -265,30 +268,30 @@ impl RequestTable {
             ));
         }
 
-        Ok(Function {
+        Ok(DeclaredFunction {
             signature,
             request,
-            rules: self.rules(signature, client, protocol, &known)?,
+            rules: self.parse_rules(signature, client, protocol, &known)?,
             has_padding: client.value_bytes.is_some(),
         })
     }
 
     /// Returns the rules in the order in which they are tried. `ok` is last, since it is often just a status that the
     /// other responses have too.
-    fn rules(
+    fn parse_rules(
         &self,
         signature: &Signature,
         client: &ClientTable,
         protocol: Protocol,
         known: &[&'static str],
-    ) -> Result<Vec<(RuleKind, Rule)>, Mistake> {
+    ) -> Result<Vec<(RuleKind, ResponseRule)>, SpannedError> {
         let own = [
             (RuleKind::Rejected, &self.rejected),
             (RuleKind::Absent, &self.absent),
             (RuleKind::Mismatch, &self.mismatch),
         ];
         for (kind, value) in own.iter().filter(|(kind, _)| !signature.allows(*kind)) {
-            reject(
+            reject_if_present(
                 span_of(value),
                 &format!("`{}` has no result `{}`; remove this rule", signature.name, kind.name()),
             )?;
@@ -319,7 +322,7 @@ impl RequestTable {
         for (kind, value) in own.into_iter().chain(others) {
             if let Some(value) = value.as_ref().filter(|_| signature.allows(kind)) {
                 rules.extend(
-                    Rule::parse_all(value, protocol, known)?
+                    ResponseRule::parse_all(value, protocol, known)?
                         .into_iter()
                         .map(|rule| (kind, rule)),
                 );
@@ -330,9 +333,9 @@ impl RequestTable {
 }
 
 impl TlsTable {
-    fn options(&self, directory: &Path) -> Result<TlsOptions, Mistake> {
+    fn to_tls_options(&self, directory: &Path) -> Result<TlsOptions, SpannedError> {
         if self.cert.is_none() {
-            reject(span_of(&self.key), "`key` needs the client's certificate; add `cert`")?;
+            reject_if_present(span_of(&self.key), "`key` needs the client's certificate; add `cert`")?;
         }
         let identity = self.cert.as_ref().map(|cert| {
             let key = self.key.as_ref().map_or(cert, Spanned::get_ref);
@@ -357,6 +360,6 @@ fn span_of<T>(value: &Option<Spanned<T>>) -> Option<Range<usize>> {
 }
 
 /// Reports a mistake at a key, if the file has it.
-fn reject(key: Option<Range<usize>>, message: &str) -> Result<(), Mistake> {
+fn reject_if_present(key: Option<Range<usize>>, message: &str) -> Result<(), SpannedError> {
     key.map_or(Ok(()), |span| Err((span, message.to_owned())))
 }

@@ -6,8 +6,8 @@ use std::ops::Range;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
-use crate::system::file::error::{Mistake, unknown};
-use crate::system::template::syntax::{Part, parts};
+use crate::system::file::error::{SpannedError, unknown_name_message};
+use crate::system::template::syntax::{TemplatePart, parse_template};
 
 /// The placeholders of a node that a request may use.
 pub(super) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
@@ -30,35 +30,35 @@ pub(super) enum Escaping {
 }
 
 #[derive(Clone, Debug)]
-enum Segment {
+enum TemplateSegment {
     Text(String),
     Placeholder { name: &'static str, is_in_quotes: bool },
 }
 
 /// A text with placeholders.
 #[derive(Clone, Debug)]
-pub(super) struct TextTemplate(Vec<Segment>);
+pub(super) struct TextTemplate(Vec<TemplateSegment>);
 
 impl TextTemplate {
     /// Parses a text that is at `span` in the file, and may use the `known` placeholders.
-    pub(super) fn parse(text: &str, span: Range<usize>, known: &[&'static str]) -> Result<Self, Mistake> {
+    pub(super) fn parse(text: &str, span: Range<usize>, known: &[&'static str]) -> Result<Self, SpannedError> {
         let mut segments = Vec::new();
         let mut is_in_quotes = false;
-        for part in parts(text) {
+        for part in parse_template(text) {
             segments.push(match part {
-                Part::Text(text) => {
+                TemplatePart::Text(text) => {
                     is_in_quotes ^= has_odd_quotes(text);
-                    Segment::Text(text.to_owned())
+                    TemplateSegment::Text(text.to_owned())
                 }
-                Part::Placeholder(name) => match known.iter().find(|known| **known == name) {
-                    Some(name) => Segment::Placeholder { name, is_in_quotes },
+                TemplatePart::Placeholder(name) => match known.iter().find(|known| **known == name) {
+                    Some(name) => TemplateSegment::Placeholder { name, is_in_quotes },
                     None => {
                         let known = Vec::from_iter(known.iter().map(|name| format!("{{{name}}}")));
                         let known = known.iter().map(String::as_str);
-                        return Err((span, unknown("placeholder", &format!("{{{name}}}"), known)));
+                        return Err((span, unknown_name_message("placeholder", &format!("{{{name}}}"), known)));
                     }
                 },
-                Part::List(_) | Part::Unclosed(_) => {
+                TemplatePart::List(_) | TemplatePart::Unclosed(_) => {
                     return Err((span, "a request cannot list nodes; remove the list".to_owned()));
                 }
             });
@@ -69,15 +69,15 @@ impl TextTemplate {
     /// Returns the text before the first placeholder.
     pub(super) fn prefix(&self) -> &str {
         match self.0.first() {
-            Some(Segment::Text(text)) => text,
+            Some(TemplateSegment::Text(text)) => text,
             _ => "",
         }
     }
 
     pub(super) fn render(&self, arguments: &Arguments, escaping: Escaping) -> String {
         let rendered = self.0.iter().map(|segment| match segment {
-            Segment::Text(text) => text.clone(),
-            Segment::Placeholder { name, is_in_quotes } => {
+            TemplateSegment::Text(text) => text.clone(),
+            TemplateSegment::Placeholder { name, is_in_quotes } => {
                 escape(arguments.get(name).unwrap_or(&Value::Null), escaping, *is_in_quotes)
             }
         });

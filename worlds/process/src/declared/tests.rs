@@ -18,7 +18,7 @@ use super::function::RuleKind;
 use super::request::Request;
 use super::template::Arguments;
 use super::wire::{Response, Status, parse_resp};
-use super::{Declaration, DeclaredClient, DeclaredCluster, NodeEndpoint};
+use super::{ClientDeclaration, DeclaredClient, DeclaredCluster, NodeEndpoint};
 use crate::system::file::{SystemFile, SystemFileError};
 use crate::system::template::Values;
 
@@ -44,7 +44,7 @@ ignore = "^hello"
 "#;
 
 /// Parses the keys of `[client]`, which start in line 3.
-fn parse(keys: &str) -> Result<Option<Arc<Declaration>>, SystemFileError> {
+fn parse(keys: &str) -> Result<Option<Arc<ClientDeclaration>>, SystemFileError> {
     let text = format!("node.command = 'server'\n[client]\n{keys}");
     let path = Path::new("/x/store.toml");
     SystemFile::parse_with_details(path, path, &text).map(|(_, details)| details.declared)
@@ -107,7 +107,7 @@ async fn call(keys: &str, function: &str, responses: &[&str]) -> (String, usize)
 }
 
 #[tokio::test]
-async fn rules_decide_the_result() {
+async fn response_rules_determine_operation_outcome() {
     let set = "api = 'resp'\nset.add = { send = 'SADD s {value}', ok = '^[01]$' }\nset.read.send = 'SMEMBERS s'";
     let counter = "api = 'resp'\ncounter.add = { send = 'INCR c', ok = '' }\ncounter.read.send = 'GET c'";
     let padded = format!("{HTTP}value_bytes = 100");
@@ -197,7 +197,7 @@ async fn follows_only_declared_redirects_within_the_cluster() {
 }
 
 #[test]
-fn mistakes_are_reported_with_their_line() {
+fn declaration_errors_have_line_numbers() {
     for (keys, right, wrong, line, message) in [
         (HTTP, "\"http\"", "\"htp\"", 3, "did you mean \"http\""),
         (HTTP, "\"http\"", "\"etcd\"", 4, "needs api = "),
@@ -237,7 +237,7 @@ fn random_text(rng: &mut ChaCha8Rng) -> String {
 }
 
 #[test]
-fn any_text_survives_templates_and_rules() {
+fn arbitrary_text_round_trips_through_templates_and_rules() {
     let http = parse(HTTP).unwrap().unwrap();
     let resp = parse(RESP).unwrap().unwrap();
     let decoded = |text: &str| percent_decode_str(text).decode_utf8().unwrap().into_owned();
@@ -248,7 +248,13 @@ fn any_text_survives_templates_and_rules() {
         let value = random_text(&mut rng);
         let arguments = [("key", &key), ("value", &value), ("from", &value), ("to", &key)];
         let arguments = Arguments::from(arguments.map(|(name, text)| (name, json!(text))));
-        let render = |name| match http.function(None, name).unwrap().request.render(&arguments).unwrap() {
+        let render = |name| match http
+            .find_function(None, name)
+            .unwrap()
+            .request
+            .render(&arguments)
+            .unwrap()
+        {
             Request::Http(request) => request,
             other => panic!("{other}"),
         };
@@ -264,7 +270,7 @@ fn any_text_survives_templates_and_rules() {
         assert_eq!(form, ["k", &key, "f", &value, "t", &key], "seed {seed}");
 
         let command = resp
-            .function(None, "write")
+            .find_function(None, "write")
             .unwrap()
             .request
             .render(&arguments)
@@ -275,7 +281,10 @@ fn any_text_survives_templates_and_rules() {
         );
 
         let response = Response::new(Status::Http(200), &json!({ &key: value }).to_string());
-        let result = http.function(None, "read").unwrap().classify(&response, &arguments);
+        let result = http
+            .find_function(None, "read")
+            .unwrap()
+            .classify(&response, &arguments);
         assert_eq!(result, Ok((RuleKind::Ok, json!(value))), "seed {seed}");
     }
 }

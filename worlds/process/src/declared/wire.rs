@@ -15,7 +15,7 @@ use tribunal_clients::net::http::{HttpConnection, HttpError, RESPONSE_BYTES_MAX}
 use tribunal_maelstrom::excerpt;
 
 use super::request::Request;
-use super::rule::text_of;
+use super::rule::json_to_text;
 
 /// Maximum number of arrays in a response of Redis' protocol. Its parser recurses into them without a limit.
 const ARRAYS_MAX: usize = 64;
@@ -72,7 +72,7 @@ pub(super) enum Connection {
 
 impl Connection {
     /// Returns the connection, unless the server has closed it or has sent something unrequested.
-    pub(super) fn if_usable(self) -> Option<Self> {
+    pub(super) fn into_usable(self) -> Option<Self> {
         match self {
             Self::New(_) => Some(self),
             Self::Http(connection) => connection.if_open().map(Box::new).map(Self::Http),
@@ -87,17 +87,19 @@ impl Connection {
         ignore: Option<&Regex>,
     ) -> Result<(Response, Option<Self>), WireError> {
         match (request, self) {
-            (Request::Http(request), Self::New(stream)) => http(HttpConnection::new(stream).await?, request).await,
-            (Request::Http(request), Self::Http(connection)) => http(*connection, request).await,
-            (Request::Resp(words), Self::New(stream) | Self::Resp(stream)) => resp(stream, words).await,
+            (Request::Http(request), Self::New(stream)) => {
+                exchange_http(HttpConnection::new(stream).await?, request).await
+            }
+            (Request::Http(request), Self::Http(connection)) => exchange_http(*connection, request).await,
+            (Request::Resp(words), Self::New(stream) | Self::Resp(stream)) => exchange_resp(stream, words).await,
             // The connection is not used again, since a further line would be taken for the next response.
-            (Request::Line(text), Self::New(stream)) => Ok((line(stream, text, ignore).await?, None)),
+            (Request::Line(text), Self::New(stream)) => Ok((exchange_line(stream, text, ignore).await?, None)),
             _ => unreachable!("all requests of a client have the same protocol"),
         }
     }
 }
 
-async fn http(
+async fn exchange_http(
     connection: HttpConnection,
     request: &hyper::Request<Bytes>,
 ) -> Result<(Response, Option<Connection>), WireError> {
@@ -116,7 +118,7 @@ async fn http(
     Ok((response, connection.map(Box::new).map(Connection::Http)))
 }
 
-async fn resp(mut stream: Stream, words: &[String]) -> Result<(Response, Option<Connection>), WireError> {
+async fn exchange_resp(mut stream: Stream, words: &[String]) -> Result<(Response, Option<Connection>), WireError> {
     let command = OwnedFrame::Array(
         words
             .iter()
@@ -131,7 +133,7 @@ async fn resp(mut stream: Stream, words: &[String]) -> Result<(Response, Option<
     let mut received = Vec::with_capacity(1 << 12);
     while received.len() <= RESPONSE_BYTES_MAX {
         if stream.read_buf(&mut received).await? == 0 {
-            return Err(closed_after(&received));
+            return Err(connection_closed_error(&received));
         }
         if let Some((response, length)) = parse_resp(&received)? {
             return Ok((response, (length == received.len()).then_some(Connection::Resp(stream))));
@@ -152,7 +154,7 @@ pub(super) fn parse_resp(bytes: &[u8]) -> Result<Option<(Response, usize)>, Wire
         let response = match frame {
             OwnedFrame::Null => Response::new(Status::Plain, "(nil)"),
             OwnedFrame::Error(message) => Response::new(Status::RespError, &message),
-            other => Response::new(Status::Plain, &text_of(&to_json(other))),
+            other => Response::new(Status::Plain, &json_to_text(&to_json(other))),
         };
         (response, length)
     }))
@@ -168,7 +170,7 @@ fn to_json(frame: OwnedFrame) -> Value {
     }
 }
 
-async fn line(mut stream: Stream, request: &str, ignore: Option<&Regex>) -> Result<Response, WireError> {
+async fn exchange_line(mut stream: Stream, request: &str, ignore: Option<&Regex>) -> Result<Response, WireError> {
     stream.write_all(request.as_bytes()).await?;
     stream.flush().await?;
 
@@ -181,7 +183,7 @@ async fn line(mut stream: Stream, request: &str, ignore: Option<&Regex>) -> Resu
             return Err(if reader.limit() == 0 {
                 WireError::TooLarge
             } else {
-                closed_after(&line)
+                connection_closed_error(&line)
             });
         }
 
@@ -192,7 +194,7 @@ async fn line(mut stream: Stream, request: &str, ignore: Option<&Regex>) -> Resu
     }
 }
 
-fn closed_after(received: &[u8]) -> WireError {
+fn connection_closed_error(received: &[u8]) -> WireError {
     if received.is_empty() {
         WireError::Closed
     } else {

@@ -19,7 +19,7 @@ use tribunal_agent::wire::{self, GREETING, Id, Order, Reply, Setup};
 use tribunal_agent::{Mirror, Skew};
 use tribunal_history::ClockEffect;
 
-use super::{ClockChange, Job, Limits, Output, ProcessState, Running};
+use super::{ClockChange, CommandLimits, CommandOutput, Job, ProcessState, RunningProgram};
 use crate::children::{ExitStatus, Process};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
@@ -104,13 +104,13 @@ impl Connection {
         let reader = connection.clone();
         // If a write fails, the agent has gone, and the reader finds out why.
         Harness::current().spawn_thread(NAME, move || write_orders(&outbox, input, &frames))?;
-        Harness::current().spawn_thread(NAME, move || reader.receive(output))?;
+        Harness::current().spawn_thread(NAME, move || reader.receive_replies(output))?;
         Ok(connection)
     }
 
     /// Reports failures from now on as harness errors. `peer` names the other side, such as `SSH host db1`. A connection
     /// that only probes a host reports nothing.
-    pub(crate) fn report_to(&self, harness: Harness, peer: String) {
+    pub(crate) fn report_failures_to(&self, harness: Harness, peer: String) {
         self.lock().harness = Some((harness, peer));
     }
 
@@ -124,8 +124,8 @@ impl Connection {
         self.lock().loss.clone()
     }
 
-    pub(crate) fn start(&self, job: Job, is_local: bool) -> Result<Arc<dyn Running>, WorldError> {
-        let failed = failure(&job);
+    pub(crate) fn start_program(&self, job: Job, is_local: bool) -> Result<Arc<dyn RunningProgram>, WorldError> {
+        let failed = spawn_error_mapper(&job);
         let ending = Arc::new(OnceLock::new());
         let (started, answer) = mpsc::channel();
         let ended = Arc::clone(&ending);
@@ -151,14 +151,14 @@ impl Connection {
                 root: is_local.then(|| Process::with_pid(root).ok()).flatten(),
                 ending,
             })),
-            other => Err(failed(reason(other))),
+            other => Err(failed(describe_unexpected_reply(other))),
         }
     }
 
-    pub(crate) async fn run(&self, job: Job, limits: Limits) -> Result<Output, WorldError> {
-        let failed = failure(&job);
-        let Limits { within, output_max } = limits;
-        let (id, reply) = self.ask(
+    pub(crate) async fn run_command(&self, job: Job, limits: CommandLimits) -> Result<CommandOutput, WorldError> {
+        let failed = spawn_error_mapper(&job);
+        let CommandLimits { within, output_max } = limits;
+        let (id, reply) = self.call_async(
             Order::Run {
                 job,
                 within,
@@ -168,11 +168,11 @@ impl Connection {
         );
         let _killed_if_dropped = KillOnDrop(self, id);
         match reply.await {
-            Some(Reply::Ended { status, output }) => Ok(Output {
+            Some(Reply::Ended { status, output }) => Ok(CommandOutput {
                 ending: status.map(ExitStatus::from_raw),
                 stdout: output,
             }),
-            other => Err(failed(reason(other))),
+            other => Err(failed(describe_unexpected_reply(other))),
         }
     }
 
@@ -180,7 +180,7 @@ impl Connection {
     pub(crate) fn run_blocking(&self, job: Job) -> io::Result<ExitStatus> {
         let within = REPLY_TIMEOUT;
         let output_max = 0;
-        match self.call(Order::Run {
+        match self.call_blocking(Order::Run {
             job,
             within,
             output_max,
@@ -188,40 +188,42 @@ impl Connection {
             Some(Reply::Ended {
                 status: Some(status), ..
             }) => Ok(ExitStatus::from_raw(status)),
-            other => Err(io::Error::other(reason(other))),
+            other => Err(io::Error::other(describe_unexpected_reply(other))),
         }
     }
 
     pub(crate) fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
-        match self.call(Order::WriteNew(path.into(), contents.to_vec())) {
+        match self.call_blocking(Order::WriteNew(path.into(), contents.to_vec())) {
             Some(Reply::Done) => Ok(()),
-            other => Err(WorldError::file("write", path)(io::Error::other(reason(other)))),
+            other => Err(WorldError::file_error_mapper("write", path)(io::Error::other(
+                describe_unexpected_reply(other),
+            ))),
         }
     }
 
     /// Sets up an agent on another machine. Heartbeats follow from then on.
-    pub(crate) fn open(&self, setup: Setup) -> Option<Reply> {
-        self.call(Order::Open(setup))
+    pub(crate) fn set_up_remote_agent(&self, setup: Setup) -> Option<Reply> {
+        self.call_blocking(Order::Open(setup))
     }
 
-    /// Mirrors the controls of the node's disk at each [`Connection::exchange`], and before each start and signal.
-    pub(crate) fn mirror(&self, mirror: Mirror) {
+    /// Mirrors the controls of the node's disk at each [`Connection::sync_mirror_and_check_alive`], and before each start and signal.
+    pub(crate) fn set_disk_mirror(&self, mirror: Mirror) {
         self.lock().mirror = Some(mirror);
     }
 
     /// Mirrors the controls of the disk, and gives up on an agent that has been silent for too long. Returns whether
     /// the connection is still open.
-    pub(crate) fn exchange(&self, silence_max: Duration) -> bool {
+    pub(crate) fn sync_mirror_and_check_alive(&self, silence_max: Duration) -> bool {
         let mut state = self.lock();
         if state.last_reply.elapsed() > silence_max {
-            state.end(format!("no response for {} s", silence_max.as_secs()));
+            state.disconnect(format!("no response for {} s", silence_max.as_secs()));
         }
-        state.flush();
+        state.send_mirror_changes();
         state.orders.is_some()
     }
 
     /// Carries the datagrams of a socket to and from the node's network device, until the connection ends.
-    pub(crate) fn tunnel(&self, socket: UnixDatagram) -> io::Result<()> {
+    pub(crate) fn start_tunnel(&self, socket: UnixDatagram) -> io::Result<()> {
         socket.set_read_timeout(Some(HEARTBEAT))?;
         self.lock().tunnel = Some(socket.try_clone()?);
         let connection = self.clone();
@@ -237,7 +239,7 @@ impl Connection {
                         state.enqueue(0, Order::Frame(frame[..length].to_vec()));
                     }
                     Err(error) if !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted) => {
-                        return state.report(format_args!("cannot read from the tunnel: {error}"));
+                        return state.report_error(format_args!("cannot read from the tunnel: {error}"));
                     }
                     Ok(_) | Err(_) => {}
                 }
@@ -247,7 +249,7 @@ impl Connection {
     }
 
     /// Sends an order and blocks until its reply arrives.
-    pub(crate) fn call(&self, order: Order) -> Option<Reply> {
+    pub(crate) fn call_blocking(&self, order: Order) -> Option<Reply> {
         let (sender, reply) = mpsc::channel();
         self.send(order, move |reply| {
             // The caller may have timed out.
@@ -258,7 +260,7 @@ impl Connection {
     }
 
     /// Sends an order, and returns its id and its reply.
-    fn ask(&self, order: Order, within: Duration) -> (Id, impl Future<Output = Option<Reply>> + use<>) {
+    fn call_async(&self, order: Order, within: Duration) -> (Id, impl Future<Output = Option<Reply>> + use<>) {
         let (sender, reply) = oneshot::channel();
         let mut sender = Some(sender);
         let id = self.send(order, move |reply| {
@@ -273,8 +275,12 @@ impl Connection {
         let mut state = self.lock();
         let mut listener: ReplyListener = match &order {
             Order::Start(job) | Order::Run { job, .. } => {
-                state.flush();
-                Box::new(logging(job, state.harness.clone().unwrap_or_default().0, listener))
+                state.send_mirror_changes();
+                Box::new(logging_listener(
+                    job,
+                    state.harness.clone().unwrap_or_default().0,
+                    listener,
+                ))
             }
             _ => Box::new(listener),
         };
@@ -293,11 +299,11 @@ impl Connection {
 
     fn signal(&self, job: Id, signal: Signal) {
         let mut state = self.lock();
-        state.flush();
+        state.send_mirror_changes();
         state.enqueue(0, Order::Signal(job, signal as i32));
     }
 
-    fn receive(&self, output: impl Read) {
+    fn receive_replies(&self, output: impl Read) {
         let mut output = BufReader::new(output);
         let mut lines = output.by_ref().take(PREAMBLE_MAX).split(b'\n').map_while(Result::ok);
         let greeting = GREETING.trim_end();
@@ -308,7 +314,7 @@ impl Connection {
         if let Some(other) = greeted.as_ref().filter(|greeted| *greeted != greeting) {
             return self
                 .lock()
-                .end(format!("the agent is {other:?}, but {greeting:?} is needed"));
+                .disconnect(format!("the agent is {other:?}, but {greeting:?} is needed"));
         }
         while greeted.is_some()
             && let Ok((id, reply)) = wire::read(&mut output)
@@ -320,7 +326,7 @@ impl Connection {
             "" => "the agent has exited".to_owned(),
             last => format!("the agent has exited: {last}"),
         };
-        state.end(reason);
+        state.disconnect(reason);
     }
 
     fn lock(&self) -> MutexGuard<'_, ConnectionState> {
@@ -337,11 +343,13 @@ impl ConnectionState {
                 let _ = SockRef::from(tunnel).send_with_flags(&frame, nix::libc::MSG_DONTWAIT);
             }
             (Reply::Mirror(changes), _, Some(mirror)) => {
-                mirror.write_changes(changes).unwrap_or_else(|error| self.report(error));
+                mirror
+                    .write_changes(changes)
+                    .unwrap_or_else(|error| self.report_error(error));
             }
             (Reply::Failed(reason), ..) if id == 0 => match log_tail(&self.log, 1).strip_prefix("tribunal: ") {
-                Some(cause) => self.report(format_args!("{reason}: {cause}")),
-                None => self.report(reason),
+                Some(cause) => self.report_error(format_args!("{reason}: {cause}")),
+                None => self.report_error(reason),
             },
             (reply, ..) => {
                 if self.listeners.get_mut(&id).is_some_and(|listener| !listener(reply)) {
@@ -352,10 +360,10 @@ impl ConnectionState {
     }
 
     /// Sends the changes to the controls of the disk, and so asks for those on the other side.
-    fn flush(&mut self) {
+    fn send_mirror_changes(&mut self) {
         match self.mirror.as_mut().map(Mirror::read_changes) {
             Some(Ok(changes)) => self.enqueue(0, Order::Mirror(changes)),
-            Some(Err(error)) => self.report(error),
+            Some(Err(error)) => self.report_error(error),
             None => {}
         }
     }
@@ -369,14 +377,14 @@ impl ConnectionState {
     }
 
     /// Reports a harness error, unless the connection is closed: the agent is then stopping its processes.
-    fn report(&self, error: impl fmt::Display) {
+    fn report_error(&self, error: impl fmt::Display) {
         if let (Some((harness, peer)), Some(_)) = (&self.harness, &self.orders) {
             harness.report(format_args!("{peer}: {error}"));
         }
     }
 
     /// Ends the connection, and fails the orders that have no reply yet.
-    fn end(&mut self, reason: String) {
+    fn disconnect(&mut self, reason: String) {
         if self.orders.take().is_some() {
             self.loss = Some(reason.clone());
             if let Some((harness, peer)) = &self.harness {
@@ -413,7 +421,7 @@ fn write_orders(orders: &mpsc::Receiver<(Id, Order)>, mut input: impl Write, fra
 }
 
 /// Returns a listener that appends a job's output and its assertions to their files, and passes all other replies on.
-fn logging<L: FnMut(Reply) -> bool>(
+fn logging_listener<L: FnMut(Reply) -> bool>(
     job: &Job,
     harness: Harness,
     mut listener: L,
@@ -462,7 +470,7 @@ struct AgentProgram {
     ending: Arc<OnceLock<ExitStatus>>,
 }
 
-impl Running for AgentProgram {
+impl RunningProgram for AgentProgram {
     fn pid(&self) -> u32 {
         self.pid
     }
@@ -481,11 +489,11 @@ impl Running for AgentProgram {
     }
 
     fn processes(&self) -> BoxFuture<'_, io::Result<Vec<ProcessState>>> {
-        let (_, reply) = self.connection.ask(Order::Inspect(self.id), REPLY_TIMEOUT);
+        let (_, reply) = self.connection.call_async(Order::Inspect(self.id), REPLY_TIMEOUT);
         Box::pin(async {
             match reply.await {
                 Some(Reply::Processes(processes)) => Ok(processes),
-                other => Err(io::Error::other(reason(other))),
+                other => Err(io::Error::other(describe_unexpected_reply(other))),
             }
         })
     }
@@ -498,18 +506,18 @@ impl Running for AgentProgram {
             ClockChange::Restore => Order::RestoreClocks(self.id),
             ClockChange::Nothing => Order::InspectClocks(self.id),
         };
-        let (_, reply) = self.connection.ask(order, REPLY_TIMEOUT);
+        let (_, reply) = self.connection.call_async(order, REPLY_TIMEOUT);
         Box::pin(async {
             match reply.await {
                 Some(Reply::Skewed(pids)) => Ok(pids),
-                other => Err(io::Error::other(reason(other))),
+                other => Err(io::Error::other(describe_unexpected_reply(other))),
             }
         })
     }
 }
 
 /// Returns the reason why a reply is not the expected one.
-pub(crate) fn reason(reply: Option<Reply>) -> String {
+pub(crate) fn describe_unexpected_reply(reply: Option<Reply>) -> String {
     match reply {
         Some(Reply::Failed(reason)) => reason,
         Some(_) => "the node's agent sent an unexpected reply".to_owned(),
@@ -518,7 +526,7 @@ pub(crate) fn reason(reply: Option<Reply>) -> String {
 }
 
 /// Returns a function that makes the error of a job that did not start.
-fn failure(job: &Job) -> impl FnOnce(String) -> WorldError + use<> {
+fn spawn_error_mapper(job: &Job) -> impl FnOnce(String) -> WorldError + use<> {
     let program = job.program().to_owned();
     move |reason| WorldError::Spawn {
         program,

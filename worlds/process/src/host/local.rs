@@ -10,13 +10,13 @@ use futures_util::future::BoxFuture;
 use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
-use super::{Deployment, Host, HostKind, Job, Limits, Output, Running};
+use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, RunningProgram};
 use crate::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
 use crate::cluster::{ClusterConfig, node_directory};
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::helper;
-use crate::network::{NetworkMode, Site, Wiring};
+use crate::network::{NetworkHost, NetworkMode, NetworkWiring};
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(12);
@@ -49,7 +49,7 @@ pub(super) struct ThisMachine;
 
 impl HostKind for ThisMachine {
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
-        let wiring = Wiring::new(config, mode, nodes)?;
+        let wiring = NetworkWiring::new(config, mode, nodes)?;
         let dialer = wiring.links.dialer();
         let spawner = Spawner::new(config.trampoline.clone())?;
         let has_namespaces = dialer.network().is_some() || !may_need_sudo(config);
@@ -57,7 +57,7 @@ impl HostKind for ThisMachine {
             Box::new(LocalHost {
                 node,
                 harness: Harness::current(),
-                spawner: spawner.on_host(dialer.ticket(Site::Node(node))),
+                spawner: spawner.on_host(dialer.join_ticket_path(NetworkHost::Node(node))),
                 helper: config.trampoline.clone(),
                 log: node_directory(&config.run_dir, node).join("log"),
                 has_namespaces,
@@ -83,10 +83,10 @@ impl LocalHost {
         if matches!(*agent, Agent::NotStarted) {
             *agent = match helper::is_tribunal(&self.helper) {
                 true => self.start_process()?,
-                false => self.start_thread().map_err(|source| self.failure(source))?,
+                false => self.start_thread().map_err(|source| self.spawn_error(source))?,
             };
             if let Agent::Process(connection, _) | Agent::Thread(connection, _) = &*agent {
-                connection.report_to(self.harness.clone(), format!("the agent of {}", self.node));
+                connection.report_failures_to(self.harness.clone(), format!("the agent of {}", self.node));
             }
         }
         match &*agent {
@@ -111,7 +111,7 @@ impl LocalHost {
         let pipes = child.take_pipes().ok_or_else(|| io::Error::other("it has no pipes"));
         let connection = pipes.and_then(|(input, output)| Connection::new(input, output, &self.log));
         Ok(Agent::Process(
-            connection.map_err(|source| self.failure(source))?,
+            connection.map_err(|source| self.spawn_error(source))?,
             child,
         ))
     }
@@ -125,7 +125,7 @@ impl LocalHost {
         Ok(Agent::Thread(Connection::new(input, output, &self.log)?, thread))
     }
 
-    fn failure(&self, source: io::Error) -> WorldError {
+    fn spawn_error(&self, source: io::Error) -> WorldError {
         WorldError::Spawn {
             program: self.helper.clone(),
             source,
@@ -134,12 +134,12 @@ impl LocalHost {
 }
 
 impl Host for LocalHost {
-    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
-        self.connection()?.start(job, true)
+    fn start(&self, job: Job) -> Result<Arc<dyn RunningProgram>, WorldError> {
+        self.connection()?.start_program(job, true)
     }
 
-    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>> {
-        Box::pin(async move { self.connection()?.run(job, limits).await })
+    fn run(&self, job: Job, limits: CommandLimits) -> BoxFuture<'_, Result<CommandOutput, WorldError>> {
+        Box::pin(async move { self.connection()?.run_command(job, limits).await })
     }
 
     fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {

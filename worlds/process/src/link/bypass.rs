@@ -22,20 +22,20 @@ const DNS_PORT: u16 = 53;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Socket {
     node: NodeId,
-    kind: Kind,
+    kind: SocketKind,
     local: SocketAddr,
     remote: SocketAddr,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Kind {
+enum SocketKind {
     Listener,
     Connection,
     Udp,
 }
 
 /// Returns the TCP and UDP sockets of these nodes and their descendants.
-pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
+pub(crate) fn list_node_sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
     let nodes: BTreeMap<u32, NodeId> = processes.iter().map(|(node, process)| (process.pid, *node)).collect();
     let roots = processes.values().map(|process| (process.pid, *process));
     let mut owners = BTreeMap::new();
@@ -50,9 +50,9 @@ pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
             Some(Socket {
                 node: *owners.get(&fields.get(9)?.parse::<u64>().ok()?)?,
                 kind: match fields[3] {
-                    _ if name.starts_with("udp") => Kind::Udp,
-                    LISTEN => Kind::Listener,
-                    _ => Kind::Connection,
+                    _ if name.starts_with("udp") => SocketKind::Udp,
+                    LISTEN => SocketKind::Listener,
+                    _ => SocketKind::Connection,
                 },
                 local: parse_address(fields[1])?,
                 remote: parse_address(fields[2])?,
@@ -64,12 +64,16 @@ pub(crate) fn sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<Socket> {
 
 /// Describes a path around the cut of these links, if there is one. `ports` returns the ports of a node that are meant
 /// for clients or have a proxy.
-pub(crate) fn find(sockets: &[Socket], cut: &BTreeSet<Pair>, ports: impl Fn(NodeId) -> [u16; 3]) -> Option<String> {
+pub(crate) fn find_bypass(
+    sockets: &[Socket],
+    cut: &BTreeSet<Pair>,
+    ports: impl Fn(NodeId) -> [u16; 3],
+) -> Option<String> {
     let of_kind = |kind| sockets.iter().filter(move |socket| socket.kind == kind);
-    for listener in of_kind(Kind::Listener) {
+    for listener in of_kind(SocketKind::Listener) {
         let to = listener.node;
         let at = listener.local;
-        for Socket { node: from, remote, .. } in of_kind(Kind::Connection) {
+        for Socket { node: from, remote, .. } in of_kind(SocketKind::Connection) {
             let is_reached = *remote == at || at.ip().is_unspecified() && remote.port() == at.port();
             // A connection carries data in both directions.
             if is_reached && (cut.contains(&(*from, to)) || cut.contains(&(to, *from))) {
@@ -82,10 +86,10 @@ pub(crate) fn find(sockets: &[Socket], cut: &BTreeSet<Pair>, ports: impl Fn(Node
         let node = socket.node;
         let port = socket.local.port();
         match socket.kind {
-            Kind::Listener if !ports(node).contains(&port) => {
+            SocketKind::Listener if !ports(node).contains(&port) => {
                 Some(format!("{node} listens on TCP port {port}, which has no proxy"))
             }
-            Kind::Udp if socket.remote.port() != DNS_PORT => {
+            SocketKind::Udp if socket.remote.port() != DNS_PORT => {
                 Some(format!("{node} uses UDP port {port}, which has no proxy"))
             }
             _ => None,
@@ -99,7 +103,7 @@ mod tests {
 
     use super::*;
 
-    fn socket(node: u16, kind: Kind, local: &str, remote: &str) -> Socket {
+    fn socket(node: u16, kind: SocketKind, local: &str, remote: &str) -> Socket {
         Socket {
             node: NodeId(node),
             kind,
@@ -111,27 +115,27 @@ mod tests {
     /// Returns the path around a cut from n1 to n2, with one more socket than a well-behaved cluster has.
     fn with(more: Socket) -> Option<String> {
         let sockets = [
-            socket(1, Kind::Listener, "127.7.7.1:2379", "0.0.0.0:0"),
-            socket(2, Kind::Listener, "127.7.7.2:2380", "0.0.0.0:0"),
-            socket(1, Kind::Connection, "127.0.0.1:40000", "127.7.7.102:2380"),
+            socket(1, SocketKind::Listener, "127.7.7.1:2379", "0.0.0.0:0"),
+            socket(2, SocketKind::Listener, "127.7.7.2:2380", "0.0.0.0:0"),
+            socket(1, SocketKind::Connection, "127.0.0.1:40000", "127.7.7.102:2380"),
             more,
         ];
-        find(&sockets, &[(NodeId(1), NodeId(2))].into(), |_| [2379, 2380, 2381])
+        find_bypass(&sockets, &[(NodeId(1), NodeId(2))].into(), |_| [2379, 2380, 2381])
     }
 
     #[test]
     fn detects_partition_bypass_by_direct_connection_other_port_or_udp() {
         for (more, expected) in [
             (
-                socket(2, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+                socket(2, SocketKind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
                 "n2 is connected to n1 at 127.7.7.1:2379",
             ),
             (
-                socket(2, Kind::Listener, "[::]:8008", "[::]:0"),
+                socket(2, SocketKind::Listener, "[::]:8008", "[::]:0"),
                 "n2 listens on TCP port 8008",
             ),
             (
-                socket(1, Kind::Udp, "127.7.7.1:2380", "0.0.0.0:0"),
+                socket(1, SocketKind::Udp, "127.7.7.1:2380", "0.0.0.0:0"),
                 "n1 uses UDP port 2380",
             ),
         ] {
@@ -140,12 +144,12 @@ mod tests {
     }
 
     #[test]
-    fn sockets_that_cannot_cross_the_cut_are_ignored() {
+    fn ignores_sockets_that_cannot_bypass_partition() {
         for more in [
-            socket(3, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
-            socket(1, Kind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
-            socket(3, Kind::Listener, "[::]:8008", "[::]:0"),
-            socket(1, Kind::Udp, "127.0.0.1:40001", "127.0.0.53:53"),
+            socket(3, SocketKind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+            socket(1, SocketKind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
+            socket(3, SocketKind::Listener, "[::]:8008", "[::]:0"),
+            socket(1, SocketKind::Udp, "127.0.0.1:40001", "127.0.0.53:53"),
         ] {
             assert_eq!(with(more), None, "{more:?}");
         }
@@ -156,8 +160,11 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
         let udp = UdpSocket::bind("127.0.0.1:0").expect("a port");
         let own = Process::with_pid(std::process::id()).expect("we run");
-        let found = sockets(&[(NodeId(1), own)].into());
-        for (kind, local) in [(Kind::Listener, listener.local_addr()), (Kind::Udp, udp.local_addr())] {
+        let found = list_node_sockets(&[(NodeId(1), own)].into());
+        for (kind, local) in [
+            (SocketKind::Listener, listener.local_addr()),
+            (SocketKind::Udp, udp.local_addr()),
+        ] {
             let local = local.expect("bound");
             assert!(found.iter().any(|it| (it.kind, it.local) == (kind, local)), "{kind:?}");
         }

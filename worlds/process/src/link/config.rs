@@ -61,7 +61,7 @@ impl LinkConfig {
     }
 
     /// Draws the delay of one segment, without its wait for earlier segments.
-    pub(super) fn latency(&self, rng: &mut ChaCha8Rng) -> Duration {
+    pub(super) fn draw_latency(&self, rng: &mut ChaCha8Rng) -> Duration {
         let mut latency = Duration::ZERO;
         if let Some((least, most)) = self.delay {
             latency += least + most.saturating_sub(least).mul_f64(random_fraction(rng));
@@ -117,19 +117,24 @@ mod tests {
     }
 
     #[test]
-    fn latencies_lie_within_their_bounds_and_losses_add_retransmissions() {
+    fn latency_stays_in_bounds_and_loss_adds_retransmission_delay() {
         let rng = &mut ChaCha8Rng::seed_from_u64(1);
         let mut config = LinkConfig::default();
-        assert_eq!(config.latency(rng), Duration::ZERO);
+        assert_eq!(config.draw_latency(rng), Duration::ZERO);
         config.add(LinkEffect::Delay { min_ms: 20, max_ms: 30 });
         for _ in 0..100 {
-            let millis = config.latency(rng).as_secs_f64() * 1_000.0;
+            let millis = config.draw_latency(rng).as_secs_f64() * 1_000.0;
             assert!((20.0..30.0).contains(&millis), "{millis}");
         }
         config.add(LinkEffect::Loss { percent: 50 });
-        let lost = (0..1_000).filter(|_| config.latency(rng) >= RETRANSMISSION).count();
+        let lost = (0..1_000)
+            .filter(|_| config.draw_latency(rng) >= RETRANSMISSION)
+            .count();
         assert!((400..600).contains(&lost), "{lost} of 1000");
         config.add(LinkEffect::Loss { percent: 100 });
-        assert!(config.latency(rng) < Duration::from_secs(7), "no loss is permanent");
+        assert!(
+            config.draw_latency(rng) < Duration::from_secs(7),
+            "no loss is permanent"
+        );
     }
 }

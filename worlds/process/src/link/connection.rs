@@ -24,7 +24,10 @@ pub(super) const BUFFER_BYTES: usize = 64 << 10;
 /// Accepts connections until it is aborted.
 pub(super) async fn serve(state: Arc<ProxyState>, lookups: LookupHandle, end: LinkEnd, listener: TcpListener) {
     while let Some((stream, source)) = accept(&listener, PROXY).await {
-        Harness::current().spawn(PROXY, carry(Arc::clone(&state), lookups.clone(), end, stream, source));
+        Harness::current().spawn(
+            PROXY,
+            proxy_connection(Arc::clone(&state), lookups.clone(), end, stream, source),
+        );
     }
 }
 
@@ -34,7 +37,7 @@ pub(super) struct ConnectionReset;
 /// The rules for links, with notification of changes.
 pub(super) type RulesReceiver = watch::Receiver<LinkRules>;
 
-async fn carry(
+async fn proxy_connection(
     state: Arc<ProxyState>,
     lookups: LookupHandle,
     end: LinkEnd,
@@ -47,7 +50,7 @@ async fn carry(
     };
     let table = &state.table;
     let mut rules = table.watch();
-    if is_cut(&mut rules, out) || is_cut(&mut rules, back) {
+    if is_partitioned(&mut rules, out) || is_partitioned(&mut rules, back) {
         hang_until_healed(table, rules, out, back, dialler).await;
         return;
     }
@@ -66,8 +69,8 @@ async fn carry(
         let _ = dialler.set_nodelay(true);
         let (from_dialler, to_dialler) = dialler.split();
         let (from_owner, to_owner) = owner.split();
-        let there = pump(table, rules.clone(), out, back, from_dialler, to_owner);
-        let here = pump(table, rules, back, out, from_owner, to_dialler);
+        let there = forward_one_direction(table, rules.clone(), out, back, from_dialler, to_owner);
+        let here = forward_one_direction(table, rules, back, out, from_owner, to_dialler);
         tokio::try_join!(there, here)
     };
     if let Err(ConnectionReset) = carried {
@@ -92,8 +95,8 @@ async fn hang_until_healed(
 ) {
     let routes: BTreeSet<Route> = [out, back].into();
     for route in routes {
-        if is_cut(&mut rules, route) {
-            table.count(route, |blocked| blocked.dials += 1);
+        if is_partitioned(&mut rules, route) {
+            table.count_blocked(route, |blocked| blocked.dials += 1);
         }
     }
     let mut buffer = vec![0; BUFFER_BYTES];
@@ -108,8 +111,8 @@ async fn hang_until_healed(
                 Ok(0) | Err(_) => return,
                 Ok(length) => {
                     taken += length;
-                    if is_cut(&mut for_reads, out) {
-                        table.count(out, |blocked| blocked.bytes += length as u64);
+                    if is_partitioned(&mut for_reads, out) {
+                        table.count_blocked(out, |blocked| blocked.bytes += length as u64);
                     }
                 }
             },
@@ -119,7 +122,7 @@ async fn hang_until_healed(
 }
 
 /// Forwards one direction until its end. Bytes follow `route`; the receiver's reset follows `reverse`.
-async fn pump(
+async fn forward_one_direction(
     table: &LinkTable,
     mut rules: RulesReceiver,
     route: Route,
@@ -130,17 +133,20 @@ async fn pump(
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let read = reader.read(&mut buffer).await;
-        if is_cut(&mut rules, route) {
+        if is_partitioned(&mut rules, route) {
             // The end of the stream, or a reset, is held like bytes.
             let length = read.as_ref().map_or(1, |length| (*length).max(1));
-            return hold(table, rules, route, length).await;
+            return hold_until_healed(table, rules, route, length).await;
         }
         let config = route.config(&rules.borrow());
         if !config.is_healthy()
             && let Ok(length) = read
         {
             let delayed = DelayedStream::new(table, &mut rules, route);
-            if delayed.carry(&buffer[..length], &mut reader, &mut writer).await? {
+            if delayed
+                .forward_delayed(&buffer[..length], &mut reader, &mut writer)
+                .await?
+            {
                 return Ok(());
             }
             continue;
@@ -155,12 +161,12 @@ async fn pump(
             Err(_) => return Err(ConnectionReset),
         };
         if let Route::Link((_, to)) = route {
-            *table.received().entry(to).or_default() += rest.len() as u64;
+            *table.received_byte_counts().entry(to).or_default() += rest.len() as u64;
         }
         while !rest.is_empty() {
             let written = tokio::select! {
                 biased;
-                () = cut(&mut rules, route) => return hold(table, rules, route, rest.len()).await,
+                () = wait_until_partitioned(&mut rules, route) => return hold_until_healed(table, rules, route, rest.len()).await,
                 written = writer.write(rest) => written,
             };
             match written {
@@ -176,24 +182,24 @@ async fn pump(
 }
 
 /// Holds received data until the link is healed, which then breaks the connection.
-pub(super) async fn hold(
+pub(super) async fn hold_until_healed(
     table: &LinkTable,
     mut rules: RulesReceiver,
     route: Route,
     length: usize,
 ) -> Result<(), ConnectionReset> {
-    table.count(route, |blocked| blocked.bytes += length as u64);
+    table.count_blocked(route, |blocked| blocked.bytes += length as u64);
     wait_until_healed(&mut rules, [route, route]).await;
     Err(ConnectionReset)
 }
 
-pub(super) fn is_cut(rules: &mut RulesReceiver, route: Route) -> bool {
-    route.is_cut(&rules.borrow_and_update())
+pub(super) fn is_partitioned(rules: &mut RulesReceiver, route: Route) -> bool {
+    route.is_partitioned(&rules.borrow_and_update())
 }
 
 /// Waits until `route` is cut. Never returns if the rules can no longer change; the runtime then ends soon.
-async fn cut(rules: &mut RulesReceiver, route: Route) {
-    if rules.wait_for(|rules| route.is_cut(rules)).await.is_err() {
+async fn wait_until_partitioned(rules: &mut RulesReceiver, route: Route) {
+    if rules.wait_for(|rules| route.is_partitioned(rules)).await.is_err() {
         std::future::pending::<()>().await;
     }
 }
@@ -202,7 +208,7 @@ async fn cut(rules: &mut RulesReceiver, route: Route) {
 async fn wait_until_healed(rules: &mut RulesReceiver, routes: [Route; 2]) {
     // If the rules can no longer change, the proxy is stopping, and the caller resets the connection.
     let _ = rules
-        .wait_for(|rules| !routes.iter().any(|route| route.is_cut(rules)))
+        .wait_for(|rules| !routes.iter().any(|route| route.is_partitioned(rules)))
         .await;
 }
 

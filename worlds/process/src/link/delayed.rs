@@ -11,7 +11,7 @@ use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::time::Instant;
 
 use super::config::LinkConfig;
-use super::connection::{BUFFER_BYTES, ConnectionReset, RulesReceiver, hold, is_cut};
+use super::connection::{BUFFER_BYTES, ConnectionReset, RulesReceiver, hold_until_healed, is_partitioned};
 use super::table::{LinkTable, Route};
 
 /// Maximum number of bytes in transit: what 10 Mbit/s carries in a second and a half. Then the sender has to wait.
@@ -21,7 +21,7 @@ const QUEUE_BYTES: usize = 2 << 20;
 const SEGMENT_BYTES: usize = 1448;
 
 /// Bytes in transit, with their time of arrival.
-struct Segment {
+struct DelayedChunk {
     due: Instant,
     bytes: Vec<u8>,
     sent: usize,
@@ -33,7 +33,7 @@ pub(super) struct DelayedStream<'a> {
     rules: &'a mut RulesReceiver,
     route: Route,
     rng: ChaCha8Rng,
-    segments: VecDeque<Segment>,
+    segments: VecDeque<DelayedChunk>,
     length: usize,
     /// The time until which earlier bytes occupy the link.
     busy_until: Instant,
@@ -56,7 +56,7 @@ impl<'a> DelayedStream<'a> {
 
     /// Carries `first` and all that follows, until either nothing is in transit and the link is no longer degraded, or
     /// the stream has ended. Returns whether it has ended. An empty `first` is the end of the stream.
-    pub(super) async fn carry(
+    pub(super) async fn forward_delayed(
         mut self,
         first: &[u8],
         reader: &mut ReadHalf<'_>,
@@ -65,10 +65,10 @@ impl<'a> DelayedStream<'a> {
         let mut buffer = vec![0; BUFFER_BYTES];
         let mut has_ended = first.is_empty();
         let mut config = self.config();
-        self.take(first, config);
+        self.enqueue_bytes(first, config);
         loop {
-            if is_cut(self.rules, self.route) {
-                return hold(self.table, self.rules.clone(), self.route, self.length.max(1))
+            if is_partitioned(self.rules, self.route) {
+                return hold_until_healed(self.table, self.rules.clone(), self.route, self.length.max(1))
                     .await
                     .map(|()| true);
             }
@@ -94,10 +94,10 @@ impl<'a> DelayedStream<'a> {
                 },
                 read = reader.read(&mut buffer), if !has_ended && self.length < QUEUE_BYTES => match read {
                     Ok(0) => has_ended = true,
-                    Ok(length) => self.take(&buffer[..length], config),
+                    Ok(length) => self.enqueue_bytes(&buffer[..length], config),
                     Err(_) => return Err(ConnectionReset),
                 },
-                sent = deliver(self.segments.front(), due, writer) => self.mark_sent(sent?),
+                sent = write_when_due(self.segments.front(), due, writer) => self.mark_sent(sent?),
             }
         }
     }
@@ -106,7 +106,7 @@ impl<'a> DelayedStream<'a> {
         self.route.config(&self.rules.borrow_and_update())
     }
 
-    fn take(&mut self, bytes: &[u8], config: LinkConfig) {
+    fn enqueue_bytes(&mut self, bytes: &[u8], config: LinkConfig) {
         if !bytes.is_empty() {
             self.table
                 .count_degraded(self.route, |delayed| delayed.bytes += bytes.len() as u64);
@@ -118,8 +118,8 @@ impl<'a> DelayedStream<'a> {
             self.busy_until = self.busy_until.max(now) + config.transmission_time(part.len());
             // Nothing overtakes earlier bytes.
             let before = self.segments.back().map_or(now, |segment| segment.due);
-            self.segments.push_back(Segment {
-                due: (self.busy_until + config.latency(&mut self.rng)).max(before),
+            self.segments.push_back(DelayedChunk {
+                due: (self.busy_until + config.draw_latency(&mut self.rng)).max(before),
                 bytes: part.to_vec(),
                 sent: 0,
             });
@@ -145,8 +145,8 @@ impl<'a> DelayedStream<'a> {
 }
 
 /// Writes the rest of a parcel once it is due, and returns the number of bytes written. Never returns if there is none.
-async fn deliver(
-    segment: Option<&Segment>,
+async fn write_when_due(
+    segment: Option<&DelayedChunk>,
     due: Option<Instant>,
     writer: &mut WriteHalf<'_>,
 ) -> Result<usize, ConnectionReset> {

@@ -61,7 +61,7 @@ pub(super) async fn serve_lookups(state: Arc<ProxyState>, mut requests: mpsc::Un
         let for_scan = Arc::clone(&state);
         let scan = Harness::current().spawn_blocking(PROXY, move || {
             let processes = for_scan.processes().clone();
-            (diallers(&ends, &processes, &mut known), known)
+            (identify_diallers(&ends, &processes, &mut known), known)
         });
         // A panic of the scan has been reported.
         let found;
@@ -75,7 +75,7 @@ pub(super) async fn serve_lookups(state: Arc<ProxyState>, mut requests: mpsc::Un
 
 /// Returns the diallers of these connections, as far as they are known. `known` has the descendants
 /// of nodes; it is renewed only if a socket belongs to none of them.
-fn diallers(
+fn identify_diallers(
     ends: &BTreeSet<AddressPair>,
     processes: &BTreeMap<NodeId, Process>,
     known: &mut Vec<(u32, Process)>,

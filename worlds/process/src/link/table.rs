@@ -62,8 +62,8 @@ pub(super) enum Route {
 
 impl Route {
     /// Returns whether its bytes are held.
-    pub(super) fn is_cut(self, rules: &LinkRules) -> bool {
-        rules.cuts.iter().any(|link| self.is_on(*link))
+    pub(super) fn is_partitioned(self, rules: &LinkRules) -> bool {
+        rules.cuts.iter().any(|link| self.may_use_link(*link))
     }
 
     /// Returns how its bytes are carried; those of an unknown dialler are never degraded.
@@ -74,7 +74,7 @@ impl Route {
         }
     }
 
-    fn is_on(self, (from, to): Pair) -> bool {
+    fn may_use_link(self, (from, to): Pair) -> bool {
         match self {
             Self::Link(link) => link == (from, to),
             Self::Unknown(node) => from == node || to == node,
@@ -83,8 +83,8 @@ impl Route {
 }
 
 impl LinkTable {
-    pub(super) fn cut(&self, links: &[Pair]) {
-        let mut blocked = self.counts();
+    pub(super) fn partition(&self, links: &[Pair]) {
+        let mut blocked = self.blocked_counts();
         self.rules.send_modify(|rules| {
             for link in links {
                 if rules.cuts.insert(*link) {
@@ -119,11 +119,11 @@ impl LinkTable {
         self.rules.subscribe()
     }
 
-    pub(super) fn blocked(&self, route: Route) -> BlockedTraffic {
-        self.counts().get(&route).copied().unwrap_or_default()
+    pub(super) fn blocked_traffic(&self, route: Route) -> BlockedTraffic {
+        self.blocked_counts().get(&route).copied().unwrap_or_default()
     }
 
-    pub(super) fn touched(&self, route: Route) -> BlockedTraffic {
+    pub(super) fn degraded_traffic(&self, route: Route) -> BlockedTraffic {
         self.degraded_counts().get(&route).copied().unwrap_or_default()
     }
 
@@ -132,7 +132,7 @@ impl LinkTable {
         add(self.degraded_counts().entry(route).or_default());
     }
 
-    pub(super) fn received(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
+    pub(super) fn received_byte_counts(&self) -> MutexGuard<'_, BTreeMap<NodeId, u64>> {
         self.received.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -140,11 +140,11 @@ impl LinkTable {
         self.touched.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn count(&self, route: Route, add: impl FnOnce(&mut BlockedTraffic)) {
-        add(self.counts().entry(route).or_default());
+    pub(super) fn count_blocked(&self, route: Route, add: impl FnOnce(&mut BlockedTraffic)) {
+        add(self.blocked_counts().entry(route).or_default());
     }
 
-    fn counts(&self) -> MutexGuard<'_, BTreeMap<Route, BlockedTraffic>> {
+    fn blocked_counts(&self) -> MutexGuard<'_, BTreeMap<Route, BlockedTraffic>> {
         self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -158,21 +158,21 @@ mod tests {
     #[test]
     fn link_cut_is_one_way() {
         let table = LinkTable::default();
-        table.cut(&[(N[0], N[1])]);
+        table.partition(&[(N[0], N[1])]);
         let rules = table.watch();
-        assert!(Route::Link((N[0], N[1])).is_cut(&rules.borrow()));
-        assert!(!Route::Link((N[1], N[0])).is_cut(&rules.borrow()));
+        assert!(Route::Link((N[0], N[1])).is_partitioned(&rules.borrow()));
+        assert!(!Route::Link((N[1], N[0])).is_partitioned(&rules.borrow()));
     }
 
     #[test]
-    fn an_unknown_dialler_is_held_while_any_link_of_the_node_is_cut() {
+    fn unknown_peer_is_blocked_while_node_has_partitioned_link() {
         let table = LinkTable::default();
-        table.cut(&[(N[0], N[1])]);
+        table.partition(&[(N[0], N[1])]);
         let rules = table.watch();
-        let held = N.map(|node| Route::Unknown(node).is_cut(&rules.borrow()));
+        let held = N.map(|node| Route::Unknown(node).is_partitioned(&rules.borrow()));
         assert_eq!(held, [true, true, false]);
         table.heal(&[(N[0], N[1])]);
-        assert!(!Route::Unknown(N[0]).is_cut(&rules.borrow()));
+        assert!(!Route::Unknown(N[0]).is_partitioned(&rules.borrow()));
     }
 
     #[test]
@@ -181,13 +181,13 @@ mod tests {
         let link = (N[0], N[1]);
         let route = Route::Link(link);
         let bytes = |count| BlockedTraffic { bytes: count, dials: 0 };
-        table.cut(&[link]);
-        table.count(route, |blocked| blocked.bytes += 7);
-        table.cut(&[link]);
-        assert_eq!(table.blocked(route), bytes(7), "it was cut already");
+        table.partition(&[link]);
+        table.count_blocked(route, |blocked| blocked.bytes += 7);
+        table.partition(&[link]);
+        assert_eq!(table.blocked_traffic(route), bytes(7), "it was cut already");
         table.heal_all();
-        assert_eq!(table.blocked(route), bytes(7));
-        table.cut(&[link]);
-        assert!(table.blocked(route).is_empty());
+        assert_eq!(table.blocked_traffic(route), bytes(7));
+        table.partition(&[link]);
+        assert!(table.blocked_traffic(route).is_empty());
     }
 }

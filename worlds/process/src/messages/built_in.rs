@@ -43,7 +43,7 @@ impl BuiltInConnection {
         std::mem::take(self.state.get_mut().unwrap_or_else(PoisonError::into_inner))
     }
 
-    pub(super) async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
+    pub(super) async fn ensure_connected(&mut self, within: Duration) -> Result<(), Failure> {
         let mut opening = match self.take_state() {
             State::Open(connection) if connection.is_open() => {
                 self.state = State::Open(connection).into();

@@ -34,7 +34,7 @@ const NO_INIT_RESPONSE: &str = "has not responded to `init` yet; does it flush i
 
 /// The configuration of a client's process.
 #[derive(Clone, Debug)]
-pub(crate) struct ClientStart {
+pub(crate) struct ClientProcessConfig {
     pub(crate) launch: Launch,
     pub(crate) directory: PathBuf,
     pub(crate) nodes: Vec<NodeId>,
@@ -48,7 +48,7 @@ pub(crate) struct CommandClient {
     node: NodeId,
     /// The client's name in messages.
     name: String,
-    start: ClientStart,
+    start: ClientProcessConfig,
     spawner: Arc<Spawner>,
     protocol_errors: ProtocolErrors,
     running: Option<ClientProcess>,
@@ -84,7 +84,7 @@ struct ClientError {
 }
 
 impl ClientError {
-    fn violation(text: String) -> Self {
+    fn protocol_violation(text: String) -> Self {
         Self {
             code: CauseCode::BadReply,
             text,
@@ -106,7 +106,7 @@ impl CommandClient {
     pub(crate) fn new(
         node: NodeId,
         number: u32,
-        start: ClientStart,
+        start: ClientProcessConfig,
         spawner: Arc<Spawner>,
         protocol_errors: ProtocolErrors,
     ) -> Self {
@@ -138,7 +138,7 @@ impl CommandClient {
         running.last_id += 1;
         let sent = running.send(&self.name, self.node, body, within).await;
         sent.map_err(|error| self.record_error(error))?;
-        let response = match timeout_at(until, running.response()).await {
+        let response = match timeout_at(until, running.read_response()).await {
             Ok(response) => Ok(response.map_err(|error| self.record_error(error))?),
             Err(_) => Err(Failure::Deadline),
         };
@@ -158,7 +158,7 @@ impl CommandClient {
     }
 
     fn spawn(&self) -> Result<ClientProcess, WorldError> {
-        let ClientStart { launch, directory, .. } = self.start.clone();
+        let ClientProcessConfig { launch, directory, .. } = self.start.clone();
         let log = launch.log.clone();
         let (_child, input, output) = SupervisedChild::start(&self.spawner, launch, Some(directory))?;
         Ok(ClientProcess {
@@ -173,7 +173,7 @@ impl CommandClient {
     }
 
     /// Makes sure that a process is ready for a request. If it needs more time, the error is [`Failure::NotSent`].
-    pub(super) async fn prepare(&mut self, within: Duration) -> Result<(), Failure> {
+    pub(super) async fn ensure_process_ready(&mut self, within: Duration) -> Result<(), Failure> {
         let until = Instant::now() + within;
         if self.running.is_none() {
             let mut running = self.spawn().map_err(|error| Failure::NotSent(error.to_string()))?;
@@ -193,8 +193,8 @@ impl CommandClient {
         };
         let error = match running.pending_since {
             // Without a pending request, any output is an error.
-            None => running.response().now_or_never().and_then(Result::err),
-            Some(since) => match timeout_at(until, running.response()).await {
+            None => running.read_response().now_or_never().and_then(Result::err),
+            Some(since) => match timeout_at(until, running.read_response()).await {
                 Ok(Ok(response)) if running.is_ready || response.kind() == Some("init_ok") => None,
                 Ok(Ok(response)) => Some(ClientError::unavailable(
                     format!("the client responded to `init` with {:?}", response.kind()),
@@ -225,30 +225,32 @@ impl ClientProcess {
     async fn send(&mut self, client: &str, node: NodeId, body: Body, within: Duration) -> Result<(), ClientError> {
         let line = Message::new(client, node.to_string(), body.with("msg_id", self.last_id)).to_line();
         let Ok(written) = timeout(within, self.input.write_all(line.as_bytes())).await else {
-            return Err(ClientError::violation("the client did not read its request".to_owned()));
+            return Err(ClientError::protocol_violation(
+                "the client did not read its request".to_owned(),
+            ));
         };
         if written.is_err() {
             let error = self.output.end().await;
-            return Err(self.describe(&error));
+            return Err(self.to_client_error(&error));
         }
         self.pending_since = Some(Instant::now());
         Ok(())
     }
 
     /// Returns the response to the last request. Earlier requests have had theirs, or their process was replaced.
-    async fn response(&mut self) -> Result<Body, ClientError> {
+    async fn read_response(&mut self) -> Result<Body, ClientError> {
         let message = self.output.next(Lines::next).await;
-        let message = message.map_err(|error| self.describe(&error))?;
+        let message = message.map_err(|error| self.to_client_error(&error))?;
         if self.pending_since.take().is_none() || message.body.in_reply_to() != Some(self.last_id) {
-            return Err(self.unexpected(&message));
+            return Err(self.unexpected_message_error(&message));
         }
         Ok(message.body)
     }
 
-    fn unexpected(&self, message: &Message) -> ClientError {
+    fn unexpected_message_error(&self, message: &Message) -> ClientError {
         let kind = message.body.kind().unwrap_or_default();
         let kind: String = kind.chars().take(40).flat_map(char::escape_debug).collect();
-        ClientError::violation(match message.body.in_reply_to() {
+        ClientError::protocol_violation(match message.body.in_reply_to() {
             None => format!("the client sent {kind} without in_reply_to"),
             Some(reply) if (0..=self.last_id).contains(&reply) => {
                 format!("the client responded to a request twice, with {kind}")
@@ -257,9 +259,9 @@ impl ClientProcess {
         })
     }
 
-    fn describe(&self, error: &ChildError) -> ClientError {
+    fn to_client_error(&self, error: &ChildError) -> ClientError {
         if let ChildError::BadLine(line) = error {
-            return ClientError::violation(format!("the client printed {line}"));
+            return ClientError::protocol_violation(format!("the client printed {line}"));
         }
         ClientError {
             code: CauseCode::ConnectionLost,

@@ -14,7 +14,7 @@ impl Padding {
     pub(super) fn pad(self, request: &mut Body) {
         for field in ["value", "from", "to"] {
             if let Some(number) = request.get(field).and_then(Value::as_u64) {
-                request.0.insert(field.to_owned(), self.text_of(number).into());
+                request.0.insert(field.to_owned(), self.padded_text(number).into());
             }
         }
     }
@@ -24,7 +24,7 @@ impl Padding {
             return;
         };
         let number = text.split('-').next().and_then(|digits| digits.parse().ok());
-        let value = match number.filter(|number| self.text_of(*number) == text) {
+        let value = match number.filter(|number| self.padded_text(*number) == text) {
             Some(number) => Value::from(number),
             None => format!("{} damaged bytes: {}", text.len(), excerpt(text.as_bytes())).into(),
         };
@@ -32,7 +32,7 @@ impl Padding {
     }
 
     /// One value in four has the full size. The others have a quarter of it, a sixteenth, and so on.
-    fn text_of(self, number: u64) -> String {
+    fn padded_text(self, number: u64) -> String {
         let mut state = number;
         let mut next = || {
             state = state.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(1);

@@ -38,7 +38,7 @@ pub(super) struct Router {
 
 impl MessageClient {
     /// Lets the client move between the nodes in `transports`.
-    pub(crate) fn routed(
+    pub(crate) fn with_routing(
         mut self,
         transports: BTreeMap<NodeId, Transport>,
         leader: Option<KnownLeader>,
@@ -54,7 +54,7 @@ impl MessageClient {
     }
 
     /// Moves to the node that should get the next request.
-    pub(super) fn route(&mut self) {
+    pub(super) fn select_next_node(&mut self) {
         let Some(router) = &mut self.router else { return };
         let next = match &router.leader {
             Some(leader) => leader

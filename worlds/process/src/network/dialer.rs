@@ -9,7 +9,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
-use super::private::{PrivateNetwork, Site};
+use super::private::{NetworkHost, PrivateNetwork};
 use crate::addresses::Addresses;
 use crate::harness::Harness;
 
@@ -32,9 +32,12 @@ impl Dialer {
 
     /// Returns the ticket with which a child joins a host of the private network. After the shutdown the ticket is
     /// invalid, so that no child dials the private addresses on this machine's network.
-    pub(crate) fn ticket(&self, site: Site) -> Option<PathBuf> {
+    pub(crate) fn join_ticket_path(&self, site: NetworkHost) -> Option<PathBuf> {
         let network = self.0.as_ref()?.upgrade();
-        Some(network.map_or_else(|| "/dev/null".into(), |network| network.ticket(site).to_owned()))
+        Some(network.map_or_else(
+            || "/dev/null".into(),
+            |network| network.join_ticket_path(site).to_owned(),
+        ))
     }
 
     /// Connects to a node, whose address on this machine's network is `address` (`HOST:PORT`).
@@ -43,7 +46,7 @@ impl Dialer {
     /// accept connections to a node that is down, and so make requests indeterminate that were never sent.
     pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<TcpStream> {
         let stream = match &self.0 {
-            Some(network) => PrivateNetwork::connect(network, Site::Node(node), node).await?,
+            Some(network) => PrivateNetwork::connect(network, NetworkHost::Node(node), node).await?,
             None => TcpStream::connect(address).await?,
         };
         stream.set_nodelay(true)?;
@@ -53,22 +56,22 @@ impl Dialer {
 
 /// Forwards a loopback address to the client port of each node, for code that opens its own sockets in this process or
 /// elsewhere on the machine. Forwarding ends when the tasks are dropped.
-pub(crate) fn forward(
+pub(crate) fn forward_client_ports(
     network: &Arc<PrivateNetwork>,
     addresses: &Addresses,
     nodes: &[NodeId],
 ) -> io::Result<JoinSet<()>> {
     let mut tasks = JoinSet::new();
     for &node in nodes {
-        let listener = TcpListener::bind(addresses.local(node))?;
+        let listener = TcpListener::bind(addresses.local_client(node))?;
         listener.set_nonblocking(true)?;
         let listener = tokio::net::TcpListener::from_std(listener)?;
-        tasks.spawn(Harness::current().supervised(FORWARDER, serve(listener, Arc::downgrade(network), node)));
+        tasks.spawn(Harness::current().supervised(FORWARDER, run_forwarder(listener, Arc::downgrade(network), node)));
     }
     Ok(tasks)
 }
 
-async fn serve(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: NodeId) {
+async fn run_forwarder(listener: tokio::net::TcpListener, network: Weak<PrivateNetwork>, to: NodeId) {
     let mut connections = JoinSet::new();
     while let Some((stream, _)) = accept(&listener, FORWARDER).await {
         while connections.try_join_next().is_some() {}
@@ -93,7 +96,7 @@ pub(crate) async fn accept(listener: &tokio::net::TcpListener, name: &str) -> Op
 
 async fn relay_connection(mut outside: TcpStream, network: Weak<PrivateNetwork>, to: NodeId) {
     let carried = async {
-        let mut inside = PrivateNetwork::connect(&network, Site::Clients, to).await?;
+        let mut inside = PrivateNetwork::connect(&network, NetworkHost::Clients, to).await?;
         inside.set_nodelay(true)?;
         outside.set_nodelay(true)?;
         tokio::io::copy_bidirectional(&mut outside, &mut inside).await

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn services_stay_with_the_majority_and_relay_only_around_a_partial_partition() {
+    fn helper_services_join_majority_and_relay_only_partial_partitions() {
         for (count, pairs, expected) in [
             (3, &[(1, 2), (2, 1), (1, 3), (3, 1)][..], (2, false)),
             (3, &[(2, 1), (3, 1)], (2, false)),

@@ -16,7 +16,7 @@ use tribunal_history::NodeId;
 use tribunal_switch::{Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
 
 use super::placement::ServicePlacement;
-use crate::addresses::{private_address, private_client};
+use crate::addresses::{private_address, private_client_address};
 use crate::harness::Harness;
 use crate::helper;
 use crate::link::BlockedTraffic;
@@ -26,13 +26,13 @@ const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A host of the private network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Site {
+pub(crate) enum NetworkHost {
     Node(NodeId),
     /// The host of all client processes.
     Clients,
 }
 
-impl Site {
+impl NetworkHost {
     pub(crate) fn address(self) -> Ipv4Addr {
         match self {
             Self::Node(node) => private_address(node.0),
@@ -49,13 +49,13 @@ impl Site {
 }
 
 /// One direction between two hosts: the sender and the receiver.
-pub(crate) type Route = (Site, Site);
+pub(crate) type Route = (NetworkHost, NetworkHost);
 
 /// A running private network. Dropping it disconnects the hosts; each disappears with its last process.
 #[derive(Debug)]
 pub(crate) struct PrivateNetwork {
     switch: Switch,
-    sites: BTreeMap<Site, Host>,
+    sites: BTreeMap<NetworkHost, Host>,
     hosts: Hosts,
     harness: Harness,
     /// The nodes that run on other machines.
@@ -71,7 +71,7 @@ pub(crate) struct PrivateNetwork {
 /// The addresses of hosts that have networks of their own.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct RoutedAddresses {
-    pub(crate) sites: BTreeMap<Site, Ipv4Addr>,
+    pub(crate) sites: BTreeMap<NetworkHost, Ipv4Addr>,
     /// The client port of each node.
     pub(crate) ports: BTreeMap<NodeId, u16>,
     /// The hosts that are not nodes, by name.
@@ -90,7 +90,12 @@ impl PrivateNetwork {
         if !helper::is_tribunal(helper) {
             return Err(SetupError::new(Step::Helper, io::Error::other(helper::INSTALL)));
         }
-        let all: Vec<Site> = nodes.iter().copied().map(Site::Node).chain([Site::Clients]).collect();
+        let all: Vec<NetworkHost> = nodes
+            .iter()
+            .copied()
+            .map(NetworkHost::Node)
+            .chain([NetworkHost::Clients])
+            .collect();
         let names: Vec<_> = all.iter().map(|site| (site.address(), site.name())).collect();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
         let switch = start_switch(seed)?;
@@ -113,21 +118,21 @@ impl PrivateNetwork {
     }
 
     /// Replaces the host of a node by a device that leads to another machine.
-    pub(crate) fn tunnel(&self, node: NodeId, device: Device) {
-        self.switch.plug(Site::Node(node).address(), device);
+    pub(crate) fn attach_tunnel(&self, node: NodeId, device: Device) {
+        self.switch.plug(NetworkHost::Node(node).address(), device);
         lock(&self.tunneled).insert(node);
     }
 
     /// Like [`PrivateNetwork::start`], but creates only the host of the clients. The nodes have networks of
     /// their own, with the `chosen` addresses; see [`PrivateNetwork::attach`].
-    pub(crate) fn routed(
+    pub(crate) fn start_routed(
         helper: &Path,
         directory: &Path,
         chosen: RoutedAddresses,
         names: &[(Ipv4Addr, String)],
         seed: u64,
     ) -> Result<Self, SetupError> {
-        let clients = Site::Clients;
+        let clients = NetworkHost::Clients;
         let addresses = &chosen.sites;
         let names = [names, &[(addresses[&clients], clients.name())]].concat();
         let hosts = Hosts::start(network_command(helper), directory, &names)?;
@@ -174,7 +179,7 @@ impl PrivateNetwork {
         };
     }
 
-    fn address(&self, site: Site) -> Ipv4Addr {
+    fn address(&self, site: NetworkHost) -> Ipv4Addr {
         let chosen = self.chosen.as_ref().and_then(|chosen| chosen.sites.get(&site).copied());
         chosen.unwrap_or_else(|| site.address())
     }
@@ -182,27 +187,31 @@ impl PrivateNetwork {
     /// Returns the address at which a node serves clients.
     pub(crate) fn client_address(&self, node: NodeId) -> SocketAddr {
         match self.chosen.as_ref().and_then(|chosen| chosen.ports.get(&node)) {
-            Some(port) => (self.address(Site::Node(node)), *port).into(),
-            None => private_client(node),
+            Some(port) => (self.address(NetworkHost::Node(node)), *port).into(),
+            None => private_client_address(node),
         }
     }
 
     /// Returns `site`, or the host of the clients if `site` has a network of its own.
-    fn nearest(&self, site: Site) -> &Host {
-        self.sites.get(&site).unwrap_or(&self.sites[&Site::Clients])
+    fn host_or_client_host(&self, site: NetworkHost) -> &Host {
+        self.sites.get(&site).unwrap_or(&self.sites[&NetworkHost::Clients])
     }
 
     /// Returns the ticket with which a child joins a host.
-    pub(crate) fn ticket(&self, site: Site) -> &Path {
-        self.nearest(site).ticket()
+    pub(crate) fn join_ticket_path(&self, site: NetworkHost) -> &Path {
+        self.host_or_client_host(site).ticket()
     }
 
     /// Impairs these routes until the result is dropped.
-    pub(crate) fn impair(self: &Arc<Self>, routes: impl IntoIterator<Item = Route>, impairment: Impairment) -> Rule {
+    pub(crate) fn impair(
+        self: &Arc<Self>,
+        routes: impl IntoIterator<Item = Route>,
+        impairment: Impairment,
+    ) -> RuleGuard {
         let links = routes
             .into_iter()
             .map(|(from, to)| (self.address(from), self.address(to)));
-        Rule {
+        RuleGuard {
             id: self.switch.add(links, impairment),
             network: Arc::downgrade(self),
             placement: None,
@@ -216,23 +225,25 @@ impl PrivateNetwork {
         pairs: &BTreeSet<(NodeId, NodeId)>,
         targets: &[NodeId],
         impairment: Impairment,
-    ) -> Rule {
+    ) -> RuleGuard {
         let nodes = self.chosen.iter().flat_map(|chosen| chosen.ports.keys().copied());
         let placement = ServicePlacement::choose(nodes, pairs, targets);
-        let routes = pairs.iter().map(|&(from, to)| (Site::Node(from), Site::Node(to)));
-        Rule {
+        let routes = pairs
+            .iter()
+            .map(|&(from, to)| (NetworkHost::Node(from), NetworkHost::Node(to)));
+        RuleGuard {
             id: self
                 .switch
-                .add(routes.flat_map(|route| self.links(route, placement)), impairment),
+                .add(routes.flat_map(|route| self.route_links(route, placement)), impairment),
             network: Arc::downgrade(self),
             placement,
         }
     }
 
     /// Returns the links of a route. The services share the routes of the node with which they are placed.
-    fn links(&self, (from, to): Route, placement: Option<ServicePlacement>) -> Vec<Link> {
+    fn route_links(&self, (from, to): Route, placement: Option<ServicePlacement>) -> Vec<Link> {
         let hosts = |site| {
-            let has_services = placement.is_some_and(|placement| site == Site::Node(placement.node));
+            let has_services = placement.is_some_and(|placement| site == NetworkHost::Node(placement.node));
             let services = self
                 .chosen
                 .iter()
@@ -249,21 +260,21 @@ impl PrivateNetwork {
         self.switch.delivered_bytes((self.address(from), self.address(to)))
     }
 
-    fn socket(&self, site: Site) -> Result<Socket, SetupError> {
+    fn new_tcp_socket(&self, site: NetworkHost) -> Result<Socket, SetupError> {
         let is_tunneled = |node| lock(&self.tunneled).contains(&node);
         let site = match site {
-            Site::Node(node) if is_tunneled(node) => Site::Clients,
+            NetworkHost::Node(node) if is_tunneled(node) => NetworkHost::Clients,
             site => site,
         };
-        self.hosts.tcp_socket(self.nearest(site)).map(Socket::from)
+        self.hosts.tcp_socket(self.host_or_client_host(site)).map(Socket::from)
     }
 
     /// Opens a connection from a host to the client port of a node.
-    pub(crate) async fn connect(network: &Weak<Self>, from: Site, to: NodeId) -> io::Result<TcpStream> {
+    pub(crate) async fn connect(network: &Weak<Self>, from: NetworkHost, to: NodeId) -> io::Result<TcpStream> {
         let network = network.upgrade().ok_or(io::ErrorKind::NetworkDown)?;
         let to = network.client_address(to);
         let harness = network.harness.clone();
-        let socket = harness.spawn_blocking("the private network", move || network.socket(from));
+        let socket = harness.spawn_blocking("the private network", move || network.new_tcp_socket(from));
         let socket = socket.await?.map_err(|error| {
             // The caller would take this for a node that does not accept connections.
             harness.report(format_args!("cannot open a socket on the private network: {error}"));
@@ -291,18 +302,18 @@ fn network_command(helper: &Path) -> Command {
 
 /// A rule of the switch, which ends when this is dropped.
 #[derive(Debug)]
-pub(crate) struct Rule {
+pub(crate) struct RuleGuard {
     id: RuleId,
     network: Weak<PrivateNetwork>,
     placement: Option<ServicePlacement>,
 }
 
-impl Rule {
+impl RuleGuard {
     /// Returns the traffic that the rule has affected on a route.
-    pub(crate) fn affected(&self, route: Route) -> BlockedTraffic {
+    pub(crate) fn affected_traffic(&self, route: Route) -> BlockedTraffic {
         let mut total = BlockedTraffic::default();
         if let Some(network) = self.network.upgrade() {
-            for link in network.links(route, self.placement) {
+            for link in network.route_links(route, self.placement) {
                 let traffic = network.switch.affected(self.id, link);
                 total.bytes += traffic.bytes;
                 total.dials += traffic.dials;
@@ -328,7 +339,7 @@ impl Rule {
     }
 }
 
-impl Drop for Rule {
+impl Drop for RuleGuard {
     fn drop(&mut self) {
         if let Some(network) = self.network.upgrade() {
             network.switch.remove(self.id);
@@ -356,7 +367,9 @@ fn try_each_step(helper: &Path) -> Result<(), SetupError> {
     let network = PrivateNetwork::start(helper, directory.path(), &[node], 0)?;
 
     let mut command = network_command(helper);
-    let joined = command.arg(network.ticket(Site::Node(node))).stdin(Stdio::null());
+    let joined = command
+        .arg(network.join_ticket_path(NetworkHost::Node(node)))
+        .stdin(Stdio::null());
     let joined = joined.output().map_err(|error| SetupError::new(Step::Names, error))?;
     if !joined.status.success() {
         let cause = match joined.status.code() {
@@ -366,9 +379,9 @@ fn try_each_step(helper: &Path) -> Result<(), SetupError> {
         return Err(SetupError::new(Step::Names, cause));
     }
 
-    let server = network.socket(Site::Node(node))?;
-    let client = network.socket(Site::Clients)?;
-    let address = SocketAddr::from((Site::Node(node).address(), 2379)).into();
+    let server = network.new_tcp_socket(NetworkHost::Node(node))?;
+    let client = network.new_tcp_socket(NetworkHost::Clients)?;
+    let address = SocketAddr::from((NetworkHost::Node(node).address(), 2379)).into();
     let connected = server.bind(&address).and_then(|()| server.listen(1));
     let connected = connected.and_then(|()| client.connect_timeout(&address, TRIAL_TIMEOUT));
     connected.map_err(|error| SetupError::new(Step::Traffic, error))

@@ -18,7 +18,7 @@ const SAMPLES: usize = 50;
 
 /// Returns the sockets on which a node listens, and which another node can reach. Each node must have a network
 /// namespace of its own. Sockets under `run_dir` are left out, because each node is told only its own directory there.
-pub(crate) fn shared(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTreeSet<PathBuf> {
+pub(crate) fn find_shared_sockets(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTreeSet<PathBuf> {
     let views: Vec<PathBuf> = nodes.values().filter_map(proc_directory).collect();
     let mut shared = BTreeSet::new();
     for own in &views {
@@ -39,7 +39,7 @@ pub(crate) fn shared(nodes: &BTreeMap<NodeId, Process>, run_dir: &Path) -> BTree
 }
 
 /// Looks for a connection to one of the `shared` sockets between a pair of nodes, and describes it.
-pub(crate) fn connection(
+pub(crate) fn find_connection(
     nodes: &BTreeMap<NodeId, Process>,
     shared: &BTreeSet<PathBuf>,
     pairs: &[(NodeId, NodeId)],

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
-use super::dialer::forward;
+use super::dialer::forward_client_ports;
 use super::{Dialer, NetworkMode, PrivateNetwork, SetupError};
 use crate::addresses::Addresses;
 use crate::cluster::ClusterConfig;
@@ -16,7 +16,7 @@ use crate::link::{LinkEnd, Links};
 
 /// The addresses of a cluster's nodes, and the links between them.
 #[derive(Debug)]
-pub(crate) struct Wiring {
+pub(crate) struct NetworkWiring {
     pub(crate) addresses: Addresses,
     pub(crate) links: LinkLayer,
 }
@@ -35,13 +35,13 @@ pub(crate) enum LinkLayer {
     },
 }
 
-impl Wiring {
+impl NetworkWiring {
     /// Connects nodes that run on this machine.
     pub(crate) fn new(config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Self, WorldError> {
         Self::across_machines(config, mode, nodes, || Ok(Vec::new()))
     }
 
-    /// Like [`Wiring::new`]. Without the private network, the nodes use the addresses that `machines` returns.
+    /// Like [`NetworkWiring::new`]. Without the private network, the nodes use the addresses that `machines` returns.
     pub(crate) fn across_machines(
         config: &ClusterConfig,
         mode: NetworkMode,
@@ -51,32 +51,32 @@ impl Wiring {
         let addresses = Addresses::claim_with_ports(config.nodes.saturating_add(config.spares), config.base_port)?;
         let mode = match mode {
             _ if config.system.is_running() => NetworkMode::Proxy,
-            NetworkMode::Auto => mode.resolve(&config.trampoline).map_err(setup_failed)?,
+            NetworkMode::Auto => mode.resolve(&config.trampoline).map_err(to_world_error)?,
             mode => mode,
         };
         if mode != NetworkMode::Proxy {
             let network =
                 PrivateNetwork::start(&config.trampoline, &config.run_dir.join("network"), nodes, config.seed);
-            return Self::private(network, addresses, nodes);
+            return Self::from_private_network(network, addresses, nodes);
         }
         let machines = machines()?;
         let is_direct = config.bypass_links || !machines.is_empty();
         let addresses = addresses.on_machines(machines);
         let links = match is_direct {
             true => LinkLayer::Direct,
-            false => LinkLayer::Proxies(proxies(config, &addresses, nodes).map_err(WorldError::Links)?),
+            false => LinkLayer::Proxies(start_proxies(config, &addresses, nodes).map_err(WorldError::Links)?),
         };
         Ok(Self { addresses, links })
     }
 
     /// Connects nodes through a private network, if that could be started.
-    pub(crate) fn private(
+    pub(crate) fn from_private_network(
         network: Result<PrivateNetwork, SetupError>,
         addresses: Addresses,
         nodes: &[NodeId],
     ) -> Result<Self, WorldError> {
-        let network = Arc::new(network.map_err(setup_failed)?);
-        let _forwarders = forward(&network, &addresses, nodes).map_err(WorldError::Links)?;
+        let network = Arc::new(network.map_err(to_world_error)?);
+        let _forwarders = forward_client_ports(&network, &addresses, nodes).map_err(WorldError::Links)?;
         Ok(Self {
             addresses: addresses.on_private_network(nodes.iter().map(|node| network.client_address(*node)).collect()),
             links: LinkLayer::Switch { network, _forwarders },
@@ -100,11 +100,11 @@ impl LinkLayer {
     }
 }
 
-fn setup_failed(error: SetupError) -> WorldError {
+fn to_world_error(error: SetupError) -> WorldError {
     WorldError::Links(io::Error::other(error))
 }
 
-fn proxies(config: &ClusterConfig, addresses: &Addresses, nodes: &[NodeId]) -> io::Result<Links> {
+fn start_proxies(config: &ClusterConfig, addresses: &Addresses, nodes: &[NodeId]) -> io::Result<Links> {
     let first = nodes.iter().map(|&node| LinkEnd {
         node,
         listen: addresses.link(node),

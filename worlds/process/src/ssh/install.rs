@@ -47,7 +47,7 @@ const FACTS_PREFIX: &str = "tribunal-host";
 
 /// A host on which the agent is installed.
 #[derive(Clone, Debug)]
-pub(super) struct Login {
+pub(super) struct InstalledHost {
     pub(super) destination: String,
     /// The address at which the host accepted the connection.
     pub(super) address: Option<IpAddr>,
@@ -57,7 +57,7 @@ pub(super) struct Login {
     agent: String,
 }
 
-impl fmt::Display for Login {
+impl fmt::Display for InstalledHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} (Linux {}", self.destination, self.architecture)?;
         self.address.map_or(Ok(()), |address| write!(f, ", {address}"))?;
@@ -65,7 +65,7 @@ impl fmt::Display for Login {
     }
 }
 
-impl Login {
+impl InstalledHost {
     /// Logs in, and copies the agent unless the host has it.
     pub(super) fn new(settings: &SshHosts, destination: &str) -> Result<Self, HostError> {
         let mut login = Self {
@@ -82,7 +82,7 @@ impl Login {
             .map_or(CACHE.to_owned(), |path| format!("{path}/tribunal-agents"));
         let probe = format!("echo; echo {FACTS_PREFIX} $(uname -sm) $SSH_CONNECTION; ls {cache} 2>/dev/null; true");
         let printed = login
-            .run(&probe, None, LOGIN_TIMEOUT)
+            .run_script(&probe, None, LOGIN_TIMEOUT)
             .map_err(|cause| HostError::Login {
                 destination: destination.to_owned(),
                 cause: cause.into(),
@@ -118,7 +118,7 @@ impl Login {
                  cat > {partial} && test $(wc -c < {partial}) -eq {} && chmod 755 {partial} && mv {partial} {name}",
                 metadata.len()
             );
-            let copied = login.run(&copy, Some(file), COPY_TIMEOUT);
+            let copied = login.run_script(&copy, Some(file), COPY_TIMEOUT);
             copied.map_err(|cause| HostError::AgentCopy(cache.clone(), cause.into()))?;
         }
         let sudo = if settings.uses_sudo { "sudo -n " } else { "" };
@@ -128,10 +128,10 @@ impl Login {
 
     /// Starts the agent. The errors of `ssh` and of the agent are appended to `log`.
     pub(super) fn start_agent(&self, spawner: &Spawner, log: &Path) -> Result<Child, HostError> {
-        self.start(spawner, &self.agent, log)
+        self.start_script(spawner, &self.agent, log)
     }
 
-    fn start(&self, spawner: &Spawner, script: &str, log: &Path) -> Result<Child, HostError> {
+    fn start_script(&self, spawner: &Spawner, script: &str, log: &Path) -> Result<Child, HostError> {
         assert!(
             !script.contains(['\'', '\\', '!', '\n']),
             "a login shell may misread {script:?}"
@@ -154,10 +154,10 @@ impl Login {
     }
 
     /// Runs a script on the host, and returns its output.
-    fn run(&self, script: &str, input: Option<File>, within: Duration) -> Result<String, HostError> {
+    fn run_script(&self, script: &str, input: Option<File>, within: Duration) -> Result<String, HostError> {
         let log = tempfile::NamedTempFile::new()?;
         let spawner = Spawner::new(helper::path())?;
-        let mut child = self.start(&spawner, script, log.path())?;
+        let mut child = self.start_script(&spawner, script, log.path())?;
         let (mut stdin, stdout) = child.take_pipes().expect("it was started with pipes");
         // If the copy fails, the script finds that the size is wrong.
         thread::spawn(move || input.map(|mut input| io::copy(&mut input, &mut stdin)));
@@ -206,7 +206,7 @@ fn choose_agent(settings: &SshHosts, architecture: &str) -> Result<PathBuf, Host
     let mut header = [0; 20];
     let read = File::open(&agent).and_then(|mut file| file.read_exact(&mut header));
     read.map_err(|error| HostError::AgentUnreadable(agent.clone(), error))?;
-    match architecture_of(&header) {
+    match elf_architecture(&header) {
         Some(built_for) if built_for != architecture => Err(HostError::AgentArchitecture {
             host: architecture.to_owned(),
             agent: built_for,
@@ -216,7 +216,7 @@ fn choose_agent(settings: &SshHosts, architecture: &str) -> Result<PathBuf, Host
 }
 
 /// Returns the architecture of an ELF file as `uname -m` names it, if it is a common one; see elf(5).
-fn architecture_of(header: &[u8; 20]) -> Option<&'static str> {
+fn elf_architecture(header: &[u8; 20]) -> Option<&'static str> {
     match (header.starts_with(b"\x7fELF"), header[18], header[19]) {
         (true, 62, 0) => Some("x86_64"),
         (true, 183, 0) => Some("aarch64"),

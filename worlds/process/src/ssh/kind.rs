@@ -4,11 +4,11 @@ use std::io;
 
 use tribunal_history::NodeId;
 
-use super::{Remote, SshError, SshFleet, concurrently};
+use super::{RemoteHost, SshError, SshFleet, map_concurrently};
 use crate::cluster::{ClusterConfig, node_directory};
 use crate::error::WorldError;
 use crate::host::{Deployment, Host, HostKind};
-use crate::network::{NetworkMode, Wiring};
+use crate::network::{NetworkMode, NetworkWiring};
 use crate::system::file::SshHosts;
 
 impl HostKind for SshHosts {
@@ -18,15 +18,15 @@ impl HostKind for SshHosts {
 
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
         let fleet = SshFleet::of(&config.system)
-            .map_err(failed)?
+            .map_err(to_world_error)?
             .ok_or(WorldError::Closed)?;
         let count = config.nodes.saturating_add(config.spares);
-        let mode = fleet.fits(count).and(fleet.network(mode)).map_err(failed)?;
-        let wiring = Wiring::across_machines(config, mode, nodes, || fleet.addresses().map_err(failed))?;
+        let mode = fleet.fits(count).and(fleet.network(mode)).map_err(to_world_error)?;
+        let wiring = NetworkWiring::across_machines(config, mode, nodes, || fleet.addresses().map_err(to_world_error))?;
         let network = wiring.links.dialer().network();
         let open = |&node: &NodeId| -> Result<Box<dyn Host>, SshError> {
             let directory = node_directory(&config.run_dir, node);
-            Ok(Box::new(Remote::open(
+            Ok(Box::new(RemoteHost::open(
                 &fleet,
                 (node, nodes),
                 &directory,
@@ -34,11 +34,14 @@ impl HostKind for SshHosts {
                 config.own_disks,
             )?))
         };
-        Ok(Deployment::new(wiring, concurrently(nodes, open).map_err(failed)?))
+        Ok(Deployment::new(
+            wiring,
+            map_concurrently(nodes, open).map_err(to_world_error)?,
+        ))
     }
 }
 
-fn failed(error: SshError) -> WorldError {
+fn to_world_error(error: SshError) -> WorldError {
     WorldError::Spawn {
         program: "ssh".into(),
         source: io::Error::other(error),

@@ -16,7 +16,7 @@ use tribunal_history::{FaultKind, NodeId};
 use tribunal_switch::Device;
 
 use super::error::HostError;
-use super::install::{CACHE, Login};
+use super::install::{CACHE, InstalledHost};
 use super::upload::upload;
 use super::{SshError, SshFleet};
 use crate::children::{Child, Spawner};
@@ -24,8 +24,8 @@ use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::helper;
-use crate::host::{Connection, Host, Job, Limits, Output, Running, reason};
-use crate::network::{NetworkMode, PrivateNetwork, Site};
+use crate::host::{CommandLimits, CommandOutput, Connection, Host, Job, RunningProgram, describe_unexpected_reply};
+use crate::network::{NetworkHost, NetworkMode, PrivateNetwork};
 use crate::system::file::SshHosts;
 
 /// Interval at which the controls of a disk are mirrored. It adds to the delay of disk faults and triggers.
@@ -52,10 +52,10 @@ pub(super) struct HostCapabilities {
 }
 
 /// Runs an agent on a host and finds out which features work there.
-pub(super) fn probe_capabilities(login: &Login, settings: &SshHosts) -> Result<HostCapabilities, HostError> {
+pub(super) fn probe_capabilities(login: &InstalledHost, settings: &SshHosts) -> Result<HostCapabilities, HostError> {
     let scratch = tempfile::tempdir()?;
     let open = |network| {
-        let mut setup = setup(settings, "trial");
+        let mut setup = agent_settings(settings, "trial");
         setup.network = network;
         setup.keeps_directory = false;
         Session::open(login, setup, &scratch.path().join("ssh.log"))
@@ -87,7 +87,7 @@ pub(super) fn probe_capabilities(login: &Login, settings: &SshHosts) -> Result<H
 }
 
 /// Returns the settings of an agent with a directory of its own.
-fn setup(settings: &SshHosts, name: &str) -> Setup {
+fn agent_settings(settings: &SshHosts, name: &str) -> Setup {
     // Runs with the same seed may share a host, so the name does not depend on the seed.
     let name = format!("{name}-{:016x}", RandomState::new().hash_one(name));
     let mut setup = Setup::default();
@@ -103,9 +103,13 @@ fn setup(settings: &SshHosts, name: &str) -> Setup {
 
 /// Returns the settings of a node in a private network with these nodes.
 fn network_settings(node: NodeId, nodes: &[NodeId]) -> wire::Network {
-    let sites = nodes.iter().copied().map(Site::Node).chain([Site::Clients]);
+    let sites = nodes
+        .iter()
+        .copied()
+        .map(NetworkHost::Node)
+        .chain([NetworkHost::Clients]);
     let names = sites.map(|site| (site.address(), site.name())).collect();
-    wire::Network::new(node.to_string(), Site::Node(node).address(), names)
+    wire::Network::new(node.to_string(), NetworkHost::Node(node).address(), names)
 }
 
 /// An `ssh` process with an agent at its other end. Dropping it ends both.
@@ -120,7 +124,7 @@ struct Session {
 }
 
 impl Session {
-    fn open(login: &Login, setup: Setup, log: &Path) -> Result<Self, HostError> {
+    fn open(login: &InstalledHost, setup: Setup, log: &Path) -> Result<Self, HostError> {
         let spawner = Spawner::new(helper::path())?;
         let mut ssh = login.start_agent(&spawner, log)?;
         let (input, output) = ssh.take_pipes().expect("it was started with pipes");
@@ -131,12 +135,12 @@ impl Session {
             can_skew_clocks: false,
             _spawner: spawner,
         };
-        match session.connection.open(setup) {
+        match session.connection.set_up_remote_agent(setup) {
             Some(Reply::Opened {
                 directory,
                 can_skew_clocks,
             }) => (session.directory, session.can_skew_clocks) = (directory.into(), can_skew_clocks),
-            other => return Err(HostError::Remote(reason(other))),
+            other => return Err(HostError::Remote(describe_unexpected_reply(other))),
         }
         Ok(session)
     }
@@ -161,7 +165,7 @@ impl Drop for Session {
 
 /// A node on an SSH host.
 #[derive(Debug)]
-pub(crate) struct Remote {
+pub(crate) struct RemoteHost {
     session: Session,
     fleet: Arc<SshFleet>,
     node: NodeId,
@@ -172,7 +176,7 @@ pub(crate) struct Remote {
     uploaded: OnceLock<Result<(), SshError>>,
 }
 
-impl Remote {
+impl RemoteHost {
     /// Starts the agent of `node`, and plugs it into the private network if there is one. `directory` is the node's
     /// directory in the run directory.
     pub(crate) fn open(
@@ -183,11 +187,11 @@ impl Remote {
         has_disk: bool,
     ) -> Result<Self, SshError> {
         let login = fleet.login(node);
-        let failed = SshError::at(&login.destination);
+        let failed = SshError::for_host(&login.destination);
         let local = |error: io::Error| failed(error.into());
         let directory = std::path::absolute(directory).map_err(local)?;
         fs::create_dir_all(&directory).map_err(local)?;
-        let mut setup = setup(&fleet.settings, &node.to_string());
+        let mut setup = agent_settings(&fleet.settings, &node.to_string());
         setup.network = network.map(|_| network_settings(node, nodes));
         let session = Session::open(login, setup, &directory.join("ssh.log")).map_err(&failed)?;
         if fleet.settings.keeps_data {
@@ -199,17 +203,17 @@ impl Remote {
             fs::write(directory.join("kept-data.txt"), location).map_err(local)?;
         }
         let connection = &session.connection;
-        connection.report_to(Harness::current(), format!("SSH host {}", login.destination));
+        connection.report_failures_to(Harness::current(), format!("SSH host {}", login.destination));
         if let Some(network) = network {
-            network.tunnel(node, tunnel(connection).map_err(local)?);
+            network.attach_tunnel(node, create_tunnel_device(connection).map_err(local)?);
         }
         if has_disk {
-            connection.mirror(Mirror::new(directory.join(wire::DISK)));
+            connection.set_disk_mirror(Mirror::new(directory.join(wire::DISK)));
         }
         let watched = connection.clone();
         let interval = if has_disk { MIRROR_INTERVAL } else { WATCH_INTERVAL };
         let watch = move || {
-            while watched.exchange(SILENCE_MAX) {
+            while watched.sync_mirror_and_check_alive(SILENCE_MAX) {
                 thread::sleep(interval);
             }
         };
@@ -227,8 +231,8 @@ impl Remote {
     }
 
     /// Returns a job as the host needs it, once the files are there.
-    fn prepare(&self, job: Job) -> Result<Job, WorldError> {
-        let on_host = SshError::at(&self.fleet.login(self.node).destination);
+    fn prepare_job(&self, job: Job) -> Result<Job, WorldError> {
+        let on_host = SshError::for_host(&self.fleet.login(self.node).destination);
         let upload = || upload(&self.session.connection, &self.fleet.settings).map_err(on_host);
         match self.uploaded.get_or_init(upload) {
             Ok(()) => Ok(job.relocated(|path| self.locate(path))),
@@ -241,22 +245,27 @@ impl Remote {
 }
 
 /// Returns a device for the switch whose frames travel through the connection.
-fn tunnel(connection: &Connection) -> io::Result<Device> {
+fn create_tunnel_device(connection: &Connection) -> io::Result<Device> {
     let (ours, theirs) = UnixDatagram::pair()?;
     for socket in [&ours, &theirs] {
         socket2::SockRef::from(socket).set_send_buffer_size(TUNNEL_BYTES)?;
     }
-    connection.tunnel(ours)?;
+    connection.start_tunnel(ours)?;
     Device::ethernet(theirs.into())
 }
 
-impl Host for Remote {
-    fn start(&self, job: Job) -> Result<Arc<dyn Running>, WorldError> {
-        self.session.connection.start(self.prepare(job)?, false)
+impl Host for RemoteHost {
+    fn start(&self, job: Job) -> Result<Arc<dyn RunningProgram>, WorldError> {
+        self.session.connection.start_program(self.prepare_job(job)?, false)
     }
 
-    fn run(&self, job: Job, limits: Limits) -> BoxFuture<'_, Result<Output, WorldError>> {
-        Box::pin(async move { self.session.connection.run(self.prepare(job)?, limits).await })
+    fn run(&self, job: Job, limits: CommandLimits) -> BoxFuture<'_, Result<CommandOutput, WorldError>> {
+        Box::pin(async move {
+            self.session
+                .connection
+                .run_command(self.prepare_job(job)?, limits)
+                .await
+        })
     }
 
     fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {

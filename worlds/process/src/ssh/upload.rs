@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tribunal_agent::wire::{Order, Reply};
 
 use super::error::HostError;
-use crate::host::{Connection, reason};
+use crate::host::{Connection, describe_unexpected_reply};
 use crate::system::file::SshHosts;
 
 /// Size of the parts in which a file is sent. One must arrive well within the agent's lease, also at 1 Mbit/s.
@@ -20,7 +20,7 @@ pub(super) const ENTRIES_MAX: usize = 10_000;
 
 /// Copies the files.
 pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(), HostError> {
-    for path in files(settings)? {
+    for path in files_to_upload(settings)? {
         let unreadable = |error| HostError::Unreadable(path.clone(), error);
         let mut file = File::open(&path).map_err(unreadable)?;
         let mode = file.metadata().map_err(unreadable)?.permissions().mode();
@@ -32,10 +32,10 @@ pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(),
                 .take(PART_BYTES)
                 .read_to_end(&mut part)
                 .map_err(unreadable)?;
-            match connection.call(Order::Upload(name.into(), mode, part)) {
+            match connection.call_blocking(Order::Upload(name.into(), mode, part)) {
                 Some(Reply::Done) if (length as u64) < PART_BYTES => break,
                 Some(Reply::Done) => {}
-                other => return Err(HostError::Upload(name.to_owned(), reason(other))),
+                other => return Err(HostError::Upload(name.to_owned(), describe_unexpected_reply(other))),
             }
         }
     }
@@ -43,7 +43,7 @@ pub(super) fn upload(connection: &Connection, settings: &SshHosts) -> Result<(),
 }
 
 /// Returns the files that the patterns match, and those in the directories that they match.
-fn files(settings: &SshHosts) -> Result<BTreeSet<PathBuf>, HostError> {
+fn files_to_upload(settings: &SshHosts) -> Result<BTreeSet<PathBuf>, HostError> {
     let folder = glob::Pattern::escape(&settings.folder.to_string_lossy());
     let mut pending = Vec::new();
     for pattern in &settings.upload {

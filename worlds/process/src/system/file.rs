@@ -130,8 +130,9 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if it cannot be read, or has a mistake.
     pub fn load(path: &Path) -> Result<Self, SystemFileError> {
-        let text = read(options::split(path).0)?;
-        let absolute = std::path::absolute(options::split(path).0).map_err(|error| unreadable(path, &error))?;
+        let text = read_bounded(options::split_path_and_options(path).0)?;
+        let absolute = std::path::absolute(options::split_path_and_options(path).0)
+            .map_err(|error| unreadable_error(path, &error))?;
         Self::parse(path, &absolute, &text)
     }
 
@@ -140,9 +141,9 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if it cannot be read, is too large for a system file, or has a mistake in its options.
     pub fn text(path: &Path) -> Result<String, SystemFileError> {
-        let text = read(options::split(path).0)?;
+        let text = read_bounded(options::split_path_and_options(path).0)?;
         match text.parse::<toml::Table>() {
-            Ok(_) => with_options(path, &text),
+            Ok(_) => substitute_options(path, &text),
             // Parsing reports the error.
             Err(_) => Ok(text),
         }
@@ -151,8 +152,8 @@ impl SystemFile {
     /// Returns the path of the file and its text, both without the values of its options.
     #[doc(hidden)]
     pub fn source(&self) -> Result<(&Path, String), SystemFileError> {
-        let path = options::split(&self.path).0;
-        Ok((path, read(path)?))
+        let path = options::split_path_and_options(&self.path).0;
+        Ok((path, read_bounded(path)?))
     }
 
     /// Parses the text of the file at `path`; commands run in the directory of its `absolute` path.
@@ -169,11 +170,12 @@ impl SystemFile {
         absolute: &Path,
         text: &str,
     ) -> Result<(Self, Details), SystemFileError> {
-        let text = with_options(path, text)?;
-        let document = toml::from_str::<Document>(&text).map_err(error::of_toml);
-        let file = document.and_then(|document| document.check(path, absolute));
-        let file = file.and_then(|(file, details)| references::check(&text, &file, &details).map(|()| (file, details)));
-        file.map_err(|mistake| SystemFileError::at(path, &text, error::offset(&mistake, &text), mistake.1))
+        let text = substitute_options(path, text)?;
+        let document = toml::from_str::<Document>(&text).map_err(error::from_toml_error);
+        let file = document.and_then(|document| document.into_system_file(path, absolute));
+        let file = file
+            .and_then(|(file, details)| references::check_references(&text, &file, &details).map(|()| (file, details)));
+        file.map_err(|mistake| SystemFileError::at(path, &text, error::error_offset(&mistake, &text), mistake.1))
     }
 
     /// Checks that everything in the file's `[requires]` table is installed.
@@ -187,7 +189,9 @@ impl SystemFile {
             details.requires.forget_programs();
         }
         let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));
-        let checked = details.requires.check(&self.folder, &search_path.unwrap_or_default());
+        let checked = details
+            .requires
+            .check_installed(&self.folder, &search_path.unwrap_or_default());
         checked.map_err(|(span, message)| {
             let text = Self::text(&self.path).unwrap_or_default();
             SystemFileError::at(&self.path, &text, span.start, message)
@@ -243,10 +247,13 @@ impl SystemFile {
     /// # Errors
     /// Returns an error if a mistake has been added to the file since it was loaded.
     pub fn details(&self) -> Result<Details, SystemFileError> {
-        let absolute = self
-            .folder
-            .join(options::split(&self.path).0.file_name().unwrap_or_default());
-        match read(&absolute) {
+        let absolute = self.folder.join(
+            options::split_path_and_options(&self.path)
+                .0
+                .file_name()
+                .unwrap_or_default(),
+        );
+        match read_bounded(&absolute) {
             Ok(text) => Self::parse_with_details(&self.path, &absolute, &text).map(|(_, details)| details),
             Err(_) => Ok(Details::default()),
         }
@@ -275,13 +282,13 @@ impl SystemFile {
 }
 
 /// Reads a file in bounded memory, whatever kind of file it is.
-fn read(path: &Path) -> Result<String, SystemFileError> {
+fn read_bounded(path: &Path) -> Result<String, SystemFileError> {
     let mut text = String::new();
     let file = std::fs::File::open(path);
     let size = file.and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
-    match size.map_err(|error| unreadable(path, &error))? as u64 {
+    match size.map_err(|error| unreadable_error(path, &error))? as u64 {
         0..=FILE_BYTES_MAX => Ok(text),
-        _ => Err(unreadable(
+        _ => Err(unreadable_error(
             path,
             &"it is larger than 1 MiB, the limit for a system file",
         )),
@@ -289,12 +296,12 @@ fn read(path: &Path) -> Result<String, SystemFileError> {
 }
 
 /// Fills in the options of a file: those at the end of `path`, and the defaults of the others.
-fn with_options(path: &Path, text: &str) -> Result<String, SystemFileError> {
-    let substituted = options::substitute(text, options::split(path).1);
+fn substitute_options(path: &Path, text: &str) -> Result<String, SystemFileError> {
+    let substituted = options::substitute(text, options::split_path_and_options(path).1);
     substituted.map_err(|(span, message)| SystemFileError::at(path, text, span.start, message))
 }
 
-fn unreadable(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
+fn unreadable_error(path: &Path, reason: &dyn fmt::Display) -> SystemFileError {
     let message = format!("cannot be read: {reason}; to create a system file, run `tribunal init NAME`");
     SystemFileError::at(path, "", 0, message)
 }

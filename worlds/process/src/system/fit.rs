@@ -66,7 +66,7 @@ impl System {
             return Err(FitError::TooFewHosts(ssh.destinations.len()));
         }
 
-        let needed = details.roles.total_min();
+        let needed = details.roles.min_total_nodes();
         let names: Vec<&str> = details.roles.iter().map(|(role, _)| role.name.as_str()).collect();
         match names.len() {
             _ if nodes >= needed => Ok(()),

@@ -196,7 +196,7 @@ impl Shipped {
     }
 
     /// Splits `NAME` or `NAME:OPTION=VALUE,...` into a system and its options.
-    pub(super) fn with_options(text: &str) -> Option<(&'static Self, &str)> {
+    pub(super) fn parse_with_options(text: &str) -> Option<(&'static Self, &str)> {
         let (name, options) = text.split_once(':').unwrap_or((text, ""));
         Self::named(name).map(|shipped| (shipped, options))
     }
@@ -224,30 +224,30 @@ impl Shipped {
     /// Returns an error if they cannot be written.
     pub fn unpack(&self) -> Result<PathBuf, WorldError> {
         let versions = Versions::of_user();
-        let folder = versions.folder().ok_or_else(|| WorldError::ProgramUnusable {
+        let folder = versions.directory().ok_or_else(|| WorldError::ProgramUnusable {
             program: self.name.into(),
             reason: NO_HOME.to_owned(),
         })?;
         let folder = folder.join("systems").join(self.name);
-        fs::create_dir_all(&folder).map_err(WorldError::file("make", &folder))?;
+        fs::create_dir_all(&folder).map_err(WorldError::file_error_mapper("make", &folder))?;
         let file = folder.join(format!("{}.toml", self.name));
-        write(&file, &self.text())?;
+        write_if_changed(&file, &self.text())?;
         for (name, text) in self.files {
-            write(&folder.join(name), text)?;
+            write_if_changed(&folder.join(name), text)?;
         }
         Ok(file)
     }
 }
 
 /// Writes a file atomically, unless it is already up to date: another run may be reading it.
-fn write(path: &Path, text: &str) -> Result<(), WorldError> {
+fn write_if_changed(path: &Path, text: &str) -> Result<(), WorldError> {
     if fs::read_to_string(path).is_ok_and(|there| there == text) {
         return Ok(());
     }
     let beside = path.with_extension(format!("{}.new", std::process::id()));
     fs::write(&beside, text)
         .and_then(|()| fs::rename(&beside, path))
-        .map_err(WorldError::file("write", path))
+        .map_err(WorldError::file_error_mapper("write", path))
 }
 
 #[cfg(test)]
@@ -271,7 +271,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_option_that_accepts_any_text_may_name_a_program() {
+    fn only_free_text_options_may_name_program() {
         for (options, expected) in [("", false), ("sync=always", false), ("sync=always,program=/x", true)] {
             assert_eq!(NATS.may_name_program(options), expected, "{options}");
         }

@@ -9,9 +9,9 @@ use std::path::Path;
 
 use tribunal_history::NodeId;
 
-use super::file::error::unknown;
-pub(crate) use syntax::is_word;
-use syntax::{Group, List, Part, parts};
+use super::file::error::unknown_name_message;
+pub(crate) use syntax::is_placeholder_name;
+use syntax::{ListPlaceholder, NodeGroup, TemplatePart, parse_template};
 
 /// The command that stands for a request to the system's client.
 const CLIENT: &str = "@client";
@@ -48,7 +48,7 @@ pub const PLACEHOLDERS: [(&str, &str); 16] = [
 pub(super) enum TemplateError {
     #[error("expected a command, such as \"python3 server.py --data {{data}}\"")]
     EmptyCommand,
-    #[error("{}", unknown("placeholder", placeholder, known.iter().map(String::as_str)))]
+    #[error("{}", unknown_name_message("placeholder", placeholder, known.iter().map(String::as_str)))]
     UnknownPlaceholder { placeholder: String, known: Vec<String> },
     #[error("a list cannot contain another list; use one list")]
     NestedList,
@@ -61,7 +61,7 @@ pub(super) enum TemplateError {
 }
 
 /// Returns whether `name` is a placeholder: one of [`PLACEHOLDERS`], `index`, or that of a node, such as `n2_host`.
-fn is_known(name: &str) -> bool {
+fn is_known_placeholder(name: &str) -> bool {
     let node = name.strip_suffix("_host").or(name.strip_suffix("_client"));
     let number = node.unwrap_or(name).strip_prefix('n');
     name == "index"
@@ -70,13 +70,13 @@ fn is_known(name: &str) -> bool {
 }
 
 /// Returns an error if `text` has an unknown or malformed placeholder.
-pub(super) fn check(text: &str) -> Result<(), TemplateError> {
+pub(super) fn check_placeholders(text: &str) -> Result<(), TemplateError> {
     check_parts(text, false)
 }
 
 fn check_parts(text: &str, is_in_list: bool) -> Result<(), TemplateError> {
-    parts(text).into_iter().try_for_each(|part| match part {
-        Part::Placeholder(name) if !is_known(name) => {
+    parse_template(text).into_iter().try_for_each(|part| match part {
+        TemplatePart::Placeholder(name) if !is_known_placeholder(name) => {
             let names = PLACEHOLDERS.iter().map(|(known, _)| *known).chain([
                 "index",
                 "all",
@@ -91,10 +91,10 @@ fn check_parts(text: &str, is_in_list: bool) -> Result<(), TemplateError> {
                 known,
             })
         }
-        Part::Text(_) | Part::Placeholder(_) => Ok(()),
-        Part::List(_) if is_in_list => Err(TemplateError::NestedList),
-        Part::List(list) => check_parts(list.item, true),
-        Part::Unclosed(rest) => Err(TemplateError::UnclosedList(rest.chars().take(40).collect())),
+        TemplatePart::Text(_) | TemplatePart::Placeholder(_) => Ok(()),
+        TemplatePart::List(_) if is_in_list => Err(TemplateError::NestedList),
+        TemplatePart::List(list) => check_parts(list.item, true),
+        TemplatePart::Unclosed(rest) => Err(TemplateError::UnclosedList(rest.chars().take(40).collect())),
     })
 }
 
@@ -107,7 +107,7 @@ impl Template {
         if words.first().is_none_or(String::is_empty) {
             return Err(TemplateError::EmptyCommand);
         }
-        words.iter().try_for_each(|word| check(word))?;
+        words.iter().try_for_each(|word| check_placeholders(word))?;
         Ok(Self(words))
     }
 
@@ -128,8 +128,8 @@ impl Template {
 
     /// Returns the words with the placeholders filled in. A list followed by `...` becomes one word for each node.
     pub fn render(&self, values: &Values) -> Vec<OsString> {
-        let words = self.0.iter().flat_map(|word| match parts(word)[..] {
-            [Part::List(list), Part::Text("...")] => values.items(list),
+        let words = self.0.iter().flat_map(|word| match parse_template(word)[..] {
+            [TemplatePart::List(list), TemplatePart::Text("...")] => values.expand_list(list),
             _ => vec![values.fill(word)],
         });
         words.map(OsString::from).collect()
@@ -159,7 +159,7 @@ pub struct Values {
 
 impl Values {
     /// Returns the values for a client, which runs in this directory even if its node runs on another machine.
-    pub(crate) fn in_folder(mut self, folder: &Path) -> Self {
+    pub(crate) fn with_directory(mut self, folder: &Path) -> Self {
         self.extend([("folder", folder.display().to_string())]);
         self
     }
@@ -237,20 +237,20 @@ impl Values {
 
     /// Fills in the placeholders of a text; those without a value become empty.
     pub fn fill(&self, text: &str) -> String {
-        let filled = parts(text).into_iter().map(|part| match part {
-            Part::Text(text) | Part::Unclosed(text) => text.to_owned(),
-            Part::Placeholder(name) => self.own.get(name).cloned().unwrap_or_default(),
-            Part::List(list) => self.items(list).join(list.separator),
+        let filled = parse_template(text).into_iter().map(|part| match part {
+            TemplatePart::Text(text) | TemplatePart::Unclosed(text) => text.to_owned(),
+            TemplatePart::Placeholder(name) => self.own.get(name).cloned().unwrap_or_default(),
+            TemplatePart::List(list) => self.expand_list(list).join(list.separator),
         });
         filled.collect()
     }
 
     /// Returns the item of a list for each node of its group.
-    fn items(&self, list: List<'_>) -> Vec<String> {
+    fn expand_list(&self, list: ListPlaceholder<'_>) -> Vec<String> {
         let members = self.members.iter().filter(|member| match list.group {
-            Group::All => member.role == self.role,
-            Group::Others => member.role == self.role && member.own.get("name") != self.own.get("name"),
-            Group::Role(role) => member.role == role,
+            NodeGroup::All => member.role == self.role,
+            NodeGroup::Others => member.role == self.role && member.own.get("name") != self.own.get("name"),
+            NodeGroup::Role(role) => member.role == role,
         });
         members.map(|member| member.fill(list.item)).collect()
     }
@@ -285,7 +285,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_repeat_a_text_for_the_nodes_of_a_group() {
+    fn list_placeholder_expands_for_each_node_in_group() {
         let node =
             |number, role| Values::of_endpoint(NodeId(number), Path::new("/"), &format!("h{number}:1")).with_role(role);
         let values = node(2, "db").with_members(vec![node(1, "db"), node(2, "db"), node(3, "db"), node(4, "log")]);
@@ -300,22 +300,27 @@ mod tests {
             ("{others|{name}|{host}|;}", "n1|h1;n3|h3"),
             ("{allow|x} {role.}", "{allow|x} {role.}"),
         ] {
-            assert_eq!((check(text), values.fill(text)), (Ok(()), filled.to_owned()));
+            assert_eq!(
+                (check_placeholders(text), values.fill(text)),
+                (Ok(()), filled.to_owned())
+            );
         }
         let command = Template::new(vec!["join".to_owned(), "{others|{client}}...".to_owned()]).expect("a command");
         assert_eq!(command.render(&values), ["join", "h1:1", "h3:1"]);
         for wrong in ["{all|{host}", "{all|{hots}}", "{all|{others}}"] {
-            assert!(check(wrong).is_err(), "{wrong}");
+            assert!(check_placeholders(wrong).is_err(), "{wrong}");
         }
     }
 
     #[test]
-    fn every_placeholder_has_a_value_and_no_other_is_accepted() {
+    fn known_placeholders_expand_and_unknown_ones_are_rejected() {
         for (name, _) in PLACEHOLDERS {
             assert!(!values().fill(&format!("{{{name}}}")).is_empty(), "{name}");
-            assert_eq!(check(&format!("x{{{name}}}")), Ok(()));
+            assert_eq!(check_placeholders(&format!("x{{{name}}}")), Ok(()));
         }
-        let error = check("{name} {nmae}").expect_err("there is none").to_string();
+        let error = check_placeholders("{name} {nmae}")
+            .expect_err("there is none")
+            .to_string();
         assert!(
             error.starts_with("unknown placeholder \"{nmae}\"; did you mean \"{name}\"?"),
             "{error}"

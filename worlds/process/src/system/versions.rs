@@ -86,7 +86,7 @@ impl Versions {
     }
 
     /// Returns the directory of the cache.
-    pub(crate) fn folder(&self) -> Option<&Path> {
+    pub(crate) fn directory(&self) -> Option<&Path> {
         self.folder.as_deref()
     }
 
@@ -137,10 +137,10 @@ impl Versions {
             )));
         }
         let build = folder.join("build");
-        fs::create_dir_all(&build).map_err(WorldError::file("make", &build))?;
+        fs::create_dir_all(&build).map_err(WorldError::file_error_mapper("make", &build))?;
         let lock = folder.join("lock");
         let held = File::create(&lock).and_then(|file| file.lock().map(|()| file));
-        let held = held.map_err(WorldError::file("lock", &lock))?;
+        let held = held.map_err(WorldError::file_error_mapper("lock", &lock))?;
         if binary.is_file() {
             return Ok(binary);
         }
@@ -185,7 +185,7 @@ impl Versions {
             &["get", module.as_str()][..],
             &["build", "-trimpath", "-o", target.as_str(), MODULE],
         ] {
-            let status = self.run(arguments, build, &output);
+            let status = self.run_go(arguments, build, &output);
             if !status.map_err(BuildError::Spawn)?.success() {
                 return Err(self.explain_build_failure(version, build, &log));
             }
@@ -194,7 +194,7 @@ impl Versions {
     }
 
     /// Returns a command for a build tool that ends when Tribunal does.
-    fn command(&self, program: &Path) -> Command {
+    fn tool_command(&self, program: &Path) -> Command {
         let Some(trampoline) = &self.trampoline else {
             return Command::new(program);
         };
@@ -203,8 +203,8 @@ impl Versions {
         command
     }
 
-    fn run(&self, arguments: &[&str], build: &Path, output: &File) -> io::Result<ExitStatus> {
-        self.command(&self.go)
+    fn run_go(&self, arguments: &[&str], build: &Path, output: &File) -> io::Result<ExitStatus> {
+        self.tool_command(&self.go)
             .args(arguments)
             .current_dir(build)
             .env("CGO_ENABLED", "0")

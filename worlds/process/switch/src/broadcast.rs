@@ -8,7 +8,7 @@ use std::fs;
 use std::io;
 use std::net::Ipv4Addr;
 
-use crate::netlink::{self, Forwarding};
+use crate::netlink::{self, FilterAction};
 
 const MULTICAST: (Ipv4Addr, u8) = (Ipv4Addr::new(224, 0, 0, 0), 4);
 
@@ -16,7 +16,7 @@ const MULTICAST: (Ipv4Addr, u8) = (Ipv4Addr::new(224, 0, 0, 0), 4);
 /// broadcast address of its network, unless the namespace has lost the interface.
 pub(crate) fn divert(tun: &str, own: Ipv4Addr) -> io::Result<Option<Ipv4Addr>> {
     let routes = fs::read_to_string("/proc/thread-self/net/route")?;
-    let Some((interface, broadcast)) = interface_of(&routes, own) else {
+    let Some((interface, broadcast)) = find_interface(&routes, own) else {
         return Ok(None);
     };
     // The switch carries only IPv4, and a link-local address needs no configuration.
@@ -30,11 +30,11 @@ pub(crate) fn divert(tun: &str, own: Ipv4Addr) -> io::Result<Option<Ipv4Addr>> {
     netlink::enable_filters(tun)?;
     for (destination, received) in [
         // Both devices have the address `own`, so a socket may have joined a group on either one.
-        (MULTICAST, Forwarding::CopyReceived),
-        ((Ipv4Addr::BROADCAST, 32), Forwarding::MoveReceived),
-        ((broadcast, 32), Forwarding::MoveReceived),
+        (MULTICAST, FilterAction::CopyReceived),
+        ((Ipv4Addr::BROADCAST, 32), FilterAction::MoveReceived),
+        ((broadcast, 32), FilterAction::MoveReceived),
     ] {
-        netlink::add_filter(interface, destination, Forwarding::MoveSent, tun)?;
+        netlink::add_filter(interface, destination, FilterAction::MoveSent, tun)?;
         netlink::add_filter(tun, destination, received, interface)?;
     }
     Ok(Some(broadcast))
@@ -42,7 +42,7 @@ pub(crate) fn divert(tun: &str, own: Ipv4Addr) -> io::Result<Option<Ipv4Addr>> {
 
 /// Finds the interface whose network contains `own` in the text of `/proc/net/route`. Returns it with the broadcast
 /// address.
-fn interface_of(routes: &str, own: Ipv4Addr) -> Option<(&str, Ipv4Addr)> {
+fn find_interface(routes: &str, own: Ipv4Addr) -> Option<(&str, Ipv4Addr)> {
     routes.lines().find_map(|line| {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
         let field = |index: usize| u32::from_str_radix(fields.get(index)?, 16).ok().map(u32::from_be);

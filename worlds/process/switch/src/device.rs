@@ -10,7 +10,7 @@ use tappers::Interface;
 use tappers::linux::{Tap, Tun};
 
 use crate::error::{SetupError, Step, StepContext as _};
-use crate::packet::{Framing, mac};
+use crate::packet::{Framing, mac_address};
 use crate::{broadcast, netlink};
 
 /// Name of the TAP device, which is the only interface of its host.
@@ -44,7 +44,7 @@ impl Device {
     pub(crate) fn tap(address: Ipv4Addr) -> Result<Self, SetupError> {
         let tap = Interface::new(TAP).and_then(Tap::new_named).during(Step::Device)?;
         let device = Self::new(&tap, TAP, Framing::Ethernet).during(Step::Device)?;
-        netlink::set_up(TAP, Some(mac(address))).during(Step::Addresses)?;
+        netlink::bring_device_up(TAP, Some(mac_address(address))).during(Step::Addresses)?;
         netlink::add_address(TAP, address, 24).during(Step::Addresses)?;
         // There is no default route, which would also carry multicasts (224.0.0.0/4) and 255.255.255.255.
         netlink::add_route(TAP, address, (Ipv4Addr::new(224, 0, 0, 0), 3)).during(Step::Addresses)?;
@@ -61,7 +61,7 @@ impl Device {
         let name = tun.name().during(Step::Device)?.name();
         let name = name.to_string_lossy();
         let device = Self::new(&tun, &name, Framing::Ip).during(Step::Device)?;
-        netlink::set_up(&name, None).during(Step::Addresses)?;
+        netlink::bring_device_up(&name, None).during(Step::Addresses)?;
         // With its own address, the device keeps refusing connections after the namespace has lost its other ones.
         netlink::add_address(&name, own, 32).during(Step::Addresses)?;
         for peer in peers.into_iter().filter(|peer| *peer != own) {

@@ -96,10 +96,10 @@ impl SetupError {
 
     /// Returns the change to this machine that would allow the step, if it is known.
     pub fn remedy(&self) -> Option<&'static str> {
-        self.remedy_on(Machine::current())
+        self.remedy_on(MachineProperties::current())
     }
 
-    fn remedy_on(&self, machine: Machine) -> Option<&'static str> {
+    fn remedy_on(&self, machine: MachineProperties) -> Option<&'static str> {
         let errno = Errno::from_raw(self.errno?);
         let is_denied = matches!(errno, Errno::EPERM | Errno::EACCES);
         Some(match (self.step, errno) {
@@ -137,13 +137,13 @@ const DOCKER: &str = "a container does not allow this by default: start it with 
 
 /// The properties of a machine that decide the remedy.
 #[derive(Clone, Copy, Debug, Default)]
-struct Machine {
+struct MachineProperties {
     is_container: bool,
     apparmor_restricts: bool,
     userns_disabled: bool,
 }
 
-impl Machine {
+impl MachineProperties {
     fn current() -> Self {
         let is =
             |name, value| fs::read_to_string(format!("/proc/sys/kernel/{name}")).is_ok_and(|it| it.trim() == value);
@@ -173,12 +173,12 @@ mod tests {
 
     #[test]
     fn known_setup_errors_suggest_fix() {
-        let plain = Machine::default();
-        let ubuntu = Machine {
+        let plain = MachineProperties::default();
+        let ubuntu = MachineProperties {
             apparmor_restricts: true,
             ..plain
         };
-        let docker = Machine {
+        let docker = MachineProperties {
             is_container: true,
             ..ubuntu
         };

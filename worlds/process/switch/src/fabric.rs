@@ -75,7 +75,7 @@ struct Rule {
 }
 
 impl Rule {
-    fn draws(&mut self, percent: u32) -> bool {
+    fn draw_chance(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
@@ -83,10 +83,10 @@ impl Rule {
         least + most.saturating_sub(least).mul_f64(self.rng.random())
     }
 
-    fn count(&mut self, packet: Packet<'_>) {
+    fn count_packet(&mut self, packet: Packet<'_>) {
         self.affected.packets += 1;
         self.affected.bytes += packet.bytes.len() as u64;
-        self.affected.dials += u64::from(packet.tcp().is_some_and(|segment| segment.is_dial()));
+        self.affected.dials += u64::from(packet.tcp_header().is_some_and(|segment| segment.is_initial_syn()));
     }
 }
 
@@ -95,11 +95,11 @@ impl Rule {
 struct StoredPacket(Framing, Vec<u8>);
 
 impl StoredPacket {
-    fn of(packet: Packet<'_>) -> Self {
+    fn from_packet(packet: Packet<'_>) -> Self {
         Self(packet.framing, packet.bytes.to_vec())
     }
 
-    fn packet(&self) -> Packet<'_> {
+    fn as_packet(&self) -> Packet<'_> {
         Packet {
             framing: self.0,
             bytes: &self.1,
@@ -108,7 +108,7 @@ impl StoredPacket {
 }
 
 /// Receives each packet that leaves the fabric, with its link.
-pub(crate) type Deliver<'a> = &'a mut dyn FnMut(Link, &[u8]);
+pub(crate) type DeliverFn<'a> = &'a mut dyn FnMut(Link, &[u8]);
 
 /// A link with at least one rule.
 #[derive(Debug, Default)]
@@ -130,11 +130,11 @@ struct ImpairedLink {
 
 impl ImpairedLink {
     /// Counts the packet for each rule that `applies` to it. Returns true if there is one.
-    fn matches(&mut self, packet: Packet<'_>, applies: impl Fn(&mut Rule) -> bool) -> bool {
+    fn count_on_matching_rules(&mut self, packet: Packet<'_>, applies: impl Fn(&mut Rule) -> bool) -> bool {
         let mut any = false;
         for rule in self.rules.values_mut() {
             if applies(rule) {
-                rule.count(packet);
+                rule.count_packet(packet);
                 any = true;
             }
         }
@@ -142,37 +142,37 @@ impl ImpairedLink {
     }
 
     fn discard(&mut self, packet: Packet<'_>) {
-        let Some(segment) = packet.tcp() else { return };
-        let key = (segment.from.1, segment.to.1, segment.length() == 0);
+        let Some(segment) = packet.tcp_header() else { return };
+        let key = (segment.from.1, segment.to.1, segment.sequence_length() == 0);
         if self.kept.len() < KEPT_MAX || self.kept.contains_key(&key) {
-            self.kept.insert(key, StoredPacket::of(packet));
+            self.kept.insert(key, StoredPacket::from_packet(packet));
         }
     }
 
     /// Returns a copy of the packet if the link has room for it, and otherwise drops it.
-    fn store(&mut self, packet: Packet<'_>) -> Option<StoredPacket> {
+    fn store_or_drop(&mut self, packet: Packet<'_>) -> Option<StoredPacket> {
         if self.queued_bytes + packet.bytes.len() > QUEUE_BYTES_MAX {
             self.discard(packet);
             return None;
         }
         self.queued_bytes += packet.bytes.len();
-        Some(StoredPacket::of(packet))
+        Some(StoredPacket::from_packet(packet))
     }
 
     /// Applies the rules that let nothing through. Returns true if one of them took the packet.
-    fn blocks(&mut self, (from, to): Link, packet: Packet<'_>, deliver: Deliver<'_>) -> bool {
-        let is_reset = packet.tcp().is_some_and(|segment| segment.is_reset());
-        if self.matches(packet, |rule| rule.impairment == Impairment::Cut) {
+    fn apply_blocking_rules(&mut self, (from, to): Link, packet: Packet<'_>, deliver: DeliverFn<'_>) -> bool {
+        let is_reset = packet.tcp_header().is_some_and(|segment| segment.is_reset());
+        if self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Cut) {
             self.discard(packet);
-        } else if !is_reset && self.matches(packet, |rule| rule.impairment == Impairment::Refuse) {
-            if let Some(segment) = packet.tcp() {
+        } else if !is_reset && self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Refuse) {
+            if let Some(segment) = packet.tcp_header() {
                 deliver((to, from), &segment.reset_for_sender().encode(packet.framing));
-                if !segment.is_dial() {
+                if !segment.is_initial_syn() {
                     deliver((from, to), &segment.reset_for_receiver().encode(packet.framing));
                 }
             }
-        } else if self.matches(packet, |rule| rule.impairment == Impairment::Hold) {
-            let stored = self.store(packet);
+        } else if self.count_on_matching_rules(packet, |rule| rule.impairment == Impairment::Hold) {
+            let stored = self.store_or_drop(packet);
             self.held.extend(stored);
         } else {
             return false;
@@ -180,15 +180,15 @@ impl ImpairedLink {
         true
     }
 
-    fn submit(&mut self, link: Link, packet: Packet<'_>, now: Duration, deliver: Deliver<'_>) {
-        if self.blocks(link, packet, deliver) {
+    fn submit(&mut self, link: Link, packet: Packet<'_>, now: Duration, deliver: DeliverFn<'_>) {
+        if self.apply_blocking_rules(link, packet, deliver) {
             return;
         }
         let loses = |rule: &mut Rule| match rule.impairment {
-            Impairment::Loss(percent) => rule.draws(percent),
+            Impairment::Loss(percent) => rule.draw_chance(percent),
             _ => false,
         };
-        if self.matches(packet, loses) || self.busy_until > now + BACKLOG_MAX {
+        if self.count_on_matching_rules(packet, loses) || self.busy_until > now + BACKLOG_MAX {
             return self.discard(packet);
         }
         let mut sending = Duration::ZERO;
@@ -202,38 +202,38 @@ impl ImpairedLink {
                     sending = sending.max(Duration::from_secs_f64(packet.bytes.len() as f64 / rate.max(1) as f64));
                 }
                 Impairment::Delay(least, most) => delay = delay.max(rule.random_duration(least, most)),
-                Impairment::Reorder(percent, most) if rule.draws(percent) => {
+                Impairment::Reorder(percent, most) if rule.draw_chance(percent) => {
                     detour = detour.max(rule.random_duration(Duration::ZERO, most));
                 }
-                Impairment::Duplicate(percent) if rule.draws(percent) => copies = 2,
+                Impairment::Duplicate(percent) if rule.draw_chance(percent) => copies = 2,
                 _ => continue,
             }
-            rule.count(packet);
+            rule.count_packet(packet);
         }
         self.busy_until = self.busy_until.max(now) + sending;
         self.last_due = self.last_due.max(self.busy_until + delay);
         for _ in 0..copies {
-            if let Some(stored) = self.store(packet) {
+            if let Some(stored) = self.store_or_drop(packet) {
                 self.arrivals += 1;
                 self.delayed.insert((self.last_due + detour, self.arrivals), stored);
             }
         }
-        self.release(link, now, deliver);
+        self.deliver_due(link, now, deliver);
     }
 
     /// Delivers the packets that are due at `now`. A rule that began after they were sent still blocks them.
-    fn release(&mut self, link: Link, now: Duration, deliver: Deliver<'_>) {
+    fn deliver_due(&mut self, link: Link, now: Duration, deliver: DeliverFn<'_>) {
         while let Some(first) = self.delayed.first_entry().filter(|first| first.key().0 <= now) {
             let stored = first.remove();
             self.queued_bytes -= stored.1.len();
-            if !self.blocks(link, stored.packet(), deliver) {
+            if !self.apply_blocking_rules(link, stored.as_packet(), deliver) {
                 deliver(link, &stored.1);
             }
         }
     }
 
     /// Applies the remaining rules to the waiting packets, after the rule `ended` was removed.
-    fn resume(&mut self, link: Link, ended: Impairment, now: Duration, deliver: Deliver<'_>) {
+    fn resubmit_waiting(&mut self, link: Link, ended: Impairment, now: Duration, deliver: DeliverFn<'_>) {
         let has = |wanted: &[Impairment]| self.rules.values().any(|rule| wanted.contains(&rule.impairment));
         let is_cut = has(&[Impairment::Cut]);
         let is_held = has(&[Impairment::Cut, Impairment::Hold]);
@@ -254,7 +254,7 @@ impl ImpairedLink {
             waiting.extend(take(&mut self.kept).into_values());
         }
         for stored in waiting {
-            self.submit(link, stored.packet(), now, deliver);
+            self.submit(link, stored.as_packet(), now, deliver);
         }
     }
 }
@@ -275,7 +275,7 @@ impl Fabric {
         }
     }
 
-    pub(crate) fn add(&mut self, links: impl IntoIterator<Item = Link>, impairment: Impairment) -> RuleId {
+    pub(crate) fn add_rule(&mut self, links: impl IntoIterator<Item = Link>, impairment: Impairment) -> RuleId {
         self.rules_added += 1;
         let id = RuleId(self.rules_added);
         for link in links {
@@ -293,23 +293,23 @@ impl Fabric {
         id
     }
 
-    pub(crate) fn remove(&mut self, id: RuleId, now: Duration, deliver: Deliver<'_>) {
+    pub(crate) fn remove_rule(&mut self, id: RuleId, now: Duration, deliver: DeliverFn<'_>) {
         self.links.retain(|link, impaired| {
             if let Some(rule) = impaired.rules.remove(&id) {
-                impaired.resume(*link, rule.impairment, now, deliver);
+                impaired.resubmit_waiting(*link, rule.impairment, now, deliver);
             }
             !impaired.rules.is_empty()
         });
     }
 
-    pub(crate) fn affected(&self, id: RuleId, link: Link) -> Traffic {
+    pub(crate) fn affected_traffic(&self, id: RuleId, link: Link) -> Traffic {
         let rule = self.links.get(&link).and_then(|impaired| impaired.rules.get(&id));
         rule.map(|rule| rule.affected).unwrap_or_default()
     }
 
     /// Takes a packet that was sent on a link. ARP always passes: a sender that cannot resolve an address gets an
     /// error, and a partition must be silent.
-    pub(crate) fn submit(&mut self, link: Link, packet: Packet<'_>, now: Duration, deliver: Deliver<'_>) {
+    pub(crate) fn submit(&mut self, link: Link, packet: Packet<'_>, now: Duration, deliver: DeliverFn<'_>) {
         match self.links.get_mut(&link) {
             Some(impaired) if !packet.is_arp() => impaired.submit(link, packet, now, deliver),
             _ => deliver(link, packet.bytes),
@@ -317,9 +317,9 @@ impl Fabric {
     }
 
     /// Delivers the packets that are due, and returns the time at which the next one is.
-    pub(crate) fn release(&mut self, now: Duration, deliver: Deliver<'_>) -> Option<Duration> {
+    pub(crate) fn deliver_due(&mut self, now: Duration, deliver: DeliverFn<'_>) -> Option<Duration> {
         let next = self.links.iter_mut().filter_map(|(link, impaired)| {
-            impaired.release(*link, now, deliver);
+            impaired.deliver_due(*link, now, deliver);
             impaired.delayed.first_key_value().map(|((due, _), _)| *due)
         });
         next.min()

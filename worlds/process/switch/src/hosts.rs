@@ -49,7 +49,7 @@ type Response = Result<i32, SetupError>;
 
 /// The contents of a ticket: everything that a process needs to join a host.
 #[derive(Debug, Serialize, Deserialize)]
-struct Ticket {
+struct JoinTicket {
     helper: u32,
     namespace: i32,
     name: String,
@@ -136,7 +136,7 @@ impl Hosts {
         framing: Framing,
     ) -> Result<(Host, Device), SetupError> {
         let (namespace, fd) = self.request(request)?;
-        let contents = Ticket {
+        let contents = JoinTicket {
             helper: self.helper.id(),
             namespace,
             name: name.to_owned(),
@@ -205,7 +205,9 @@ pub fn serve() {
     let mut namespaces = Vec::new();
     let privileges = gain_privileges();
     while let Ok((request, _)) = receive(stdin.as_fd()) {
-        let handled = privileges.clone().and_then(|()| handle(&request, &mut namespaces));
+        let handled = privileges
+            .clone()
+            .and_then(|()| handle_request(&request, &mut namespaces));
         let (response, fd): (Response, _) = match handled {
             Ok((namespace, fd)) => (Ok(namespace), Some(fd)),
             Err(error) => (Err(error), None),
@@ -229,7 +231,7 @@ fn gain_privileges() -> Result<(), SetupError> {
     fs::write("/proc/self/gid_map", format!("{group} {group} 1")).during(Step::IdMap)
 }
 
-fn handle(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd), SetupError> {
+fn handle_request(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd), SetupError> {
     let mut keep = |device: Device| {
         let namespace = File::open("/proc/self/ns/net").during(Step::NetworkNamespace)?;
         let number = namespace.as_raw_fd();
@@ -237,8 +239,10 @@ fn handle(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd
         Ok((number, device.fd))
     };
     match *request {
-        Request::Create(address) => keep(new_network(|| Device::tap(address))?),
-        Request::CreateRouted(address, ref peers) => keep(new_network(|| Device::tun(address, peers.iter().copied()))?),
+        Request::Create(address) => keep(enter_new_network_namespace(|| Device::tap(address))?),
+        Request::CreateRouted(address, ref peers) => keep(enter_new_network_namespace(|| {
+            Device::tun(address, peers.iter().copied())
+        })?),
         Request::Socket(number) => {
             let namespace = namespaces.iter().find(|namespace| namespace.as_raw_fd() == number);
             let namespace = namespace.ok_or(Errno::EBADF).during(Step::Helper)?;
@@ -251,10 +255,10 @@ fn handle(request: &Request, namespaces: &mut Vec<File>) -> Result<(i32, OwnedFd
 }
 
 /// Moves this process to a new network namespace with this device.
-fn new_network(device: impl FnOnce() -> Result<Device, SetupError>) -> Result<Device, SetupError> {
+fn enter_new_network_namespace(device: impl FnOnce() -> Result<Device, SetupError>) -> Result<Device, SetupError> {
     unshare(CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
     let device = device()?;
-    netlink::set_up("lo", None).during(Step::Addresses)?;
+    netlink::bring_device_up("lo", None).during(Step::Addresses)?;
     // Lets any user listen on any port of this namespace. In a container, /proc/sys is read-only.
     let _ = fs::write("/proc/sys/net/ipv4/ip_unprivileged_port_start", "0");
     Ok(device)
@@ -274,8 +278,8 @@ pub fn isolate(
 ) -> Result<Device, SetupError> {
     let resolver = write_resolver(directory, names).during(Step::Names)?;
     gain_privileges()?;
-    let device = new_network(|| Device::tap(address))?;
-    set_names(name, &resolver)?;
+    let device = enter_new_network_namespace(|| Device::tap(address))?;
+    set_hostname_and_resolver(name, &resolver)?;
     Ok(device)
 }
 
@@ -286,7 +290,7 @@ pub fn isolate(
 /// Returns the step that this machine does not allow.
 pub fn enter(ticket: &Path) -> Result<(), SetupError> {
     let ticket = fs::read(ticket).during(Step::Helper)?;
-    let ticket: Ticket = serde_json::from_slice(&ticket).during(Step::Helper)?;
+    let ticket: JoinTicket = serde_json::from_slice(&ticket).during(Step::Helper)?;
     let helper = PathBuf::from(format!("/proc/{}", ticket.helper));
     let network = File::open(helper.join(format!("fd/{}", ticket.namespace))).during(Step::Helper)?;
     let users = helper.join("ns/user");
@@ -295,10 +299,10 @@ pub fn enter(ticket: &Path) -> Result<(), SetupError> {
         setns(users, CloneFlags::CLONE_NEWUSER).during(Step::UserNamespace)?;
     }
     setns(network, CloneFlags::CLONE_NEWNET).during(Step::NetworkNamespace)?;
-    set_names(&ticket.name, &ticket.resolver)
+    set_hostname_and_resolver(&ticket.name, &ticket.resolver)
 }
 
-fn set_names(name: &str, resolver: &[(PathBuf, PathBuf)]) -> Result<(), SetupError> {
+fn set_hostname_and_resolver(name: &str, resolver: &[(PathBuf, PathBuf)]) -> Result<(), SetupError> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWUTS).during(Step::Names)?;
     rustix::system::sethostname(name.as_bytes()).during(Step::Names)?;
     let none = None::<&str>;

@@ -23,7 +23,7 @@ pub(crate) enum Framing {
 }
 
 /// Returns the MAC address of a host. It contains the IP address, so the switch needs no table of them.
-pub(crate) fn mac(host: Ipv4Addr) -> [u8; 6] {
+pub(crate) fn mac_address(host: Ipv4Addr) -> [u8; 6] {
     let [a, b, c, d] = host.octets();
     [2, 0, a, b, c, d]
 }
@@ -50,7 +50,7 @@ impl<'a> Packet<'a> {
                 [first, ..] if first & 1 == 1 => Some(Destination::All),
                 [_, _, address @ ..] => Some(Destination::Host(address.into())),
             },
-            Framing::Ip => match Ipv4Addr::from(field::<4>(self.ip()?, 16)?) {
+            Framing::Ip => match Ipv4Addr::from(bytes_at::<4>(self.ipv4_bytes()?, 16)?) {
                 // The kernel's membership reports would count as proof of a fault.
                 _ if self.bytes[9] == PROTOCOL_IGMP => None,
                 to if to.is_multicast() || to.is_broadcast() => Some(Destination::All),
@@ -60,13 +60,13 @@ impl<'a> Packet<'a> {
     }
 
     pub(crate) fn is_arp(self) -> bool {
-        self.framing == Framing::Ethernet && field(self.bytes, 12) == Some(ETHERTYPE_ARP)
+        self.framing == Framing::Ethernet && bytes_at(self.bytes, 12) == Some(ETHERTYPE_ARP)
     }
 
     /// Returns the IPv4 packet, from its header on.
-    fn ip(self) -> Option<&'a [u8]> {
+    fn ipv4_bytes(self) -> Option<&'a [u8]> {
         let ip = match self.framing {
-            Framing::Ethernet if field(self.bytes, 12)? == ETHERTYPE_IPV4 => &self.bytes[ETHERNET_BYTES..],
+            Framing::Ethernet if bytes_at(self.bytes, 12)? == ETHERTYPE_IPV4 => &self.bytes[ETHERNET_BYTES..],
             Framing::Ethernet => return None,
             Framing::Ip => self.bytes,
         };
@@ -74,33 +74,33 @@ impl<'a> Packet<'a> {
     }
 
     /// Returns the TCP header, if the packet starts a TCP segment.
-    pub(crate) fn tcp(self) -> Option<Segment> {
-        let ip = self.ip()?;
-        let fragment_offset = u16::from_be_bytes(field(ip, 6)?) & 0x1fff;
+    pub(crate) fn tcp_header(self) -> Option<TcpHeader> {
+        let ip = self.ipv4_bytes()?;
+        let fragment_offset = u16::from_be_bytes(bytes_at(ip, 6)?) & 0x1fff;
         if *ip.get(9)? != PROTOCOL_TCP || fragment_offset != 0 {
             return None;
         }
-        let total = usize::from(u16::from_be_bytes(field(ip, 2)?));
+        let total = usize::from(u16::from_be_bytes(bytes_at(ip, 2)?));
         let tcp = ip.get(usize::from(ip[0] & 15) * 4..total)?;
-        let [offset, flags] = field(tcp, 12)?;
-        Some(Segment {
-            from: (field::<4>(ip, 12)?.into(), u16::from_be_bytes(field(tcp, 0)?)),
-            to: (field::<4>(ip, 16)?.into(), u16::from_be_bytes(field(tcp, 2)?)),
-            sequence: u32::from_be_bytes(field(tcp, 4)?),
-            acknowledged: u32::from_be_bytes(field(tcp, 8)?),
+        let [offset, flags] = bytes_at(tcp, 12)?;
+        Some(TcpHeader {
+            from: (bytes_at::<4>(ip, 12)?.into(), u16::from_be_bytes(bytes_at(tcp, 0)?)),
+            to: (bytes_at::<4>(ip, 16)?.into(), u16::from_be_bytes(bytes_at(tcp, 2)?)),
+            sequence: u32::from_be_bytes(bytes_at(tcp, 4)?),
+            acknowledged: u32::from_be_bytes(bytes_at(tcp, 8)?),
             flags,
             payload_bytes: tcp.len().checked_sub(usize::from(offset >> 4) * 4)?,
         })
     }
 }
 
-fn field<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
+fn bytes_at<const N: usize>(bytes: &[u8], at: usize) -> Option<[u8; N]> {
     bytes.get(at..)?.first_chunk().copied()
 }
 
 /// The header of a TCP segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Segment {
+pub(crate) struct TcpHeader {
     pub(crate) from: (Ipv4Addr, u16),
     pub(crate) to: (Ipv4Addr, u16),
     pub(crate) sequence: u32,
@@ -109,9 +109,9 @@ pub(crate) struct Segment {
     pub(crate) payload_bytes: usize,
 }
 
-impl Segment {
+impl TcpHeader {
     /// Returns true if it opens a connection.
-    pub(crate) fn is_dial(self) -> bool {
+    pub(crate) fn is_initial_syn(self) -> bool {
         self.flags & (SYN | ACK) == SYN
     }
 
@@ -120,7 +120,7 @@ impl Segment {
     }
 
     /// Returns the number of sequence numbers that it uses; 0 for a plain acknowledgment.
-    pub(crate) fn length(self) -> u32 {
+    pub(crate) fn sequence_length(self) -> u32 {
         self.payload_bytes as u32 + u32::from(self.flags & SYN != 0) + u32::from(self.flags & FIN != 0)
     }
 
@@ -130,7 +130,7 @@ impl Segment {
             from: self.to,
             to: self.from,
             sequence: self.acknowledged,
-            acknowledged: self.sequence.wrapping_add(self.length()),
+            acknowledged: self.sequence.wrapping_add(self.sequence_length()),
             flags: RST | ACK,
             payload_bytes: 0,
         }
@@ -165,7 +165,14 @@ impl Segment {
         let sum = checksum(&ip);
         ip[10..12].copy_from_slice(&sum);
         match framing {
-            Framing::Ethernet => [&mac(self.to.0)[..], &mac(self.from.0), &ETHERTYPE_IPV4, &ip, &tcp].concat(),
+            Framing::Ethernet => [
+                &mac_address(self.to.0)[..],
+                &mac_address(self.from.0),
+                &ETHERTYPE_IPV4,
+                &ip,
+                &tcp,
+            ]
+            .concat(),
             Framing::Ip => [ip, tcp].concat(),
         }
     }
@@ -188,7 +195,7 @@ mod tests {
 
     use super::*;
 
-    const SEGMENT: Segment = Segment {
+    const SEGMENT: TcpHeader = TcpHeader {
         from: (Ipv4Addr::new(10, 77, 0, 1), 40_000),
         to: (Ipv4Addr::new(10, 77, 0, 2), 80),
         sequence: u32::MAX,
@@ -207,7 +214,7 @@ mod tests {
         for framing in [Framing::Ethernet, Framing::Ip] {
             let bytes = &SEGMENT.encode(framing);
             let packet = Packet { framing, bytes };
-            assert_eq!(packet.tcp(), Some(SEGMENT));
+            assert_eq!(packet.tcp_header(), Some(SEGMENT));
             assert_eq!(packet.destination(), Some(Destination::Host(SEGMENT.to.0)));
         }
         assert_eq!(SEGMENT.reset_for_sender().acknowledged, 3);
@@ -222,7 +229,11 @@ mod tests {
             bytes[at] = rng.random();
             bytes.truncate(rng.random_range(0..2 * bytes.len()));
             let packet = Packet { framing, bytes: &bytes };
-            let _ = (packet.destination(), packet.is_arp(), packet.tcp().map(Segment::length));
+            let _ = (
+                packet.destination(),
+                packet.is_arp(),
+                packet.tcp_header().map(TcpHeader::sequence_length),
+            );
         }
     }
 }

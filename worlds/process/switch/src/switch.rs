@@ -13,7 +13,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec, eventfd, poll};
 use rustix::io::{Errno, read, write};
 
 use crate::device::Device;
-use crate::fabric::{Deliver, Fabric, Impairment, Link, RuleId, Traffic};
+use crate::fabric::{DeliverFn, Fabric, Impairment, Link, RuleId, Traffic};
 use crate::packet::{Destination, Packet};
 
 /// Maximum number of packets that are read from one device before the others have their turn.
@@ -23,7 +23,7 @@ const BATCH: usize = 64;
 const PACKET_BYTES_MAX: usize = 65_536 + 14;
 
 type Ports = BTreeMap<Ipv4Addr, Arc<Device>>;
-type Counters = BTreeMap<Link, u64>;
+type BytesByLink = BTreeMap<Link, u64>;
 
 /// A packet switch with its own thread. Dropping it removes its devices.
 #[derive(Debug)]
@@ -44,7 +44,7 @@ struct SwitchCore {
 struct SwitchState {
     fabric: Fabric,
     ports: Ports,
-    delivered_bytes: Counters,
+    delivered_bytes: BytesByLink,
     is_stopped: bool,
 }
 
@@ -67,7 +67,7 @@ impl Switch {
             state: Mutex::new(SwitchState {
                 fabric: Fabric::new(seed),
                 ports: Ports::new(),
-                delivered_bytes: Counters::new(),
+                delivered_bytes: BytesByLink::new(),
                 is_stopped: false,
             }),
             wake: eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?,
@@ -82,28 +82,28 @@ impl Switch {
     /// Connects the device of the host with this address, and removes its previous one. Rules stay in force. All
     /// devices of a switch must be of the same kind.
     pub fn plug(&self, host: Ipv4Addr, device: Device) {
-        self.change(|state| state.ports.insert(host, Arc::new(device)));
+        self.update_and_wake(|state| state.ports.insert(host, Arc::new(device)));
     }
 
     /// Removes the device of a host. Packets for the host are dropped.
     pub fn unplug(&self, host: Ipv4Addr) {
-        self.change(|state| state.ports.remove(&host));
+        self.update_and_wake(|state| state.ports.remove(&host));
     }
 
     /// Adds a rule for these links. It applies to every packet that is delivered after this call.
     pub fn add(&self, links: impl IntoIterator<Item = Link>, impairment: Impairment) -> RuleId {
-        self.shared.lock().fabric.add(links, impairment)
+        self.shared.lock().fabric.add_rule(links, impairment)
     }
 
     /// Ends a rule, and delivers the packets that waited only because of it.
     pub fn remove(&self, rule: RuleId) {
         let now = self.shared.started.elapsed();
-        self.change(|state| state.with_fabric(|fabric, deliver| fabric.remove(rule, now, deliver)));
+        self.update_and_wake(|state| state.with_fabric(|fabric, deliver| fabric.remove_rule(rule, now, deliver)));
     }
 
     /// Returns the traffic that a rule in force has affected on a link.
     pub fn affected(&self, rule: RuleId, link: Link) -> Traffic {
-        self.shared.lock().fabric.affected(rule, link)
+        self.shared.lock().fabric.affected_traffic(rule, link)
     }
 
     /// Returns the number of bytes that the switch has delivered on a link, with headers.
@@ -111,7 +111,7 @@ impl Switch {
         self.shared.lock().delivered_bytes.get(&link).copied().unwrap_or(0)
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut SwitchState) -> T) {
+    fn update_and_wake<T>(&self, change: impl FnOnce(&mut SwitchState) -> T) {
         change(&mut self.shared.lock());
         // It fails only if the counter is full, and then the thread wakes anyway.
         let _ = write(&self.shared.wake, &1_u64.to_ne_bytes());
@@ -120,7 +120,7 @@ impl Switch {
 
 impl Drop for Switch {
     fn drop(&mut self) {
-        self.change(|state| state.is_stopped = true);
+        self.update_and_wake(|state| state.is_stopped = true);
         if let Some(thread) = self.thread.take() {
             // The error handler has received its panic.
             let _ = thread.join();
@@ -165,7 +165,7 @@ impl SwitchCore {
                     )));
                 }
             }
-            let next = state.with_fabric(|fabric, deliver| fabric.release(now, deliver));
+            let next = state.with_fabric(|fabric, deliver| fabric.deliver_due(now, deliver));
             drop(state);
             let wait = next.and_then(|due| Timespec::try_from(due.saturating_sub(self.started.elapsed())).ok());
             rustix::io::retry_on_intr(|| poll(&mut polled, wait.as_ref()))?;
@@ -202,7 +202,7 @@ impl SwitchState {
     }
 
     /// Calls `act` with the fabric, and with the function that writes packets to the devices.
-    fn with_fabric<T>(&mut self, act: impl FnOnce(&mut Fabric, Deliver<'_>) -> T) -> T {
+    fn with_fabric<T>(&mut self, act: impl FnOnce(&mut Fabric, DeliverFn<'_>) -> T) -> T {
         act(&mut self.fabric, &mut |link, packet| {
             // A device that is down loses the packet, as a real one would.
             if let Some(Ok(length)) = self.ports.get(&link.1).map(|device| write(device, packet)) {

@@ -28,15 +28,18 @@ pub const WATCH: &str = "etcdserverpb.Watch/Watch";
 const PROGRESS_PERIOD: Duration = Duration::from_millis(100);
 
 /// The client's end of a watch stream.
-pub(super) struct SimWatches(pub SimStream);
+pub(super) struct SimWatchStream(pub SimStream);
 
-impl WatchStream for SimWatches {
+impl WatchStream for SimWatchStream {
     async fn send(&mut self, request: WatchRequest) -> Result<(), Failure> {
-        self.0.send(request.encode_to_vec().into()).await.map_err(broken)
+        self.0
+            .send(request.encode_to_vec().into())
+            .await
+            .map_err(stream_error_to_failure)
     }
 
     async fn receive(&mut self) -> Result<Option<WatchResponse>, Failure> {
-        let Some(bytes) = self.0.receive().await.map_err(broken)? else {
+        let Some(bytes) = self.0.receive().await.map_err(stream_error_to_failure)? else {
             return Ok(None);
         };
         match wire::decode_answer(bytes) {
@@ -50,7 +53,7 @@ impl WatchStream for SimWatches {
 }
 
 /// Converts the error of a stream that broke or could not be opened.
-pub(super) fn broken(error: CallError) -> Failure {
+pub(super) fn stream_error_to_failure(error: CallError) -> Failure {
     match error {
         CallError::Refused(why) => Failure::NotSent(why),
         CallError::TimedOut(why) => Failure::Broken(why),

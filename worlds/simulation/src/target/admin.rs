@@ -118,7 +118,10 @@ impl AdminApi for SimAdmin {
     fn may_leave(&self, node: NodeId) -> RemovalPermit {
         let mut members = self.membership.members();
         members.remove(&node);
-        let lost = members.keys().filter(|node| self.lifecycles.is_lost(**node)).count();
+        let lost = members
+            .keys()
+            .filter(|node| self.lifecycles.has_lost_data(**node))
+            .count();
         if members.is_empty() || lost * 2 >= members.len() {
             return RemovalPermit::Never(format!(
                 "without {node} there would be {} members, {lost} of which have lost their data",
@@ -129,7 +132,7 @@ impl AdminApi for SimAdmin {
     }
 
     fn is_lost(&self, node: NodeId) -> bool {
-        self.lifecycles.is_lost(node)
+        self.lifecycles.has_lost_data(node)
     }
 
     fn set_leaving(&self, node: NodeId, is_leaving: bool) {
@@ -153,6 +156,6 @@ impl AdminApi for SimAdmin {
     }
 
     fn count(&self, what: &'static str) {
-        self.lifecycles.count(what);
+        self.lifecycles.count_rare_event(what);
     }
 }

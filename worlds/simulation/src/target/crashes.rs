@@ -5,9 +5,9 @@ use tribunal_nemesis::{Effect, FaultError};
 use tribunal_simulation::Crash;
 use tribunal_store::points;
 
-use super::{ActiveFault, SimTarget, names, require_any_reached};
+use super::{ActiveFault, SimTarget, format_nodes, require_any_reached};
 
-fn of(outage: Outage) -> Crash {
+fn outage_to_crash(outage: Outage) -> Crash {
     match outage {
         Outage::Process => Crash::PROCESS,
         Outage::Machine => Crash::MACHINE,
@@ -30,14 +30,15 @@ impl SimTarget {
     }
 
     pub(super) fn crash(&mut self, nodes: &[NodeId], outage: Outage, moment: &Moment) -> Result<(), FaultError> {
-        let crash = of(outage);
+        let crash = outage_to_crash(outage);
         let mut reached = false;
         match moment {
             Moment::Now => return self.kill(nodes, crash),
             Moment::Polls { polls } => {
                 for &node in nodes {
                     if self.simulator.crash_after_polls(node, *polls, crash) {
-                        self.lifecycles.expect(node, "it crashed where it waited".to_owned());
+                        self.lifecycles
+                            .expect_crash(node, "it crashed where it waited".to_owned());
                         reached = true;
                     }
                 }
@@ -56,12 +57,12 @@ impl SimTarget {
                 self.armed_newcomers.extend(&newcomers);
                 for &node in nodes.iter().chain(&newcomers) {
                     if self.simulator.crash_at(node, known.name, *passes, crash) {
-                        self.lifecycles.expect(node, format!("it crashed at {point}"));
+                        self.lifecycles.expect_crash(node, format!("it crashed at {point}"));
                         reached = true;
                     }
                 }
                 if known.is_of_recovery {
-                    self.recover(nodes);
+                    self.power_cycle(nodes);
                 }
             }
         }
@@ -69,7 +70,7 @@ impl SimTarget {
     }
 
     /// Cuts the power and restores it, so that the nodes reach the points of recovery with a disk that needs it.
-    fn recover(&self, nodes: &[NodeId]) {
+    fn power_cycle(&self, nodes: &[NodeId]) {
         for &node in nodes {
             self.lifecycles.crash(
                 node,
@@ -101,7 +102,7 @@ impl SimTarget {
             _ => down == active.nodes,
         };
         if is_enough {
-            return Effect::Proved(format!("{} went down", names(&down)));
+            return Effect::Proved(format!("{} went down", format_nodes(&down)));
         }
         let up: Vec<NodeId> = active
             .nodes
@@ -109,10 +110,10 @@ impl SimTarget {
             .filter(|node| !down.contains(node))
             .copied()
             .collect();
-        Effect::NotYet(format!("{} did not reach the crash point", names(&up)))
+        Effect::NotYet(format!("{} did not reach the crash point", format_nodes(&up)))
     }
 
-    pub(super) fn end_of_crash(&self, nodes: &[NodeId]) {
+    pub(super) fn end_crash_fault(&self, nodes: &[NodeId]) {
         for &node in nodes {
             // Another fault may have armed the crash again. That fault then has no effect, and its proof will say so.
             if self.simulator.disarm(node) {
@@ -122,10 +123,10 @@ impl SimTarget {
         self.restart(nodes);
     }
 
-    /// Like [`SimTarget::end_of_crash`], for a crash at a point.
-    pub(super) fn end_of_crash_at_point(&mut self, nodes: &[NodeId]) {
+    /// Like [`SimTarget::end_crash_fault`], for a crash at a point.
+    pub(super) fn end_crash_at_point(&mut self, nodes: &[NodeId]) {
         let newcomers = std::mem::take(&mut self.armed_newcomers);
         let all: Vec<NodeId> = nodes.iter().copied().chain(newcomers).collect();
-        self.end_of_crash(&all);
+        self.end_crash_fault(&all);
     }
 }

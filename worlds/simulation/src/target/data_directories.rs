@@ -29,7 +29,7 @@ impl SimTarget {
         for &node in nodes {
             // Its machine may have lost the last records of how far the log was durable. A start writes them again, and
             // until then the store cannot notice that its log was removed.
-            let is_ready = !self.lifecycles.not_ready().contains(&node);
+            let is_ready = !self.lifecycles.unready_nodes().contains(&node);
             let why = "its process was killed, and its data directory was modified";
             if !is_ready || !self.lifecycles.crash(node, Crash::PROCESS, why) {
                 self.set_last_effect(Effect::NotYet(format!("{node} was down or still starting")));
@@ -42,7 +42,7 @@ impl SimTarget {
                 Ok(what) => {
                     self.audit.set_aside(node);
                     self.simulator.replace_disk(node, image);
-                    self.lifecycles.damage(node);
+                    self.lifecycles.mark_damaged(node);
                     self.set_last_effect(Effect::Proved(format!("{node}: {what}")));
                 }
                 Err(why) => self.set_last_effect(Effect::NotYet(format!("{node}: {why}"))),

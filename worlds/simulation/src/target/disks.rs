@@ -39,9 +39,15 @@ pub(super) fn settings_under_faults(usual: DiskSettings, node: NodeId, in_force:
                     settings.sync = slow;
                 }
             }
-            DiskEffect::SyncError { percent } => settings.sync_errors = settings.sync_errors.max(fraction(percent)),
-            DiskEffect::WriteError { percent } => settings.write_errors = settings.write_errors.max(fraction(percent)),
-            DiskEffect::LyingSync { percent } => settings.lying_syncs = settings.lying_syncs.max(fraction(percent)),
+            DiskEffect::SyncError { percent } => {
+                settings.sync_errors = settings.sync_errors.max(percent_to_fraction(percent))
+            }
+            DiskEffect::WriteError { percent } => {
+                settings.write_errors = settings.write_errors.max(percent_to_fraction(percent))
+            }
+            DiskEffect::LyingSync { percent } => {
+                settings.lying_syncs = settings.lying_syncs.max(percent_to_fraction(percent))
+            }
             DiskEffect::Full => settings.capacity = Some(0),
             DiskEffect::BitRot { .. } | DiskEffect::LatentSector { .. } => {}
         }
@@ -49,12 +55,12 @@ pub(super) fn settings_under_faults(usual: DiskSettings, node: NodeId, in_force:
     settings
 }
 
-fn fraction(percent: u32) -> f64 {
+fn percent_to_fraction(percent: u32) -> f64 {
     f64::from(percent.min(100)) / 100.0
 }
 
 /// Returns the effect of a disk fault, from the counters of the disks.
-pub(super) fn effect(simulator: &Simulator, active: &ActiveFault, effect: DiskEffect) -> Effect {
+pub(super) fn observed_effect(simulator: &Simulator, active: &ActiveFault, effect: DiskEffect) -> Effect {
     let (count, what): (fn(&DiskCounters) -> u64, &str) = match effect {
         DiskEffect::SlowSync { .. } => (|disk| disk.syncs, "slow sync"),
         DiskEffect::SyncError { .. } => (|disk| disk.sync_errors, "failed sync"),
@@ -77,14 +83,14 @@ pub(super) fn effect(simulator: &Simulator, active: &ActiveFault, effect: DiskEf
 
 impl SimTarget {
     /// Applies the one-time damage at the start of a disk fault; lasting effects are in the disk settings.
-    pub(super) fn damage(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
+    pub(super) fn damage_disks(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
         if !may_stop_node(effect) {
             return;
         }
         for &node in nodes {
             self.lifecycles.allow_exit(node);
             let path = match effect {
-                DiskEffect::BitRot { .. } => self.any_file(node),
+                DiskEffect::BitRot { .. } => self.random_file(node),
                 DiskEffect::LatentSector { .. } => Some(String::new()),
                 _ => continue,
             };
@@ -110,7 +116,7 @@ impl SimTarget {
 
     /// Chooses a file of a node: a segment of the log, where the last one is as likely as all other files together, or
     /// a snapshot.
-    fn any_file(&self, node: NodeId) -> Option<String> {
+    fn random_file(&self, node: NodeId) -> Option<String> {
         let image = self.simulator.durable_image(node);
         let of = |end: &str| -> Vec<String> {
             let paths = image.paths().filter(|path| path.ends_with(end));
@@ -129,7 +135,7 @@ impl SimTarget {
     }
 
     /// Repairs the disk and starts nodes that exited.
-    pub(super) fn repair(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
+    pub(super) fn repair_disks(&mut self, effect: DiskEffect, nodes: &[NodeId]) {
         if !may_stop_node(effect) {
             return;
         }
@@ -146,7 +152,7 @@ impl SimTarget {
             }
         }
         if let DiskEffect::LyingSync { .. } = effect {
-            self.replace_lost(nodes);
+            self.replace_lost_members(nodes);
         }
         self.restart(nodes);
     }

@@ -23,12 +23,16 @@ pub(super) fn counters(simulator: &Simulator, (from, to): Pair) -> LinkCounters 
 }
 
 /// Applies the faults in force to all links.
-pub(super) fn enforce(simulator: &Simulator, in_force: &[ActiveFault], now: &mut BTreeMap<Pair, LinkState>) {
+pub(super) fn apply_active_faults(
+    simulator: &Simulator,
+    in_force: &[ActiveFault],
+    now: &mut BTreeMap<Pair, LinkState>,
+) {
     let usual = simulator.links();
     let mut wanted: BTreeMap<Pair, LinkState> = BTreeMap::new();
     for active in in_force {
         for pair in active.links.keys() {
-            add(wanted.entry(*pair).or_default(), &active.fault, &usual);
+            add_fault(wanted.entry(*pair).or_default(), &active.fault, &usual);
         }
     }
     let known: BTreeSet<Pair> = now.keys().chain(wanted.keys()).copied().collect();
@@ -55,7 +59,7 @@ pub(super) fn enforce(simulator: &Simulator, in_force: &[ActiveFault], now: &mut
 }
 
 /// Adds one more fault to the state of a link: of two faults that concern the same property, the worse one counts.
-fn add(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
+fn add_fault(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
     let (Fault::Link { effect, .. } | Fault::DirectedLink { effect, .. }) = fault else {
         state.cut = Some(Cut::Silent);
         return;
@@ -77,10 +81,12 @@ fn add(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
                 settings.delay = delay;
             }
         }
-        LinkEffect::Loss { percent } => settings.loss = settings.loss.max(fraction(percent)),
-        LinkEffect::Duplicate { percent } => settings.duplication = settings.duplication.max(fraction(percent)),
+        LinkEffect::Loss { percent } => settings.loss = settings.loss.max(percent_to_fraction(percent)),
+        LinkEffect::Duplicate { percent } => {
+            settings.duplication = settings.duplication.max(percent_to_fraction(percent))
+        }
         LinkEffect::Reorder { percent, max_ms } => {
-            settings.reordering = settings.reordering.max(fraction(percent));
+            settings.reordering = settings.reordering.max(percent_to_fraction(percent));
             settings.reordering_max = std::time::Duration::from_millis(max_ms);
         }
         LinkEffect::Slow { bytes_per_second } => {
@@ -91,12 +97,12 @@ fn add(state: &mut LinkState, fault: &Fault, usual: &LinkSettings) {
     state.settings = Some(settings);
 }
 
-fn fraction(percent: u32) -> f64 {
+fn percent_to_fraction(percent: u32) -> f64 {
     f64::from(percent.min(100)) / 100.0
 }
 
 /// Returns the effect of a link fault, from the counters of its links.
-pub(super) fn effect(simulator: &Simulator, active: &ActiveFault) -> Effect {
+pub(super) fn observed_effect(simulator: &Simulator, active: &ActiveFault) -> Effect {
     let sum = |ours: &dyn Fn(&Pair) -> bool, count: fn(&LinkCounters) -> u64| -> u64 {
         let pairs = active.links.iter().filter(|(pair, _)| ours(pair));
         pairs
@@ -163,16 +169,16 @@ mod tests {
         };
         let usual = LinkSettings::default();
         let mut state = LinkState::default();
-        add(&mut state, &link(LinkEffect::Loss { percent: 20 }), &usual);
-        add(&mut state, &link(LinkEffect::Loss { percent: 5 }), &usual);
-        add(&mut state, &link(LinkEffect::Slow { bytes_per_second: 9 }), &usual);
+        add_fault(&mut state, &link(LinkEffect::Loss { percent: 20 }), &usual);
+        add_fault(&mut state, &link(LinkEffect::Loss { percent: 5 }), &usual);
+        add_fault(&mut state, &link(LinkEffect::Slow { bytes_per_second: 9 }), &usual);
         let settings = state.settings.expect("changed");
         assert_eq!((settings.loss, settings.bytes_per_second), (0.2, Some(9)));
-        add(&mut state, &link(LinkEffect::Refuse), &usual);
+        add_fault(&mut state, &link(LinkEffect::Refuse), &usual);
         assert_eq!(state.cut, Some(Cut::Refusing));
-        add(&mut state, &Fault::Split { select: select() }, &usual);
+        add_fault(&mut state, &Fault::Split { select: select() }, &usual);
         assert_eq!(state.cut, Some(Cut::Silent), "silence is worse than a refusal");
-        add(&mut state, &link(LinkEffect::Refuse), &usual);
+        add_fault(&mut state, &link(LinkEffect::Refuse), &usual);
         assert_eq!(state.cut, Some(Cut::Silent));
     }
 }

@@ -13,7 +13,7 @@ use tribunal_world::operator::Change;
 
 impl SimTarget {
     /// Starts a membership change.
-    pub(super) fn change(&mut self, change: Change, nodes: &[NodeId]) {
+    pub(super) fn start_member_change(&mut self, change: Change, nodes: &[NodeId]) {
         let Some(node) = nodes.first() else { return };
         if self.has_lost_member() {
             self.set_last_effect(Effect::NotYet(
@@ -34,12 +34,12 @@ impl SimTarget {
     fn has_lost_member(&self) -> bool {
         let loses = |active: &ActiveFault| may_lose_durable_data(&active.fault);
         let members = self.membership.members();
-        self.in_force.iter().any(loses) || members.keys().any(|node| self.lifecycles.is_lost(*node))
+        self.in_force.iter().any(loses) || members.keys().any(|node| self.lifecycles.has_lost_data(*node))
     }
 
     /// Returns whether these nodes may lose durable data: one fault at a time, while no membership is changing, and
     /// fewer than half of the voters.
-    pub(super) fn may_be_lost(&self, nodes: &[NodeId]) -> bool {
+    pub(super) fn can_tolerate_data_loss(&self, nodes: &[NodeId]) -> bool {
         let members = self.membership.members();
         let is_settled = self.membership.settled().len() == members.len() && self.operator.is_idle();
         is_settled && !self.has_lost_member() && nodes.len() * 2 < members.len()
@@ -47,10 +47,10 @@ impl SimTarget {
 
     /// Cuts the power of lost nodes and has their members replaced, since their durable data is gone. A node whose
     /// directory was damaged and that has still not started from it is lost as well.
-    pub(super) fn replace_lost(&mut self, nodes: &[NodeId]) {
+    pub(super) fn replace_lost_members(&mut self, nodes: &[NodeId]) {
         for &node in nodes {
             self.lifecycles.give_up_damaged(node);
-            if self.lifecycles.is_lost(node) {
+            if self.lifecycles.has_lost_data(node) {
                 let (why, count) = if self.lifecycles.has_faked_sync(node) {
                     ("its power was cut after its disk had skipped syncs", "liars-replaced")
                 } else {
@@ -60,7 +60,7 @@ impl SimTarget {
                     )
                 };
                 self.lifecycles.crash(node, Crash::MACHINE, why);
-                self.lifecycles.count(count);
+                self.lifecycles.count_rare_event(count);
                 drop(self.operator.order(Change::ReplaceLost, node));
             }
         }

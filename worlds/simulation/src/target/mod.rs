@@ -136,7 +136,7 @@ impl SimTarget {
         });
     }
 
-    fn find(&self, fault: &Fault, nodes: &[NodeId]) -> Option<usize> {
+    fn find_active_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Option<usize> {
         self.in_force
             .iter()
             .rposition(|active| active.fault == *fault && active.nodes == nodes)
@@ -160,7 +160,7 @@ impl SimTarget {
     fn pause_effect(&self, nodes: &[NodeId]) -> Effect {
         match nodes.iter().find(|node| !self.lifecycles.is_paused(**node)) {
             Some(node) => Effect::NotYet(format!("{node} is not paused")),
-            None => Effect::Proved(format!("{} stopped running", names(nodes))),
+            None => Effect::Proved(format!("{} stopped running", format_nodes(nodes))),
         }
     }
 
@@ -199,8 +199,8 @@ impl SimTarget {
     }
 
     /// Applies the faults in force to links, disks and clocks.
-    fn enforce(&mut self) {
-        links::enforce(&self.simulator, &self.in_force, &mut self.links);
+    fn apply_active_faults(&mut self) {
+        links::apply_active_faults(&self.simulator, &self.in_force, &mut self.links);
         for (node, usual) in &self.disks {
             let wanted = disks::settings_under_faults(*usual, *node, &self.in_force);
             if self.simulator.disk(*node) != wanted {
@@ -287,8 +287,11 @@ impl Target for SimTarget {
     }
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        if may_lose_durable_data(fault) && !self.may_be_lost(nodes) {
-            let why = format!("skipped on {}, because a quorum could have lost data", names(nodes));
+        if may_lose_durable_data(fault) && !self.can_tolerate_data_loss(nodes) {
+            let why = format!(
+                "skipped on {}, because a quorum could have lost data",
+                format_nodes(nodes)
+            );
             return Err(FaultError(why));
         }
         self.add_active_fault(fault, nodes);
@@ -298,7 +301,7 @@ impl Target for SimTarget {
             Fault::Kill { .. } => return self.kill(nodes, Crash::REBOOT),
             Fault::Crash { outage, moment, .. } => return self.crash(nodes, *outage, moment),
             Fault::Pause { .. } => return self.pause(nodes),
-            Fault::Disk { effect, .. } => self.damage(*effect, nodes),
+            Fault::Disk { effect, .. } => self.damage_disks(*effect, nodes),
             Fault::Folder { effect, .. } => self.modify_directories(*effect, nodes),
             Fault::Clock { effect, .. } => self.adjust_clocks(*effect, nodes, false),
             Fault::Isolate { .. }
@@ -319,17 +322,17 @@ impl Target for SimTarget {
                     active.answer = Some(answer);
                 }
             }
-            Fault::MemberReplace { .. } => self.change(Change::Replace, nodes),
-            Fault::MemberGrow { .. } => self.change(Change::Grow, nodes),
-            Fault::MemberShrink { .. } => self.change(Change::Shrink, nodes),
+            Fault::MemberReplace { .. } => self.start_member_change(Change::Replace, nodes),
+            Fault::MemberGrow { .. } => self.start_member_change(Change::Grow, nodes),
+            Fault::MemberShrink { .. } => self.start_member_change(Change::Shrink, nodes),
         }
-        self.enforce();
+        self.apply_active_faults();
         self.copy_disks();
         Ok(())
     }
 
     async fn effect(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
-        let Some(index) = self.find(fault, nodes) else {
+        let Some(index) = self.find_active_fault(fault, nodes) else {
             return Effect::NotYet("it is not in effect".to_owned());
         };
         let active = &self.in_force[index];
@@ -342,14 +345,14 @@ impl Target for SimTarget {
         match fault {
             Fault::Kill { .. } | Fault::Crash { .. } => self.crash_effect(active),
             Fault::Pause { .. } => self.pause_effect(nodes),
-            Fault::Disk { effect, .. } => disks::effect(&self.simulator, active, *effect),
+            Fault::Disk { effect, .. } => disks::observed_effect(&self.simulator, active, *effect),
             Fault::Clock { effect, .. } => self.clock_effect(active, *effect),
-            _ => links::effect(&self.simulator, active),
+            _ => links::observed_effect(&self.simulator, active),
         }
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
-        let Some(index) = self.find(fault, nodes) else {
+        let Some(index) = self.find_active_fault(fault, nodes) else {
             return Ok(());
         };
         let ended = self.in_force.remove(index);
@@ -360,27 +363,27 @@ impl Target for SimTarget {
             Fault::Crash {
                 moment: Moment::Point { .. },
                 ..
-            } => self.end_of_crash_at_point(nodes),
+            } => self.end_crash_at_point(nodes),
             Fault::Crash {
                 moment: Moment::Polls { .. },
                 ..
-            } => self.end_of_crash(nodes),
+            } => self.end_crash_fault(nodes),
             // A crash that is armed at a point of recovery needs the restart.
             Fault::Kill { .. } | Fault::Crash { .. } => self.restart(nodes),
             Fault::Pause { .. } => self.resume(nodes),
             Fault::Disk { effect, .. } => {
-                self.enforce();
-                self.repair(*effect, nodes);
+                self.apply_active_faults();
+                self.repair_disks(*effect, nodes);
             }
             Fault::Folder { .. } => {
-                self.replace_lost(nodes);
+                self.replace_lost_members(nodes);
                 self.restart(nodes);
             }
             Fault::Clock { effect, .. } => {
                 self.adjust_clocks(*effect, nodes, true);
-                self.enforce();
+                self.apply_active_faults();
             }
-            _ => self.enforce(),
+            _ => self.apply_active_faults(),
         }
         Ok(())
     }
@@ -394,11 +397,11 @@ impl Target for SimTarget {
             }
             match &active.fault {
                 Fault::Clock { effect, .. } => self.adjust_clocks(*effect, &active.nodes, true),
-                Fault::Disk { effect, .. } => self.repair(*effect, &active.nodes),
+                Fault::Disk { effect, .. } => self.repair_disks(*effect, &active.nodes),
                 _ => {}
             }
         }
-        self.enforce();
+        self.apply_active_faults();
         self.simulator.heal_all();
         for node in self.membership.hosts() {
             self.simulator.disarm(node);
@@ -409,7 +412,7 @@ impl Target for SimTarget {
         }
         // A replacement may have been given up while another member was unavailable.
         let settled: Vec<NodeId> = self.membership.settled().into_iter().collect();
-        self.replace_lost(&settled);
+        self.replace_lost_members(&settled);
         self.operator.settle().await
     }
 }
@@ -440,10 +443,10 @@ fn require_any_reached(reached: bool, nodes: &[NodeId]) -> Result<(), FaultError
     if reached {
         return Ok(());
     }
-    Err(FaultError(format!("{} was not running", names(nodes))))
+    Err(FaultError(format!("{} was not running", format_nodes(nodes))))
 }
 
-fn names(nodes: &[NodeId]) -> String {
+fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::Value;
 
-use super::{FEW_KEYS, Fact, Facts, KeyState};
+use super::{FEW_KEYS, KeyObservation, KeyObservations, KeyState};
 use crate::linearizability::FastHashMap;
 use crate::linearizability::revision_order::ForcedOrder;
 use crate::spec::etcd_kv::{Request, Txn};
@@ -25,9 +25,9 @@ impl WriteFootprint {
     };
 }
 
-impl<'a> Facts<'a> {
+impl<'a> KeyObservations<'a> {
     /// Determines from versions in which gaps each key was changed, and in which it was not.
-    pub(super) fn count_changes(&mut self) {
+    pub(super) fn infer_changes_from_versions(&mut self) {
         let mut all_kept = Vec::with_capacity(self.of.len());
         let mut pins: Vec<(usize, u32)> = Vec::new();
         for (key, of) in (0..).zip(&self.of) {
@@ -87,7 +87,7 @@ impl<'a> Facts<'a> {
             all_kept.push(kept);
         }
         self.kept = all_kept;
-        let changed = Fact {
+        let changed = KeyObservation {
             revision: 0,
             at: 0,
             what: KeyState::Here(None, None),
@@ -101,14 +101,14 @@ impl<'a> Facts<'a> {
 
     /// Finds the operations that can have filled each gap in which a key is known to have been put.
     pub(super) fn find_gap_candidates(&mut self, frame: &ForcedOrder<'a>) {
-        let writers = self.writers(frame);
+        let writers = self.writers_by_key_and_value(frame);
         let mut of_key: FastHashMap<u32, Vec<u32>> = FastHashMap::default();
         #[expect(clippy::iter_over_hash_type, reason = "they are sorted below")]
         for ((key, _), writers) in &writers {
             of_key.entry(*key).or_default().extend(writers);
         }
         let makers = |gap: usize| {
-            let value = |(key, fact): &(u32, Fact<'a>)| Some((*key, Some(fact.value()?)));
+            let value = |(key, fact): &(u32, KeyObservation<'a>)| Some((*key, Some(fact.value()?)));
             let mut all: Vec<u32> = match self.pins[gap].iter().find_map(value) {
                 Some((key, value)) => {
                     let all = [value, None].into_iter().filter_map(|value| writers.get(&(key, value)));
@@ -124,18 +124,21 @@ impl<'a> Facts<'a> {
         self.makers = (0..frame.gaps.len()).map(makers).collect();
         let keys = |makers: &Vec<u32>| {
             let txns = makers.iter().filter_map(|filler| frame.filler_txn(*filler));
-            txns.flat_map(|txn| self.changed_by(txn)).collect()
+            txns.flat_map(|txn| self.key_ids_changed_by(txn)).collect()
         };
         self.changeable = self.makers.iter().map(|makers| makers.as_ref().map(keys)).collect();
     }
 
     /// Returns the operations that put each key, by value; those that keep the value are listed under `None`.
-    pub(super) fn writers(&self, frame: &ForcedOrder<'a>) -> FastHashMap<(u32, Option<&'a Value>), Vec<u32>> {
+    pub(super) fn writers_by_key_and_value(
+        &self,
+        frame: &ForcedOrder<'a>,
+    ) -> FastHashMap<(u32, Option<&'a Value>), Vec<u32>> {
         let mut writers: FastHashMap<(u32, Option<&Value>), Vec<u32>> = FastHashMap::default();
-        for (filler, txn) in frame.requests() {
+        for (filler, txn) in frame.filler_transactions() {
             txn.for_each_request(&mut |request| {
-                let Some((key, value)) = request.put() else { return };
-                let Some(key) = self.find(key) else { return };
+                let Some((key, value)) = request.as_put() else { return };
+                let Some(key) = self.find_key_id(key) else { return };
                 let writers = writers.entry((key, value)).or_default();
                 if writers.last() != Some(&filler) {
                     writers.push(filler);
@@ -159,7 +162,7 @@ impl<'a> Facts<'a> {
         let is_untouched = |key| self.is_untouched(key, revision);
         let changes_kept = |request: &Request| match request {
             Request::Put { key, .. } | Request::Edit { key, .. } | Request::Delete { key, end: None } => {
-                self.find(key).is_some_and(is_untouched)
+                self.find_key_id(key).is_some_and(is_untouched)
             }
             Request::Delete { key, end } => self.key_ids_in_range(key, end.as_ref()).any(is_untouched),
             _ => false,
@@ -171,7 +174,11 @@ impl<'a> Facts<'a> {
             let pinned = self.keys[*key as usize];
             let seen = fact.value();
             let fits = |value: Option<&Value>| value.zip(seen).is_none_or(|(value, seen)| value == seen);
-            txn.has(|request| request.put().is_some_and(|(key, value)| key == pinned && fits(value)))
+            txn.any_request(|request| {
+                request
+                    .as_put()
+                    .is_some_and(|(key, value)| key == pinned && fits(value))
+            })
         })
     }
 
@@ -212,20 +219,22 @@ impl<'a> Facts<'a> {
         txn.for_each_request(&mut |request| {
             let bits = |(first, end)| self.key_ids_in_range(first, end).fold(0, |bits, key| bits | 1 << key);
             match request {
-                Request::Put { .. } | Request::Edit { .. } => reach.puts |= request.keys().map_or(0, bits),
-                Request::Delete { .. } => reach.deletes |= request.keys().map_or(0, bits),
+                Request::Put { .. } | Request::Edit { .. } => reach.puts |= request.key_range().map_or(0, bits),
+                Request::Delete { .. } => reach.deletes |= request.key_range().map_or(0, bits),
                 _ => {}
             }
         });
-        let puts = (0..).zip(&self.keys).filter(|(_, key)| txn.puts(key) == Some(true));
+        let puts = (0..)
+            .zip(&self.keys)
+            .filter(|(_, key)| txn.certain_put_or_delete(key) == Some(true));
         reach.certain = puts.fold(0, |bits, (key, _): (u32, _)| bits | 1 << key);
         reach
     }
 
     /// Returns the keys that a transaction may change.
-    pub fn changed_by(&self, txn: &Txn) -> Vec<u32> {
+    pub fn key_ids_changed_by(&self, txn: &Txn) -> Vec<u32> {
         let mut spans = Vec::new();
-        txn.for_each_request(&mut |request| spans.extend(request.keys().filter(|_| request.range().is_none())));
-        self.among(spans)
+        txn.for_each_request(&mut |request| spans.extend(request.key_range().filter(|_| request.range().is_none())));
+        self.key_ids_in_spans(spans)
     }
 }

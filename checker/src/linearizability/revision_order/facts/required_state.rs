@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::Value;
 
-use super::{FEW_KEYS, Fact, Facts, KeyState, WriteFootprint};
+use super::{FEW_KEYS, KeyObservation, KeyObservations, KeyState, WriteFootprint};
 use crate::linearizability::revision_order::ForcedOrder;
 use crate::spec::etcd_kv::{EtcdKv, Kv};
 
@@ -77,12 +77,12 @@ impl RequiredChanges<'_> {
     }
 }
 
-impl<'a> Facts<'a> {
+impl<'a> KeyObservations<'a> {
     /// Finds for all gaps the value that each key is read with next, unless a known change comes before that.
     pub(super) fn find_next_read_values(&self, frame: &ForcedOrder<'a>) -> Vec<Vec<NextReadValue<'a>>> {
-        let writers = self.writers(frame);
+        let writers = self.writers_by_key_and_value(frame);
         let behind = |revision: u64| self.gaps.partition_point(|gap| *gap <= revision);
-        let of_key = |(key, of): (u32, &Vec<Fact<'a>>)| {
+        let of_key = |(key, of): (u32, &Vec<KeyObservation<'a>>)| {
             let mut dues = Vec::new();
             // With the last revision that can have put it.
             let mut next: Option<(&Value, u64)> = None;
@@ -93,7 +93,7 @@ impl<'a> Facts<'a> {
                     KeyState::Kept => next
                         .filter(|(_, last)| behind(*last) <= behind(fact.revision))
                         .map(|(value, last)| (value, last.min(fact.revision - 1))),
-                    KeyState::Here(Some(value), _) => Some((value, fact.modified().unwrap_or(fact.revision))),
+                    KeyState::Here(Some(value), _) => Some((value, fact.mod_revision().unwrap_or(fact.revision))),
                     KeyState::Here(None, _) => next,
                 };
                 let after = at.checked_sub(1).map_or(0, |before| of[before].revision);
@@ -170,7 +170,7 @@ impl<'a> Facts<'a> {
                 }
             }
             let Some(fact) = self
-                .next(key, revision)
+                .next_observation(key, revision)
                 .filter(|fact| self.is_last_chance_to_change(key, gap, fact))
             else {
                 continue;
@@ -178,7 +178,7 @@ impl<'a> Facts<'a> {
             let (field, aspect) = match fact.what {
                 KeyState::Absent if now.is_some() => (&mut needed.deletes, KeyAspect::Gone),
                 KeyState::Here(..) | KeyState::Kept
-                    if now.is_none() && fact.modified().is_none_or(|modified| modified == revision) =>
+                    if now.is_none() && fact.mod_revision().is_none_or(|modified| modified == revision) =>
                 {
                     (&mut needed.puts, KeyAspect::There)
                 }
@@ -191,7 +191,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns true if no gap between this one and a fact can change the key.
-    fn is_last_chance_to_change(&self, key: u32, gap: usize, fact: &Fact<'_>) -> bool {
+    fn is_last_chance_to_change(&self, key: u32, gap: usize, fact: &KeyObservation<'_>) -> bool {
         let mut until = self.gaps[gap + 1..]
             .iter()
             .zip(gap + 1..)
@@ -200,7 +200,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Returns why a key does not fit in a state whose newest revision is that of a gap; `None` if it fits.
-    pub fn mismatch(
+    pub fn find_key_mismatch(
         &self,
         key: u32,
         state: &EtcdKv,
@@ -208,7 +208,7 @@ impl<'a> Facts<'a> {
         used: &BTreeMap<u32, usize>,
     ) -> Option<KeyMismatch<'_>> {
         let revision = state.revision();
-        let fact = self.next(key, revision)?;
+        let fact = self.next_observation(key, revision)?;
         let now = state.kv(self.keys[key as usize]);
         if let Some(due) = self.unwritable_value(key, now.as_ref(), gap, used) {
             return Some(KeyMismatch::Source(due));

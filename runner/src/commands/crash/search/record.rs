@@ -11,14 +11,14 @@ use tribunal_history::NodeId;
 use tribunal_world_process::log_tail;
 
 use super::SearchWorker;
-use crate::commands::crash::execute::Execution;
+use crate::commands::crash::execute::ExecutionRecord;
 use crate::commands::crash::finding::CrashFinding;
-use crate::commands::crash::history::{ClientStep, history};
+use crate::commands::crash::history::{ClientOperation, build_history};
 use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
-use crate::commands::crash::recover::Checked;
+use crate::commands::crash::recover::HistoryCheckResult;
 use crate::commands::crash::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
 use crate::commands::crash::workload::{WorkloadScript, WorkloadShape};
-use crate::execution::tour::Miss;
+use crate::execution::tour::NoEffectReason;
 use crate::support::threads::lock;
 
 /// Number of client operations after the one whose sync fails, to give the program time to build on the lost pages.
@@ -29,9 +29,9 @@ const FAILING_SYNCS_MAX: usize = 24;
 
 impl SearchWorker<'_> {
     /// Runs a workload. Returns `None` if it has no states to try.
-    pub(super) async fn record(&mut self, script: &WorkloadScript) -> anyhow::Result<Option<Arc<Recording>>> {
+    pub(super) async fn record_workload(&mut self, script: &WorkloadScript) -> anyhow::Result<Option<Arc<Recording>>> {
         let (kind, patience) = match script.failing_sync {
-            Some(_) => (CrashKind::FailedSync, self.patience()),
+            Some(_) => (CrashKind::FailedSync, self.recovery_stage_timeout()),
             None => (CrashKind::Workload, self.executor.spec.checks.liveness_bound),
         };
         let Some(mut execution) = self.executor.run_workload(&self.files, script, patience).await? else {
@@ -53,8 +53,8 @@ impl SearchWorker<'_> {
             *largest = self.executor.spec.padded_value_bytes().max(*largest);
         }
 
-        let disks = self.disks_with(self.files.clone());
-        self.recording(
+        let disks = self.disks_with_durable_files(self.files.clone());
+        self.build_recording(
             RunStart {
                 kind,
                 origin: None,
@@ -65,7 +65,11 @@ impl SearchWorker<'_> {
         .map(Some)
     }
 
-    pub(super) fn recording(&self, start: RunStart, execution: Execution) -> anyhow::Result<Arc<Recording>> {
+    pub(super) fn build_recording(
+        &self,
+        start: RunStart,
+        execution: ExecutionRecord,
+    ) -> anyhow::Result<Arc<Recording>> {
         Ok(Arc::new(Recording::new(
             start,
             execution,
@@ -75,7 +79,7 @@ impl SearchWorker<'_> {
     }
 
     /// Reports what has gone wrong in a workload, and returns true if its crash states still mean something.
-    fn is_usable(&self, script: &WorkloadScript, execution: &mut Execution) -> anyhow::Result<bool> {
+    fn is_usable(&self, script: &WorkloadScript, execution: &mut ExecutionRecord) -> anyhow::Result<bool> {
         if let Some(evidence) = &execution.outside_state {
             self.reject_outside_state(evidence);
             return Ok(false);
@@ -87,9 +91,9 @@ impl SearchWorker<'_> {
 
         let symptom = execution.symptom.as_ref();
         if let Some(symptom) = symptom.filter(|symptom| symptom.kind == BREAKS_PROTOCOL) {
-            bail!(symptom.clause());
+            bail!(symptom.describe());
         }
-        if !execution.steps.iter().any(ClientStep::is_ok) {
+        if !execution.steps.iter().any(ClientOperation::is_ok) {
             return match script.shape == WorkloadShape::Tour && symptom.is_none() && self.shared.is_over() {
                 true => Ok(false),
                 false => Err(self.start_error(execution)),
@@ -100,7 +104,7 @@ impl SearchWorker<'_> {
             return self.check_tour(execution);
         }
         if let Some(exit) = symptom.filter(|symptom| symptom.kind == EXITS) {
-            lock(&self.shared.results).unprovoked_exit = Some(exit.clause());
+            lock(&self.shared.results).unprovoked_exit = Some(exit.describe());
             self.shared.stop.store(true, Ordering::SeqCst);
         }
         Ok(true)
@@ -116,11 +120,11 @@ impl SearchWorker<'_> {
 
     /// Reports a failure of the tour itself. Every later state would repeat it, so the recording ends before its step.
     /// Returns false if the history is invalid, since its cause can be anywhere.
-    fn check_tour(&self, execution: &mut Execution) -> anyhow::Result<bool> {
-        let events = history(&execution.steps.iter().cloned().map(Arc::new).collect_vec(), &[]);
-        let symptom = match self.executor.check(&events)? {
-            Checked::Violated(symptom) => Some(symptom),
-            Checked::Held | Checked::NoVerdict => {
+    fn check_tour(&self, execution: &mut ExecutionRecord) -> anyhow::Result<bool> {
+        let events = build_history(&execution.steps.iter().cloned().map(Arc::new).collect_vec(), &[]);
+        let symptom = match self.executor.check_history(&events)? {
+            HistoryCheckResult::Violated(symptom) => Some(symptom),
+            HistoryCheckResult::Held | HistoryCheckResult::NoVerdict => {
                 execution.symptom.clone().filter(|symptom| symptom.kind != FLOODS_DISK)
             }
         };
@@ -131,13 +135,18 @@ impl SearchWorker<'_> {
             let mut results = lock(&self.shared.results);
             let coverage = results.tour.entry(visit.step.name()).or_default();
             coverage.ended += 1;
-            coverage.miss = Some(Miss("the store failed during it".to_owned()));
+            coverage.miss = Some(NoEffectReason("the store failed during it".to_owned()));
         }
 
         let is_usable = symptom.finding.is_none();
-        match symptom.excuse() {
+        match symptom.inconclusive_reason() {
             Some(excuse) => lock(&self.shared.results).undecided.add(&excuse),
-            None => self.add_finding(CrashFinding::of_tour(symptom, execution, events, &self.executor)),
+            None => self.add_finding(CrashFinding::from_tour_failure(
+                symptom,
+                execution,
+                events,
+                &self.executor,
+            )),
         }
         execution.end_ns = execution.tour.visits.last().map_or(0, |visit| visit.began_ns);
         Ok(is_usable)
@@ -145,7 +154,7 @@ impl SearchWorker<'_> {
 
     /// Returns true if a run has failed after the disk rejected a call, which is then not the store's fault. Many programs
     /// only probe for such a call, and show that by going on without it.
-    pub(super) fn needs_rejected_call(&self, execution: &Execution) -> bool {
+    pub(super) fn needs_rejected_call(&self, execution: &ExecutionRecord) -> bool {
         let mut results = lock(&self.shared.results);
         let last_write = execution.steps.iter().rfind(|step| step.is_acknowledged_write());
         let has_failed = execution.symptom.is_some() || execution.steps.iter().any(|step| step.error().is_some());
@@ -163,7 +172,7 @@ impl SearchWorker<'_> {
         false
     }
 
-    fn start_error(&self, execution: &Execution) -> anyhow::Error {
+    fn start_error(&self, execution: &ExecutionRecord) -> anyhow::Error {
         let what = match execution.was_ready {
             true => "no operation succeeded",
             false => "the system could not be started",
@@ -171,12 +180,12 @@ impl SearchWorker<'_> {
         let error = execution
             .steps
             .iter()
-            .find_map(ClientStep::error)
+            .find_map(ClientOperation::error)
             .unwrap_or("the client did not connect");
         let mut reason = execution
             .symptom
             .as_ref()
-            .map_or(error.trim_end_matches('.').to_owned(), Symptom::clause);
+            .map_or(error.trim_end_matches('.').to_owned(), Symptom::describe);
         if reason.starts_with(FLOODS_DISK) {
             reason += "; if it preallocates files, set `setup = \"true\"` to leave its first start out";
         }
@@ -187,7 +196,11 @@ impl SearchWorker<'_> {
     }
 
     /// Returns runs that repeat a sequence and fail one of its syncs. Each kind of file gets a turn before any gets a second.
-    pub(super) fn failing_syncs(&mut self, recording: &Recording, script: &WorkloadScript) -> Vec<WorkloadScript> {
+    pub(super) fn failing_sync_scripts(
+        &mut self,
+        recording: &Recording,
+        script: &WorkloadScript,
+    ) -> Vec<WorkloadScript> {
         if script.shape == WorkloadShape::Tour || !self.shared.plan.fails_syncs {
             return Vec::new();
         }

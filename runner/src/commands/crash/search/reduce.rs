@@ -8,11 +8,11 @@ use tribunal_history::AnomalyClass;
 use tribunal_world_process::disk::model::{Fate, Level};
 
 use super::SearchWorker;
-use crate::commands::crash::execute::Execution;
-use crate::commands::crash::finding::{Condition, CrashFinding, FailedState};
-use crate::commands::crash::history::history;
+use crate::commands::crash::execute::ExecutionRecord;
+use crate::commands::crash::finding::{CrashFinding, FailedState, FailureCondition};
+use crate::commands::crash::history::build_history;
 use crate::commands::crash::recording::{CrashKind, CrashState};
-use crate::commands::crash::recover::Checked;
+use crate::commands::crash::recover::HistoryCheckResult;
 use crate::commands::crash::results::SearchResults;
 use crate::commands::crash::symptom::{BREAKS_PROTOCOL, Symptom};
 use crate::support::threads::lock;
@@ -31,37 +31,48 @@ const CLUSTER_FINDINGS_PER_SYMPTOM: usize = 3;
 
 impl SearchWorker<'_> {
     /// Collects what a finding needs from the recovery that has just ended, if the store has failed it.
-    pub(super) fn failure(&self, state: CrashState, execution: Execution) -> anyhow::Result<Option<FailedState>> {
+    pub(super) fn collect_failed_state(
+        &self,
+        state: CrashState,
+        execution: ExecutionRecord,
+    ) -> anyhow::Result<Option<FailedState>> {
         let is_excused = self.needs_rejected_call(&execution);
         let Some(symptom) = execution.symptom.filter(|_| !is_excused) else {
             return Ok(None);
         };
-        let before = state.steps(self.shared.plan.level == Level::Posix);
+        let before = state.client_operations(self.shared.plan.level == Level::Posix);
         let needs_reads = symptom.finding.is_some()
             && state.recording.kind == CrashKind::AfterKill
             && !matches!(
-                self.executor.check(&history(&state.steps(false), &execution.steps))?,
-                Checked::Violated(_)
+                self.executor
+                    .check_history(&build_history(&state.client_operations(false), &execution.steps))?,
+                HistoryCheckResult::Violated(_)
             );
 
         let losses = state
             .disks()
             .into_iter()
             .flat_map(|(_, model, loss)| model.unsynced().cause(&loss));
-        let mut conditions = BTreeSet::from_iter(losses.map(Condition::Loses));
-        conditions.extend(state.tour_step().map(|step| Condition::Step(step.name())));
-        conditions.extend((!state.is_ext4()).then_some(Condition::Posix));
-        conditions.extend(state.recording.origin.is_some().then_some(Condition::SecondCrash));
+        let mut conditions = BTreeSet::from_iter(losses.map(FailureCondition::Loses));
+        conditions.extend(state.tour_step().map(|step| FailureCondition::Step(step.name())));
+        conditions.extend((!state.is_possible_on_ext4()).then_some(FailureCondition::Posix));
+        conditions.extend(
+            state
+                .recording
+                .origin
+                .is_some()
+                .then_some(FailureCondition::SecondCrash),
+        );
         conditions.extend(
             before
                 .iter()
                 .all(|step| step.completion.is_none())
-                .then_some(Condition::NoResponse),
+                .then_some(FailureCondition::NoResponse),
         );
-        conditions.extend(needs_reads.then_some(Condition::ReadAfterKill));
+        conditions.extend(needs_reads.then_some(FailureCondition::ReadAfterKill));
         Ok(Some(FailedState {
-            history: history(&before, &execution.steps),
-            logs: self.executor.logs(),
+            history: build_history(&before, &execution.steps),
+            logs: self.executor.log_tails(),
             symptom,
             state,
             conditions,
@@ -70,16 +81,20 @@ impl SearchWorker<'_> {
     }
 
     /// Confirms and reduces a failure, and adds its finding.
-    pub(super) async fn investigate(&mut self, mut failed: FailedState, had_client: bool) -> anyhow::Result<()> {
-        if self.is_known(&failed)
-            || self.keeps_state_elsewhere(&failed).await?
-            || self.only_lacks_peers(&failed).await?
+    pub(super) async fn confirm_and_reduce_failure(
+        &mut self,
+        mut failed: FailedState,
+        had_client: bool,
+    ) -> anyhow::Result<()> {
+        if self.count_known_failure(&failed)
+            || self.detect_state_outside_data_dir(&failed).await?
+            || self.fails_only_without_peers(&failed).await?
         {
             return Ok(());
         }
         let is_excusable = failed.symptom.is_timeout || had_client && failed.symptom.kind == BREAKS_PROTOCOL;
         match self
-            .retry(failed.state.clone(), self.executor.spec.checks.liveness_bound)
+            .retry_crash_state(failed.state.clone(), self.executor.spec.checks.liveness_bound)
             .await?
         {
             Some(again) if is_excusable => failed = again,
@@ -92,7 +107,7 @@ impl SearchWorker<'_> {
             }
             None => return self.report_intermittent(failed).await,
         }
-        if let Some(excuse) = failed.symptom.excuse() {
+        if let Some(excuse) = failed.symptom.inconclusive_reason() {
             lock(&self.shared.results).undecided.add(&excuse);
             return Ok(());
         }
@@ -101,7 +116,7 @@ impl SearchWorker<'_> {
         let is_late = self.shared.is_over() && !lock(&self.shared.results).findings.is_empty();
         let is_reduced = lock(&self.shared.series.symptoms)
             .iter()
-            .any(|known| known.is_like(&failed.symptom));
+            .any(|known| known.is_same_symptom(&failed.symptom));
         let time = if is_late || is_reduced {
             Duration::ZERO
         } else {
@@ -111,34 +126,45 @@ impl SearchWorker<'_> {
         failed = self.narrow_to_one_node(failed, deadline).await?;
 
         // A state that a common file system can produce is worth more than a smaller one that it cannot.
-        if !failed.is_ext4() {
-            failed = self.reduce(failed, Level::Posix, deadline).await?;
+        if !failed.is_possible_on_ext4() {
+            failed = self.minimize_data_loss(failed, Level::Posix, deadline).await?;
         }
-        if !failed.is_ext4() && failed.state.recording.origin.as_ref().is_none_or(CrashState::is_ext4) {
-            failed = self.replace_if_same_failure(failed.state.on_ext4(), failed).await?;
+        if !failed.is_possible_on_ext4()
+            && failed
+                .state
+                .recording
+                .origin
+                .as_ref()
+                .is_none_or(CrashState::is_possible_on_ext4)
+        {
+            failed = self
+                .replace_if_same_failure(failed.state.closest_ext4_state(), failed)
+                .await?;
         }
-        if failed.is_ext4() {
-            failed = self.reduce(failed, Level::Ext4, deadline).await?;
+        if failed.is_possible_on_ext4() {
+            failed = self.minimize_data_loss(failed, Level::Ext4, deadline).await?;
         }
 
-        if !self.is_known(&failed) {
-            failed = self.crash_earlier(failed, deadline).await?;
+        if !self.count_known_failure(&failed) {
+            failed = self.bisect_crash_position(failed, deadline).await?;
             if !self.shared.is_over() {
                 self.try_other_quorum(&mut failed).await?;
             }
-            self.add_finding(CrashFinding::of_state(failed, &self.executor));
+            self.add_finding(CrashFinding::from_failed_state(failed, &self.executor));
         }
         Ok(())
     }
 
     /// Ends the test and returns true if the nodes return data that their files cannot have, because those are from before
     /// the workload. A file outside the data directories shows no other way if the store closes it after each write.
-    async fn keeps_state_elsewhere(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
+    async fn detect_state_outside_data_dir(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
         if std::mem::replace(&mut self.has_tried_first_state, true) {
             return Ok(false);
         }
 
-        let first = self.retry(failed.state.before_workload(), self.patience()).await?;
+        let first = self
+            .retry_crash_state(failed.state.state_before_workload(), self.recovery_stage_timeout())
+            .await?;
         let finding = first.and_then(|first| first.symptom.finding);
         if finding.is_none_or(|finding| finding.class != AnomalyClass::PhantomValue) {
             return Ok(false);
@@ -148,7 +174,7 @@ impl SearchWorker<'_> {
     }
 
     /// Returns true if the nodes fail only because they refuse to run without all of their peers.
-    async fn only_lacks_peers(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
+    async fn fails_only_without_peers(&mut self, failed: &FailedState) -> anyhow::Result<bool> {
         let order = &failed.state.order;
         let quorum = BTreeSet::from_iter(order.first.iter().copied());
         let can_do_without = {
@@ -164,7 +190,7 @@ impl SearchWorker<'_> {
             ..failed.state.clone()
         };
         let recovers = self
-            .retry(together, self.executor.spec.checks.liveness_bound)
+            .retry_crash_state(together, self.executor.spec.checks.liveness_bound)
             .await?
             .is_none();
         if recovers {
@@ -193,7 +219,7 @@ impl SearchWorker<'_> {
             let aimed = CrashState {
                 node,
                 others: [].into(),
-                ..failed.state.with(loss)
+                ..failed.state.with_loss(loss)
             };
             failed = self.replace_if_same_failure(aimed, failed).await?;
         }
@@ -216,7 +242,11 @@ impl SearchWorker<'_> {
                 order: order.clone(),
                 ..state
             };
-            let recovers = self.retry(other, self.patience()).await?.is_none() && !self.shared.is_stopped();
+            let recovers = self
+                .retry_crash_state(other, self.recovery_stage_timeout())
+                .await?
+                .is_none()
+                && !self.shared.is_stopped();
             failed.harmless_order = recovers.then_some(order);
         }
         Ok(())
@@ -226,20 +256,22 @@ impl SearchWorker<'_> {
     async fn report_intermittent(&mut self, failed: FailedState) -> anyhow::Result<()> {
         let mut failures = 1;
         for _ in 2..RECOVERIES {
-            let again = self.retry(failed.state.clone(), self.patience()).await?;
-            failures += u32::from(again.is_some_and(|again| again.is_like(&failed)));
+            let again = self
+                .retry_crash_state(failed.state.clone(), self.recovery_stage_timeout())
+                .await?;
+            failures += u32::from(again.is_some_and(|again| again.is_same_failure(&failed)));
         }
 
-        let mut finding = CrashFinding::of_state(failed, &self.executor);
+        let mut finding = CrashFinding::from_failed_state(failed, &self.executor);
         if !self.shared.is_stopped() {
-            finding.note_rate(failures, RECOVERIES);
+            finding.note_failure_rate(failures, RECOVERIES);
         }
         self.add_finding(finding);
         Ok(())
     }
 
     /// Counts a failure toward the finding that explains it, and returns false if there is none.
-    fn is_known(&self, failed: &FailedState) -> bool {
+    fn count_known_failure(&self, failed: &FailedState) -> bool {
         self.count_if_known(&mut lock(&self.shared.results), &failed.symptom, &failed.conditions, 1)
     }
 
@@ -247,7 +279,7 @@ impl SearchWorker<'_> {
         &self,
         results: &mut SearchResults,
         symptom: &Symptom,
-        conditions: &BTreeSet<Condition>,
+        conditions: &BTreeSet<FailureCondition>,
         states: u64,
     ) -> bool {
         // The end of the test cuts a reduction short, which is only acceptable for the first finding.
@@ -255,7 +287,7 @@ impl SearchWorker<'_> {
         let alike = results
             .findings
             .iter()
-            .filter(|finding| finding.symptom.is_like(symptom))
+            .filter(|finding| finding.symptom.is_same_symptom(symptom))
             .count();
         let is_closed = results.findings.len() >= findings_max
             || self.shared.plan.is_cluster && alike >= CLUSTER_FINDINGS_PER_SYMPTOM;
@@ -296,13 +328,13 @@ impl SearchWorker<'_> {
 
     /// Keeps ever smaller parts of the loss on the disk, as long as the state still fails in the same way. Then loses
     /// torn writes completely, which is easier to follow.
-    async fn reduce(
+    async fn minimize_data_loss(
         &mut self,
         mut failed: FailedState,
         level: Level,
         deadline: Instant,
     ) -> anyhow::Result<FailedState> {
-        let model = failed.state.model();
+        let model = failed.state.target_disk_model();
         let mut size = failed.state.loss.len();
         let mut tried = Vec::new();
         while size > 0 {
@@ -313,7 +345,9 @@ impl SearchWorker<'_> {
                 let loss = model.unsynced().restrict(level, &loss);
                 if Instant::now() < deadline && loss.len() < failed.state.loss.len() && !tried.contains(&loss) {
                     tried.push(loss.clone());
-                    failed = self.replace_if_same_failure(failed.state.with(loss), failed).await?;
+                    failed = self
+                        .replace_if_same_failure(failed.state.with_loss(loss), failed)
+                        .await?;
                 }
             }
             size = if size == 1 {
@@ -325,23 +359,35 @@ impl SearchWorker<'_> {
         let whole = failed.state.loss.keys().map(|index| (*index, Fate::Lost)).collect();
         let whole = model.unsynced().restrict(level, &whole);
         if Instant::now() < deadline && whole != failed.state.loss && whole.len() == failed.state.loss.len() {
-            failed = self.replace_if_same_failure(failed.state.with(whole), failed).await?;
+            failed = self
+                .replace_if_same_failure(failed.state.with_loss(whole), failed)
+                .await?;
         }
         Ok(failed)
     }
 
     /// Bisects for an earlier position at which the same loss fails. The last operation before the crash is then one that
     /// the failure needs, and the explanation can name it.
-    async fn crash_earlier(&mut self, mut failed: FailedState, deadline: Instant) -> anyhow::Result<FailedState> {
-        let level = if failed.is_ext4() { Level::Ext4 } else { Level::Posix };
+    async fn bisect_crash_position(
+        &mut self,
+        mut failed: FailedState,
+        deadline: Instant,
+    ) -> anyhow::Result<FailedState> {
+        let level = if failed.is_possible_on_ext4() {
+            Level::Ext4
+        } else {
+            Level::Posix
+        };
         let mut first = 0;
         while first < failed.state.position && !failed.state.loss.is_empty() && Instant::now() < deadline {
             let middle = first.midpoint(failed.state.position);
-            let other = match failed.state.backdated(middle, level) {
-                Some(state) => self.retry(state, self.patience()).await?,
+            let other = match failed.state.at_earlier_position(middle, level) {
+                Some(state) => self.retry_crash_state(state, self.recovery_stage_timeout()).await?,
                 None => None,
             };
-            match other.filter(|other| other.is_like(&failed) && other.cause().is_subset(&failed.conditions)) {
+            match other.filter(|other| {
+                other.is_same_failure(&failed) && other.causal_conditions().is_subset(&failed.conditions)
+            }) {
                 Some(other) => failed = other,
                 None => first = middle + 1,
             }
@@ -351,18 +397,25 @@ impl SearchWorker<'_> {
 
     /// Returns the failure of `state` if it is like `failed`, and otherwise `failed`.
     async fn replace_if_same_failure(&mut self, state: CrashState, failed: FailedState) -> anyhow::Result<FailedState> {
-        let other = self.retry(state, self.patience()).await?;
-        Ok(other.filter(|other| other.is_like(&failed)).unwrap_or(failed))
+        let other = self.retry_crash_state(state, self.recovery_stage_timeout()).await?;
+        Ok(other.filter(|other| other.is_same_failure(&failed)).unwrap_or(failed))
     }
 
     /// Tries a state with a new client, and returns the failure if there is one.
-    async fn retry(&mut self, state: CrashState, patience: Duration) -> anyhow::Result<Option<FailedState>> {
+    async fn retry_crash_state(
+        &mut self,
+        state: CrashState,
+        patience: Duration,
+    ) -> anyhow::Result<Option<FailedState>> {
         if self.shared.is_stopped() {
             return Ok(None);
         }
         self.executor.kept_client.take();
-        match self.recover(&state.recovery(self.shared.plan.level), patience).await? {
-            Some(execution) => self.failure(state, execution),
+        match self
+            .recover(&state.to_recovery_input(self.shared.plan.level), patience)
+            .await?
+        {
+            Some(execution) => self.collect_failed_state(state, execution),
             None => Ok(None),
         }
     }

@@ -11,7 +11,7 @@ use tribunal_history::NodeId;
 
 use crate::checks::availability::is_write;
 use crate::commands::crash::client::CrashClient;
-use crate::commands::crash::execute::{Session, WATCH_INTERVAL};
+use crate::commands::crash::execute::{ClusterSession, WATCH_INTERVAL};
 
 /// The gap between a client's operations while the tour waits for something else than writes.
 const SLOW_GAP: Duration = Duration::from_millis(100);
@@ -21,7 +21,7 @@ const FAILURE_GAP: Duration = Duration::from_millis(100);
 const FAILURE_GAP_MAX: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) enum Pace {
+pub(super) enum WritePace {
     Rest,
     #[default]
     Slow,
@@ -30,8 +30,8 @@ pub(super) enum Pace {
 }
 
 #[derive(Default)]
-pub(super) struct Load {
-    pub pace: Cell<Pace>,
+pub(super) struct ClientLoad {
+    pub pace: Cell<WritePace>,
     /// A node whose clients rest.
     pub avoided: Cell<Option<NodeId>>,
     pub acknowledged_writes: Cell<u64>,
@@ -40,9 +40,9 @@ pub(super) struct Load {
     pub awaited: RefCell<BTreeSet<NodeId>>,
 }
 
-impl Load {
+impl ClientLoad {
     /// Runs a client until the future is dropped, or until it has no more operations.
-    pub async fn drive(&self, session: &Session<'_>, mut client: CrashClient<'_>, node: NodeId, seed: u64) {
+    pub async fn run_client(&self, session: &ClusterSession<'_>, mut client: CrashClient<'_>, node: NodeId, seed: u64) {
         let is_routed = session.executor.spec.system.routes_to_leader;
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         let mut last = Instant::now();
@@ -51,9 +51,9 @@ impl Load {
         while !client.generator.is_exhausted() {
             let is_reachable = is_routed || session.nodes.is_up(node) && self.avoided.get() != Some(node);
             let gap = match self.pace.get() {
-                Pace::Rest => Duration::MAX,
+                WritePace::Rest => Duration::MAX,
                 _ if failures > 0 => (FAILURE_GAP * failures).min(FAILURE_GAP_MAX),
-                Pace::FastUntil(goal) if self.acknowledged_writes.get() < goal => Duration::ZERO,
+                WritePace::FastUntil(goal) if self.acknowledged_writes.get() < goal => Duration::ZERO,
                 _ => SLOW_GAP,
             };
             if !is_reachable || last.elapsed() < gap {

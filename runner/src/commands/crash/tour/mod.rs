@@ -18,12 +18,12 @@ use tribunal_nemesis::{Effect, Target as _, fault_name};
 use tribunal_world_process::ClusterTarget;
 use tribunal_world_process::disk::monotonic_ns;
 
-use self::load::{Load, Pace};
+use self::load::{ClientLoad, WritePace};
 use super::client::CrashClient;
-use super::execute::{Abort, Session, WATCH_INTERVAL};
+use super::execute::{AbortReason, ClusterSession, WATCH_INTERVAL};
 use super::recover::compare_replicas;
 use crate::checks::coverage::may_be_a_log;
-use crate::execution::tour::{FAILOVER_MAX, Miss, Tour, TourHost, TourStep};
+use crate::execution::tour::{FAILOVER_MAX, NoEffectReason, Tour, TourHost, TourStep};
 use crate::support::threads::lock;
 
 /// The wait for a write while nodes are away, once the store has turned out to need all of them.
@@ -35,7 +35,7 @@ const STARTS_PER_TOUR: u32 = 10;
 /// The course of one tour.
 #[derive(Default)]
 pub(super) struct TourLog {
-    pub visits: Vec<Visit>,
+    pub visits: Vec<StepRecord>,
     /// What the tour has done to the nodes, and when.
     pub actions: Vec<(u64, String)>,
     /// The times at which it has restarted each node.
@@ -43,17 +43,17 @@ pub(super) struct TourLog {
 }
 
 /// One step of one tour.
-pub(super) struct Visit {
+pub(super) struct StepRecord {
     pub step: TourStep,
     /// The node that falls behind, or gets the command. Steady writes have none.
     pub node: Option<NodeId>,
     pub began_ns: u64,
     /// `None` until the step has ended. An error says why it had no effect.
-    pub effect: Option<Result<(), Miss>>,
+    pub effect: Option<Result<(), NoEffectReason>>,
 }
 
 impl TourLog {
-    pub fn visit_at(&self, time_ns: u64) -> Option<&Visit> {
+    pub fn step_at(&self, time_ns: u64) -> Option<&StepRecord> {
         self.visits.iter().rfind(|visit| visit.began_ns <= time_ns)
     }
 }
@@ -63,20 +63,20 @@ impl TourLog {
 pub(super) struct StepCoverage {
     pub ended: u64,
     pub effective: u64,
-    pub miss: Option<Miss>,
+    pub miss: Option<NoEffectReason>,
     pub states_tried: u64,
 }
 
 /// Runs a tour on nodes that were started at `started_ns`. `first_client` has performed the workload's setup.
 pub(super) async fn run<'a>(
-    session: &'a Session<'a>,
+    session: &'a ClusterSession<'a>,
     first_client: CrashClient<'a>,
     seed: u64,
     time: Duration,
     started_ns: u64,
-) -> Result<(), Abort> {
+) -> Result<(), AbortReason> {
     let mut rng = ChaCha8Rng::seed_from_u64(seed);
-    let load = Load::default();
+    let load = ClientLoad::default();
     let roles = session.executor.roles();
 
     let homes = (0..session.executor.spec.clients.count)
@@ -86,11 +86,11 @@ pub(super) async fn run<'a>(
     let clients = join_all(homes.iter().map(|&(number, node)| {
         let client = first_client
             .take()
-            .unwrap_or_else(|| CrashClient::of_workload(session, number, node));
-        load.drive(session, client, node, rng.random())
+            .unwrap_or_else(|| CrashClient::for_workload(session, number, node));
+        load.run_client(session, client, node, rng.random())
     }));
 
-    let host = RecordingHost {
+    let host = RecordingTourHost {
         session,
         load: &load,
         nodes_with_clients: homes.iter().map(|(_, node)| *node).collect(),
@@ -104,25 +104,25 @@ pub(super) async fn run<'a>(
         rng,
     };
     tokio::select! {
-        ended = host.visit_steps(&mut tour, started_ns) => ended,
+        ended = host.run_steps(&mut tour, started_ns) => ended,
         _ = clients => Ok(()),
     }
 }
 
-struct RecordingHost<'a> {
-    session: &'a Session<'a>,
-    load: &'a Load,
+struct RecordingTourHost<'a> {
+    session: &'a ClusterSession<'a>,
+    load: &'a ClientLoad,
     nodes_with_clients: BTreeSet<NodeId>,
     /// The time after which no further step begins.
     time: Cell<Duration>,
 }
 
-impl RecordingHost<'_> {
+impl RecordingTourHost<'_> {
     fn target(&self) -> ClusterTarget {
         self.session.nodes.cluster.cluster().target()
     }
 
-    async fn visit_steps(&self, tour: &mut Tour<'_, Self>, started_ns: u64) -> Result<(), Abort> {
+    async fn run_steps(&self, tour: &mut Tour<'_, Self>, started_ns: u64) -> Result<(), AbortReason> {
         let began = Instant::now();
         let shared = self.session.executor.shared;
         let mut steps = tour.steps();
@@ -131,17 +131,20 @@ impl RecordingHost<'_> {
             lock(&shared.results).tour.entry(step.name()).or_default();
         }
 
-        if !self.visit(tour, TourStep::Steady).await? {
+        if !self.run_step(tour, TourStep::Steady).await? {
             return Ok(());
         }
         self.extend_for_slow_start(started_ns);
-        if let Some(evidence) = self.outside_state().filter(|_| shared.plan.is_cluster) {
+        if let Some(evidence) = self
+            .describe_files_outside_data_dir()
+            .filter(|_| shared.plan.is_cluster)
+        {
             self.session.execution.borrow_mut().outside_state = Some(evidence);
             return Ok(());
         }
 
-        while let Some(step) = self.take_rarest(&mut steps) {
-            if !self.visit(tour, step).await? {
+        while let Some(step) = self.take_least_run_step(&mut steps) {
+            if !self.run_step(tour, step).await? {
                 return Ok(());
             }
             if began.elapsed() > self.time.get() {
@@ -162,7 +165,7 @@ impl RecordingHost<'_> {
     }
 
     /// Removes the step that has been begun least often, so that short tours complement each other.
-    fn take_rarest(&self, steps: &mut Vec<TourStep>) -> Option<TourStep> {
+    fn take_least_run_step(&self, steps: &mut Vec<TourStep>) -> Option<TourStep> {
         let coverage = &lock(&self.session.executor.shared.results).tour;
         let mut visits = lock(&self.session.executor.shared.series.visits);
         let rarest = steps.iter().position_min_by_key(|step| {
@@ -175,16 +178,16 @@ impl RecordingHost<'_> {
     }
 
     /// Performs a step, and returns true if the tour can go on.
-    async fn visit(&self, tour: &mut Tour<'_, Self>, step: TourStep) -> Result<bool, Abort> {
-        let cast = tour.cast().await;
-        self.session.execution.borrow_mut().tour.visits.push(Visit {
+    async fn run_step(&self, tour: &mut Tour<'_, Self>, step: TourStep) -> Result<bool, AbortReason> {
+        let cast = tour.assign_roles().await;
+        self.session.execution.borrow_mut().tour.visits.push(StepRecord {
             step: step.clone(),
-            node: tour.subject(&step, &cast),
+            node: tour.step_target_node(&step, &cast),
             began_ns: monotonic_ns(),
             effect: None,
         });
 
-        let effect = tour.perform(&step, &cast).await?;
+        let effect = tour.perform_step(&step, &cast).await?;
         let serves = self.wait_until_all_serve().await?;
         if self.session.executor.shared.is_over() {
             return Ok(false);
@@ -194,14 +197,18 @@ impl RecordingHost<'_> {
         }
 
         if let Some(visit) = self.session.execution.borrow_mut().tour.visits.last_mut() {
-            let stuck = || Err(Miss("not all nodes served afterward, so the tour ended".to_owned()));
+            let stuck = || {
+                Err(NoEffectReason(
+                    "not all nodes served afterward, so the tour ended".to_owned(),
+                ))
+            };
             visit.effect = Some(if serves { effect } else { stuck() });
         }
         Ok(serves)
     }
 
     /// Files outside the data directories would keep their newest contents in every crash state.
-    fn outside_state(&self) -> Option<String> {
+    fn describe_files_outside_data_dir(&self) -> Option<String> {
         let cluster = self.session.nodes.cluster.cluster();
         if let Some(path) = cluster.files_outside_data().iter().find(|path| !may_be_a_log(path)) {
             return Some(format!("a node writes to {}", path.display()));
@@ -210,7 +217,7 @@ impl RecordingHost<'_> {
         (empty.len() == cluster.hosts().len()).then(|| "no node created a file in {data}".to_owned())
     }
 
-    fn note(&self, action: String) {
+    fn log_action(&self, action: String) {
         self.session
             .execution
             .borrow_mut()
@@ -220,7 +227,7 @@ impl RecordingHost<'_> {
     }
 
     /// Waits for a condition, and returns false if the time or the test is over first.
-    async fn wait(&self, limit: Duration, condition: impl Fn() -> bool) -> bool {
+    async fn wait_until(&self, limit: Duration, condition: impl Fn() -> bool) -> bool {
         let began = Instant::now();
         while !condition() {
             if began.elapsed() > limit || self.session.executor.shared.is_over() {
@@ -233,22 +240,22 @@ impl RecordingHost<'_> {
 
     /// Lets the clients write until `count` writes are acknowledged, or for half of the tour's time. Returns false if the
     /// store stops acknowledging them for `stall`.
-    async fn write_unless_stalled(&self, count: u64, stall: Duration) -> Result<bool, Abort> {
+    async fn write_unless_stalled(&self, count: u64, stall: Duration) -> Result<bool, AbortReason> {
         let writes = &self.load.acknowledged_writes;
         let goal = writes.get() + count;
-        self.load.pace.set(Pace::FastUntil(goal));
+        self.load.pace.set(WritePace::FastUntil(goal));
 
         // Responses that were on their way do not show that the store still works.
         let certain = writes.get() + u64::from(self.load.in_flight.get()) + 1;
         let began = Instant::now();
         while writes.get() < certain || writes.get() < goal && began.elapsed() < self.time.get() / 2 {
             let before = writes.get();
-            if self.session.nodes.is_recording_full() || !self.wait(stall, || writes.get() > before).await {
+            if self.session.nodes.is_recording_full() || !self.wait_until(stall, || writes.get() > before).await {
                 return Ok(false);
             }
         }
 
-        self.load.pace.set(Pace::Slow);
+        self.load.pace.set(WritePace::Slow);
         if !self.session.executor.shared.plan.fails_power {
             self.session.nodes.flush_all().await?;
         }
@@ -257,71 +264,73 @@ impl RecordingHost<'_> {
 
     /// Stops the clients, and returns true once they have their responses.
     async fn stop_clients(&self) -> bool {
-        self.load.pace.set(Pace::Rest);
-        self.wait(self.session.patience, || self.load.in_flight.get() == 0)
+        self.load.pace.set(WritePace::Rest);
+        self.wait_until(self.session.patience, || self.load.in_flight.get() == 0)
             .await
     }
 
-    async fn wait_until_all_serve(&self) -> Result<bool, Abort> {
+    async fn wait_until_all_serve(&self) -> Result<bool, AbortReason> {
         let nodes = &self.session.nodes;
         let patience = self.session.patience;
-        self.load.pace.set(Pace::Slow);
+        self.load.pace.set(WritePace::Slow);
         self.load.avoided.set(None);
         self.load.awaited.replace(self.nodes_with_clients.clone());
-        Ok(self.wait(patience, || self.load.awaited.borrow().is_empty()).await
+        Ok(self
+            .wait_until(patience, || self.load.awaited.borrow().is_empty())
+            .await
             && nodes.wait_until_ready(&nodes.all(), patience).await.is_ok()
             && self.write(10).await?)
     }
 }
 
-impl TourHost for RecordingHost<'_> {
-    type Abort = Abort;
+impl TourHost for RecordingTourHost<'_> {
+    type Abort = AbortReason;
 
-    async fn kill(&self, nodes: &[NodeId]) -> Result<(), Abort> {
+    async fn kill(&self, nodes: &[NodeId]) -> Result<(), AbortReason> {
         self.session.nodes.kill(nodes).await?;
         if !nodes.is_empty() {
-            self.note(format!("the tour kills {}", listed(nodes)));
+            self.log_action(format!("the tour kills {}", listed(nodes)));
         }
         Ok(())
     }
 
-    async fn restart(&self, nodes: &[NodeId]) -> Result<(), Abort> {
+    async fn restart(&self, nodes: &[NodeId]) -> Result<(), AbortReason> {
         if !nodes.is_empty() {
-            self.note(format!("the tour restarts {}", listed(nodes)));
+            self.log_action(format!("the tour restarts {}", listed(nodes)));
         }
         let restarts = nodes.iter().map(|node| (monotonic_ns(), *node));
         self.session.execution.borrow_mut().tour.restarts.extend(restarts);
         Ok(self.session.nodes.start(nodes)?)
     }
 
-    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Miss> {
-        self.note(match fault.kind() {
+    async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), NoEffectReason> {
+        self.log_action(match fault.kind() {
             FaultKind::Isolate => format!("the tour isolates {}", listed(nodes)),
             _ => format!("the tour runs {} on {}", fault_name(fault), listed(nodes)),
         });
         self.session.faults.borrow_mut().push((fault.clone(), nodes.to_vec()));
         let started = self.target().start(fault, nodes).await;
-        started.map_err(|error| Miss(error.to_string()))
+        started.map_err(|error| NoEffectReason(error.to_string()))
     }
 
     async fn effect(&self, fault: &Fault, nodes: &[NodeId]) -> Effect {
         self.target().effect(fault, nodes).await
     }
 
-    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Abort> {
+    async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), AbortReason> {
         if fault.kind() == FaultKind::Isolate {
-            self.note(format!("the tour reconnects {}", listed(nodes)));
+            self.log_action(format!("the tour reconnects {}", listed(nodes)));
         }
         self.target().stop(fault, nodes).await.map_err(anyhow::Error::new)?;
         self.session.faults.borrow_mut().retain(|(active, _)| active != fault);
         Ok(())
     }
 
-    async fn write(&self, count: u64) -> Result<bool, Abort> {
+    async fn write(&self, count: u64) -> Result<bool, AbortReason> {
         self.write_unless_stalled(count, self.session.patience).await
     }
 
-    async fn write_without_some(&self, count: u64) -> Result<bool, Abort> {
+    async fn write_without_some(&self, count: u64) -> Result<bool, AbortReason> {
         let results = &self.session.executor.shared.results;
         let stall = match lock(results).writes_without_some.never_succeeds() {
             true => STALL_MIN,
@@ -335,7 +344,7 @@ impl TourHost for RecordingHost<'_> {
     fn start_writing(&self, count: u64) {
         self.load
             .pace
-            .set(Pace::FastUntil(self.load.acknowledged_writes.get() + count));
+            .set(WritePace::FastUntil(self.load.acknowledged_writes.get() + count));
     }
 
     async fn rest(&self) {

@@ -61,7 +61,7 @@ pub(super) const RULES: &[FlagRule] = &[
     // The workload
     IgnoreRule {
         settings: "keys value-bytes read-share",
-        when: |spec, _| has_workload_of_file(spec),
+        when: |spec, _| has_system_file_workload(spec),
         reason: "the system file defines the operations of this workload",
     },
     IgnoreRule {
@@ -76,12 +76,12 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     IgnoreRule {
         settings: "value-bytes",
-        when: |spec, _| is_built_in(spec) && !uses_etcd_api(spec),
+        when: |spec, _| is_workload_built_in(spec) && !uses_etcd_api(spec),
         reason: "it applies only to etcd's API; for a client program, set `client.value_bytes` in the system file",
     },
     IgnoreRule {
         settings: "value-bytes",
-        when: |spec, _| is_built_in(spec) && !has_built_in_workload(spec, "register"),
+        when: |spec, _| is_workload_built_in(spec) && !has_built_in_workload(spec, "register"),
         reason: "only the workload register pads its values",
     },
     IgnoreRule {
@@ -143,22 +143,22 @@ pub(super) const RULES: &[FlagRule] = &[
     },
     IgnoreRule {
         settings: "disk",
-        when: |spec, disk| disk == DiskMode::Real.name() && spec.disk().loses_unsynced_writes(),
+        when: |spec, disk| disk == DiskMode::Real.name() && spec.disk_model().loses_unsynced_writes(),
         reason: "crash tests, simulations and disk faults always use a disk that loses unsynced writes",
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| matches!(spec.disk(), DiskModel::Simulated | DiskModel::Unknown),
+        when: |spec, _| matches!(spec.disk_model(), DiskModel::Simulated | DiskModel::Unknown),
         reason: "Tribunal creates no data directories for these nodes",
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| spec.checks.extensions.keys.has("compose"),
+        when: |spec, _| spec.checks.extensions.keys.has_key_matching("compose"),
         reason: "the volumes of containers are always removed",
     },
     IgnoreRule {
         settings: "keep-data",
-        when: |spec, _| spec.checks.extensions.keys.has("hosts"),
+        when: |spec, _| spec.checks.extensions.keys.has_key_matching("hosts"),
         reason: "on SSH hosts, `ssh.keep_data` in the system file decides whether data is kept",
     },
 ];
@@ -175,7 +175,7 @@ pub(super) fn explicit_flags(config: &RunConfig) -> BTreeMap<String, String> {
 }
 
 /// Returns the reason why a flag has no effect on a run, or `None` if it has one.
-pub(super) fn reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static str> {
+pub(super) fn ignore_reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static str> {
     if OFF.contains(&(flag, value)) {
         return None;
     }
@@ -185,16 +185,16 @@ pub(super) fn reason(flag: &str, value: &str, spec: &RunSpec) -> Option<&'static
 }
 
 /// A workload that is written in Rust can read any setting, so no rule applies to it.
-fn is_built_in(spec: &RunSpec) -> bool {
+fn is_workload_built_in(spec: &RunSpec) -> bool {
     spec.clients.workload.profile().is_built_in
 }
 
 /// Returns true if the run has one of these built-in workloads.
 fn has_built_in_workload(spec: &RunSpec, workloads: &str) -> bool {
-    is_built_in(spec) && workloads.split(' ').any(|name| name == spec.clients.workload.name())
+    is_workload_built_in(spec) && workloads.split(' ').any(|name| name == spec.clients.workload.name())
 }
 
-fn has_workload_of_file(spec: &RunSpec) -> bool {
+fn has_system_file_workload(spec: &RunSpec) -> bool {
     let mut names = spec.checks.extensions.workload_names();
     names.any(|name| name == spec.clients.workload.name())
 }
@@ -205,7 +205,7 @@ fn uses_etcd_api(spec: &RunSpec) -> bool {
 
 fn has_fixed_mix(spec: &RunSpec) -> bool {
     match uses_etcd_api(spec) {
-        true => is_built_in(spec) && !has_built_in_workload(spec, "register"),
+        true => is_workload_built_in(spec) && !has_built_in_workload(spec, "register"),
         false => has_built_in_workload(spec, "unique-ids listing"),
     }
 }

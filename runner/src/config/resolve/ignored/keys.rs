@@ -12,7 +12,7 @@ use tribunal_world_process::system::file::SystemFileError;
 use super::{IgnoreRule, IgnoredSetting, SettingUsage};
 
 /// A key whose effect is in question.
-pub(super) struct KeyInUse<'a> {
+pub(super) struct KeyContext<'a> {
     file: &'a FileKeys,
     /// The second part of the key, such as `set` in `guarantees.set`.
     name: &'a str,
@@ -20,7 +20,7 @@ pub(super) struct KeyInUse<'a> {
 }
 
 /// A rule in whose settings `*` stands for a name that the user chooses.
-type KeyRule = IgnoreRule<fn(&KeyInUse<'_>) -> bool>;
+type KeyRule = IgnoreRule<fn(&KeyContext<'_>) -> bool>;
 
 pub(super) const RULES: &[KeyRule] = &[
     IgnoreRule {
@@ -30,32 +30,36 @@ pub(super) const RULES: &[KeyRule] = &[
     },
     IgnoreRule {
         settings: "timeouts.build",
-        when: |key| !key.file.has("build") && !key.file.has("compose"),
+        when: |key| !key.file.has_key_matching("build") && !key.file.has_key_matching("compose"),
         reason: "the file has no `build`",
     },
     IgnoreRule {
         settings: "timeouts.leader",
-        when: |key| !key.file.has("leader") && !key.file.has("client.leader"),
+        when: |key| !key.file.has_key_matching("leader") && !key.file.has_key_matching("client.leader"),
         reason: "the file has no `leader`",
     },
     IgnoreRule {
         settings: "timeouts.holds",
-        when: |key| !key.file.has("holds"),
+        when: |key| !key.file.has_key_matching("holds"),
         reason: "the file has no `holds`",
     },
     IgnoreRule {
         settings: "timeouts.client",
-        when: |key| !key.file.has("client.command"),
+        when: |key| !key.file.has_key_matching("client.command"),
         reason: "the file has no client `command`",
     },
     IgnoreRule {
         settings: "integrity",
-        when: |key| key.file.has("compose") || key.file.has("hosts") || key.file.has("endpoints"),
+        when: |key| {
+            key.file.has_key_matching("compose")
+                || key.file.has_key_matching("hosts")
+                || key.file.has_key_matching("endpoints")
+        },
         reason: "only a crash test runs it, which needs a [node] on this machine",
     },
     IgnoreRule {
         settings: "search.nodes",
-        when: |key| key.file.has("compose") || key.file.has("endpoints"),
+        when: |key| key.file.has_key_matching("compose") || key.file.has_key_matching("endpoints"),
         reason: "the file's services or endpoints fix the number of nodes",
     },
     IgnoreRule {
@@ -109,7 +113,7 @@ impl FileKeys {
 
     /// Returns the keys that no command can use.
     pub fn ignored(&self) -> Vec<IgnoredSetting> {
-        self.usage(false).ignored()
+        self.usage(false).ignored_settings()
     }
 
     pub(crate) fn uses_option(&self, name: &str) -> bool {
@@ -119,33 +123,36 @@ impl FileKeys {
     pub(super) fn usage(&self, is_crash_test: bool) -> SettingUsage {
         let entries = self.keys.iter().map(|parts| {
             let name = parts.get(1).map_or("", String::as_str);
-            let key = KeyInUse {
+            let key = KeyContext {
                 file: self,
                 name,
                 is_crash_test,
             };
             let mut rules = RULES
                 .iter()
-                .filter(|rule| rule.names().any(|pattern| matches(pattern, parts)));
+                .filter(|rule| rule.names().any(|pattern| key_matches_pattern(pattern, parts)));
             let reason = rules.find(|rule| (rule.when)(&key)).map(|rule| rule.reason);
             (format!("`{}` in {}", parts.join("."), self.path), reason)
         });
         SettingUsage(entries.collect())
     }
 
-    pub(super) fn has(&self, pattern: &str) -> bool {
-        self.keys.iter().any(|parts| matches(pattern, parts))
+    pub(super) fn has_key_matching(&self, pattern: &str) -> bool {
+        self.keys.iter().any(|parts| key_matches_pattern(pattern, parts))
     }
 
     pub(crate) fn may_run(&self, workload: &str) -> bool {
-        let defines = |key| self.has(&format!("workload.{workload}.{key}"));
+        let defines = |key| self.has_key_matching(&format!("workload.{workload}.{key}"));
 
         // A file without a client gets one from a test in Rust.
-        !self.has("client") || self.workloads.contains(&workload) || defines("operations") || defines("command")
+        !self.has_key_matching("client")
+            || self.workloads.contains(&workload)
+            || defines("operations")
+            || defines("command")
     }
 }
 
-fn matches(pattern: &str, parts: &[String]) -> bool {
+fn key_matches_pattern(pattern: &str, parts: &[String]) -> bool {
     let mut pairs = pattern.split('.').zip(parts);
     pattern.split('.').count() == parts.len() && pairs.all(|(expected, part)| expected == "*" || expected == part)
 }

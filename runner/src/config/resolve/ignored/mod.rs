@@ -80,10 +80,12 @@ pub(crate) struct SettingUsage(BTreeMap<String, Option<&'static str>>);
 
 impl SettingUsage {
     /// Returns how a run uses its system file and the settings in `given`, which must have no defaults filled in.
-    pub fn of(given: &RunConfig, spec: &RunSpec) -> Self {
+    pub fn from_run(given: &RunConfig, spec: &RunSpec) -> Self {
         let mut usage = spec.checks.extensions.keys.usage(spec.config.crash_test);
         for (flag, value) in flags::explicit_flags(given) {
-            usage.0.insert(format!("--{flag}"), flags::reason(&flag, &value, spec));
+            usage
+                .0
+                .insert(format!("--{flag}"), flags::ignore_reason(&flag, &value, spec));
         }
         usage
     }
@@ -97,7 +99,7 @@ impl SettingUsage {
     }
 
     /// Returns the settings that no test applies.
-    pub fn ignored(&self) -> Vec<IgnoredSetting> {
+    pub fn ignored_settings(&self) -> Vec<IgnoredSetting> {
         let settings = self.0.iter().filter_map(|(name, reason)| {
             let name = name.clone();
             reason.map(|reason| IgnoredSetting { name, reason })
@@ -111,7 +113,7 @@ impl RunSpec {
     pub(super) fn omit_ignored_flags(&mut self) {
         for flag in DRAWN_FLAGS {
             let value = self.record.changed_flags.get(flag);
-            if value.is_some_and(|value| flags::reason(flag, value, self).is_some()) {
+            if value.is_some_and(|value| flags::ignore_reason(flag, value, self).is_some()) {
                 self.record.changed_flags.remove(flag);
             }
         }

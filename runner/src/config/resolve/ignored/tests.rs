@@ -11,11 +11,11 @@ use tribunal_workload::{ClientIndex, Completion, RegisterSettings, Reply};
 use tribunal_world_process::SystemFile;
 
 use super::*;
-use crate::backend::Driver as _;
+use crate::backend::BackendDriver as _;
 use crate::config::Registry;
 use crate::config::capabilities::Capabilities;
 use crate::config::resolve::tests::resolved;
-use crate::config::resolve::{Request, Selection, resolve};
+use crate::config::resolve::{CallerOptions, RunRequest, resolve};
 
 /// The flags that every run applies or rejects.
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
@@ -155,13 +155,17 @@ fn warnings(case: &str, line: &str) -> String {
     let given = RunConfig::from_words(&flags);
     let spec = match kind {
         "etcd" => {
-            let with_fuse =
-                |all: &mut Capabilities| all.volatile_disks = Some(crate::config::capabilities::Probe::new(|| None));
+            let with_fuse = |all: &mut Capabilities| {
+                all.volatile_disks = Some(crate::config::capabilities::LazyCapabilityProbe::new(|| None))
+            };
             resolved(&flags, with_fuse).expect(case)
         }
         _ => resolve_file(&[&system_file(kind), &lines.join("\n"), line].join("\n"), given.clone()),
     };
-    SettingUsage::of(&given, &spec).ignored().iter().join("\n")
+    SettingUsage::from_run(&given, &spec)
+        .ignored_settings()
+        .iter()
+        .join("\n")
 }
 
 fn resolve_file(text: &str, mut config: RunConfig) -> RunSpec {
@@ -172,10 +176,10 @@ fn resolve_file(text: &str, mut config: RunConfig) -> RunSpec {
 
     let system = tribunal_world_process::System::parse(&path.to_string_lossy(), "real", &[]).expect(text);
     let mut registry = Registry::default();
-    let request = Request {
+    let request = RunRequest {
         extensions: system.apply_system_file(&mut config, &mut registry).expect(text),
         config,
-        selection: &Selection::default(),
+        selection: &CallerOptions::default(),
         sequence_file: None,
         seed: 1,
         argv: Vec::new(),
@@ -221,7 +225,7 @@ fn assert_listed(all: &BTreeSet<String>, applied: &[(&str, &str)], with_rules: i
 }
 
 #[test]
-fn every_flag_has_a_rule_or_is_always_applied() {
+fn every_flag_has_ignore_rule_or_always_applies() {
     let command = RunConfig::augment_args(Command::new("run"));
     let all = command.get_arguments().filter_map(Arg::get_long).map(str::to_owned);
     let with_rules = flags::RULES.iter().flat_map(IgnoreRule::names);
@@ -229,7 +233,7 @@ fn every_flag_has_a_rule_or_is_always_applied() {
 }
 
 #[test]
-fn every_key_has_a_rule_or_is_always_applied() {
+fn every_key_has_ignore_rule_or_always_applies() {
     let with_rules = keys::RULES.iter().flat_map(IgnoreRule::names);
     assert_listed(
         &keys_in(&crate::commands::schema::system(), ""),
@@ -289,7 +293,7 @@ fn each_rule_warns_only_where_the_key_is_ignored() {
 }
 
 #[test]
-fn turning_off_a_missing_feature_is_silent() {
+fn disabling_unavailable_feature_gives_no_warning() {
     let case = "local --crash-test --value-bytes=0 --load=steady --overlap=1 --exclude=none --fault-timing=fixed";
     assert_eq!(warnings(case, ""), "");
 }
@@ -303,7 +307,7 @@ fn shipped_systems_have_no_ignored_keys() {
 
         let keys = FileKeys::load(&SystemFile::load(&path).expect(shipped.name)).expect(shipped.name);
         for is_crash_test in [false, true] {
-            assert_eq!(keys.usage(is_crash_test).ignored(), [], "{}", shipped.name);
+            assert_eq!(keys.usage(is_crash_test).ignored_settings(), [], "{}", shipped.name);
         }
     }
 }
@@ -312,7 +316,7 @@ fn shipped_systems_have_no_ignored_keys() {
 fn operations(spec: &RunSpec) -> Vec<String> {
     let settings = RegisterSettings {
         keys: NonZeroU32::new(spec.clients.keys).expect("a key"),
-        mix: spec.mix(0),
+        mix: spec.operation_mix(0),
         value_bytes: spec.clients.value_bytes,
         ..RegisterSettings::default()
     };
@@ -335,7 +339,7 @@ fn operations(spec: &RunSpec) -> Vec<String> {
 }
 
 #[test]
-fn a_workload_flag_warns_exactly_if_it_changes_no_operation() {
+fn workload_flag_warns_only_when_it_has_no_effect() {
     for workload in Registry::default().workloads().iter() {
         for protocol in [Protocol::Etcd, Protocol::Messages] {
             if !workload.supports(protocol) {
@@ -347,7 +351,9 @@ fn a_workload_flag_warns_exactly_if_it_changes_no_operation() {
 
             for flag in ["--keys=3", "--value-bytes=100", "--read-share=0.9"] {
                 let spec = with(flag);
-                let warns = !SettingUsage::of(&spec.config, &spec).ignored().is_empty();
+                let warns = !SettingUsage::from_run(&spec.config, &spec)
+                    .ignored_settings()
+                    .is_empty();
                 assert_eq!(warns, operations(&spec) == usual, "{name} {protocol:?} {flag}");
             }
         }

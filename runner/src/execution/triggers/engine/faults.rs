@@ -10,33 +10,36 @@ use tribunal_nemesis::requests::FaultRequests;
 use tribunal_nemesis::triggers::{Firing, Triggers};
 
 use super::{ClusterHealth, EngineState, FaultBurst, MARGIN, PendingFault, RESPONSE_MAX, TriggerEngine, step_name};
-use crate::config::nemesis::trigger::{Event, Target, Trigger, drawn_fault};
+use crate::config::nemesis::trigger::{Event, Target, Trigger, draw_triggered_fault};
 use crate::execution::triggers::record::FiringRecord;
-use crate::execution::triggers::scenario::Cue;
+use crate::execution::triggers::scenario::AwaitedEvent;
 
 /// Duration of a short crash of the search.
 const SHORT_CRASH: Duration = Duration::from_millis(100);
 
 impl EngineState {
     /// Returns `trigger` with the target and the duration of its next fault, and with its event in place of a search.
-    fn make_concrete(&mut self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
+    fn instantiate_trigger(&mut self, trigger: &Trigger, pending: &PendingFault) -> Trigger {
         let mut concrete = trigger.clone();
-        let step = self.search.step(self.episode().0.len()).filter(|_| trigger.is_search());
+        let step = self
+            .search
+            .scenario_step(self.current_fault_burst().0.len())
+            .filter(|_| trigger.is_crash_point_search());
         let kind = trigger.fault.kind();
-        if crate::config::fault::on_nodes(kind).is_none() {
-            concrete.fault = drawn_fault(kind, self.rng.random()).unwrap_or(concrete.fault);
+        if crate::config::fault::untargeted_node_fault(kind).is_none() {
+            concrete.fault = draw_triggered_fault(kind, self.rng.random()).unwrap_or(concrete.fault);
         }
         let is_kill = matches!(kind, FaultKind::Kill | FaultKind::Restart);
         let mut duration = if is_kill { MARGIN } else { self.config.failover };
         if let Some(step) = step {
             concrete.event = match (&pending.point, step.cue) {
                 (Some(point), _) => point.parse().unwrap_or(Event::CrashPoints),
-                (None, Cue::CatchUp) => Event::CatchUp,
-                (None, Cue::LeaderChange) => Event::LeaderChange,
+                (None, AwaitedEvent::CatchUp) => Event::CatchUp,
+                (None, AwaitedEvent::LeaderChange) => Event::LeaderChange,
                 (None, _) => Event::Restart,
             };
             concrete.delay = Some(pending.delay).filter(|delay| !delay.is_zero());
-            concrete.is_in_recovery = self.episode().1.contains(&pending.node);
+            concrete.is_in_recovery = self.current_fault_burst().1.contains(&pending.node);
             concrete.target = trigger.target.or((step.target != Target::Node).then_some(step.target));
             duration = if is_kill && !step.is_long {
                 SHORT_CRASH
@@ -60,7 +63,7 @@ impl EngineState {
             Target::Other => {
                 let spared = self.sensors.leader().filter(|_| self.config.spares_leader[index]);
                 let others = running.filter(|other| *other != node && Some(*other) != spared);
-                let recovering = self.episode().1;
+                let recovering = self.current_fault_burst().1;
                 let others = others.min_set_by_key(|other| recovering.contains(other));
                 Select::Nodes {
                     nodes: vec![others.into_iter().choose(&mut self.rng)?],
@@ -105,7 +108,7 @@ impl Triggers for TriggerEngine {
             .as_ref()
             .is_some_and(|pending| pending.index >= state.config.triggers.len())
         {
-            state.skip();
+            state.skip_pending_fault();
         }
         state.set_traps();
         state.awaited.is_some()
@@ -118,7 +121,7 @@ impl Triggers for TriggerEngine {
             .pending
             .take_if(|pending| pending.taken.is_none() && now >= pending.due)?;
         let trigger = state.config.triggers.get(pending.index).cloned();
-        let trigger = trigger.map(|trigger| state.make_concrete(&trigger, &pending));
+        let trigger = trigger.map(|trigger| state.instantiate_trigger(&trigger, &pending));
         let firing = match &trigger {
             // The event is that of a step, which has its own fault.
             None => Some(Firing::new(pending.node, None)),
@@ -130,7 +133,7 @@ impl Triggers for TriggerEngine {
         pending.taken = Some((now, trigger));
         state.pending = Some(pending);
         if firing.is_none() {
-            state.skip();
+            state.skip_pending_fault();
             state.set_traps();
         }
         firing
@@ -138,7 +141,7 @@ impl Triggers for TriggerEngine {
 
     fn skipped(&self) {
         let mut state = self.lock();
-        state.skip();
+        state.skip_pending_fault();
         state.set_traps();
     }
 
@@ -179,7 +182,7 @@ impl Triggers for TriggerEngine {
             state.awaited = None;
         }
         if !has_succeeded {
-            state.skip();
+            state.skip_pending_fault();
         } else if let Some(pending) = state.pending.take() {
             let (taken, trigger) = pending.taken.unwrap_or_default();
             let in_recovery = matches!(state.phase, ClusterHealth::Disturbed(_));
@@ -189,8 +192,8 @@ impl Triggers for TriggerEngine {
                 point.tried += 1;
                 point.tried_in_recovery += u64::from(in_recovery);
                 if in_recovery {
-                    let is_restarted = state.episode().1.contains(&pending.node);
-                    state.search.tried((is_restarted, name));
+                    let is_restarted = state.current_fault_burst().1.contains(&pending.node);
+                    state.search.mark_tried((is_restarted, name));
                 }
             }
             if trigger.is_some() {

@@ -19,9 +19,9 @@ use tribunal_nemesis::requests::FaultRequests;
 use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
 
 use super::record::{TriggerCount, TriggerRecord};
-use super::scenario::{Cue, FAULTS_IN_A_ROW, ScenarioLimits};
-use super::search::{CrashPointSearch, PointHistory};
-use super::sensors::{EventDetector, Observation};
+use super::scenario::{AwaitedEvent, FAULTS_IN_A_ROW, ScenarioLimits};
+use super::search::{CrashPointHistory, CrashPointSearch};
+use super::sensors::{EventDetector, ObservedEvent};
 use crate::config::nemesis::trigger::{Event, LOG_PREFIX, Target, Trigger};
 use crate::execution::recorder::Recorder;
 
@@ -65,7 +65,7 @@ pub(super) struct TriggerConfig {
     /// For each trigger, whether its fault must avoid the leader.
     pub spares_leader: Vec<bool>,
     pub scenarios: ScenarioLimits,
-    pub history: PointHistory,
+    pub history: CrashPointHistory,
     /// False if the disks only observe, and a kill must lose nothing.
     pub is_volatile: bool,
     /// Time between the recovery from a trigger's fault and its next one.
@@ -139,7 +139,7 @@ struct FaultBurst {
 
 impl FaultBurst {
     /// Returns true if another fault may start.
-    fn is_open(&self, may_overlap: bool) -> bool {
+    fn allows_another_fault(&self, may_overlap: bool) -> bool {
         self.fired.len() < FAULTS_IN_A_ROW && !self.recovering.is_empty() && (may_overlap || self.active == 0)
     }
 }
@@ -181,7 +181,7 @@ impl TriggerEngine {
             names.extend((!names.contains(&name)).then_some(name));
         }
         let record = TriggerRecord {
-            triggers: names.into_iter().map(TriggerCount::of).collect(),
+            triggers: names.into_iter().map(TriggerCount::new).collect(),
             sees_files: config.nodes.iter().any(|node| observer.disk(*node).is_some()),
             ..TriggerRecord::default()
         };
@@ -189,7 +189,7 @@ impl TriggerEngine {
         let requests = Arc::<FaultRequests>::default();
         let state = Mutex::new(EngineState {
             search: CrashPointSearch::new(config.scenarios.clone(), config.history.clone(), &mut rng),
-            earlier: config.history.when_healthy(),
+            earlier: config.history.tries_when_healthy(),
             favored: config.nodes.choose(&mut rng).copied(),
             rng,
             config,
@@ -212,7 +212,7 @@ impl TriggerEngine {
     }
 
     /// Returns true during the phase under faults.
-    pub fn is_open(&self) -> bool {
+    pub fn is_in_fault_phase(&self) -> bool {
         self.lock().span.is_some()
     }
 
@@ -226,23 +226,23 @@ impl TriggerEngine {
     }
 
     /// Handles a line that a node has logged.
-    pub fn line(&self, line: &LogLine) {
+    pub fn handle_log_line(&self, line: &LogLine) {
         let kind = log::kind(&line.text);
         let mut state = self.lock();
         let point = format!("{LOG_PREFIX}{}", kind.trim());
-        let is_point = !kind.trim().is_empty() && state.record.points.see_line(&point);
+        let is_point = !kind.trim().is_empty() && state.record.points.count_log_line(&point);
         let matches = |event: &Event, moment| match event {
             Event::Log(pattern) => pattern.is_match(&line.text),
             Event::LogKind(wanted) => wanted == kind.trim(),
             Event::CrashPoints => {
                 is_point
                     && state
-                        .unarmed(true, moment)
+                        .unarmed_crash_points(true, moment)
                         .is_some_and(|unarmed| !unarmed.contains(&point))
             }
             _ => false,
         };
-        let armed = state.armed(line.node);
+        let armed = state.armed_events(line.node);
         let index = armed.iter().find(|(_, event, moment)| matches(event, *moment));
         if let Some(index) = index.map(|(index, ..)| *index) {
             let description = format!("when {} logged {:?}", line.node, format!("{:.120}", kind.trim()));
@@ -253,7 +253,7 @@ impl TriggerEngine {
     /// Adds the crash points to the history, and returns what has happened.
     pub fn finish(&self) -> TriggerRecord {
         let mut state = self.lock();
-        state.read_points();
+        state.refresh_crash_points();
         state.config.history.add(&state.record.points);
         state.record.clone()
     }
@@ -269,7 +269,7 @@ impl EngineState {
     }
 
     /// Returns the events that start a fault if they occur on `node` now, each with its index in the record.
-    fn armed(&self, node: NodeId) -> Vec<(usize, &Event, RecoveryState)> {
+    fn armed_events(&self, node: NodeId) -> Vec<(usize, &Event, RecoveryState)> {
         let now = self.now();
         // One event is handled at a time, so that every fault can be attributed to its event.
         let Some((opened, _)) = self.span.filter(|(_, end)| now < *end && self.pending.is_none()) else {
@@ -286,7 +286,7 @@ impl EngineState {
             if trigger.is_once && fired > 0 || is_spared && matches!(trigger.target, None | Some(Target::Node)) {
                 return None;
             }
-            let is_search = trigger.is_search();
+            let is_search = trigger.is_crash_point_search();
             let was_last = self.last == Some(index);
             let moment = match self.phase {
                 ClusterHealth::Healthy(_) if trigger.is_in_recovery => return None,
@@ -312,7 +312,7 @@ impl EngineState {
                     // During a recovery, a search follows its scenario. Any other trigger fires at most once, or
                     // one that matches on every start would keep the cluster down.
                     let is_restarted = episode.recovering.contains(&node);
-                    if !episode.is_open(self.config.scenarios.may_kill_all)
+                    if !episode.allows_another_fault(self.config.scenarios.may_kill_all)
                         || !is_search && episode.fired.contains(&index)
                     {
                         return None;
@@ -320,11 +320,11 @@ impl EngineState {
                     let moment = RecoveryState::Recovery { is_restarted };
                     let is_next = is_restarted && episode.focus == Some(node);
                     if is_search {
-                        match self.search.step(episode.fired.len())?.cue {
-                            Cue::Point => {}
-                            Cue::Restart => return is_next.then_some((index, &Event::Restart, moment)),
-                            Cue::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
-                            Cue::LeaderChange => return Some((index, &Event::LeaderChange, moment)),
+                        match self.search.scenario_step(episode.fired.len())?.cue {
+                            AwaitedEvent::Point => {}
+                            AwaitedEvent::Restart => return is_next.then_some((index, &Event::Restart, moment)),
+                            AwaitedEvent::CatchUp => return is_next.then_some((index, &Event::CatchUp, moment)),
+                            AwaitedEvent::LeaderChange => return Some((index, &Event::LeaderChange, moment)),
                         }
                     }
                     let fits = if matches!(trigger.event, Event::Restart) {
@@ -344,10 +344,14 @@ impl EngineState {
     }
 
     /// Returns the log lines or the file operations that are not armed as crash points, or `None` if none is armed.
-    fn unarmed(&self, of_logs: bool, moment: RecoveryState) -> Option<BTreeSet<String>> {
+    fn unarmed_crash_points(&self, of_logs: bool, moment: RecoveryState) -> Option<BTreeSet<String>> {
         match moment {
-            RecoveryState::Healthy(waited) => self.record.points.unarmed(of_logs, waited, self.now(), &self.earlier),
-            RecoveryState::Recovery { is_restarted } => self.search.unarmed(of_logs, is_restarted),
+            RecoveryState::Healthy(waited) => {
+                self.record
+                    .points
+                    .unarmed_points(of_logs, waited, self.now(), &self.earlier)
+            }
+            RecoveryState::Recovery { is_restarted } => self.search.unarmed_points(of_logs, is_restarted),
         }
     }
 
@@ -355,21 +359,21 @@ impl EngineState {
         let now = self.now();
         let counts = self.recorder.counts();
         if now >= self.points_read + POINTS_INTERVAL {
-            self.read_points();
+            self.refresh_crash_points();
         }
         for (node, observed) in self
             .sensors
             .poll(&self.observer, &self.config.nodes, counts.leader, now)
         {
             let fired = self
-                .armed(node)
+                .armed_events(node)
                 .into_iter()
                 .find_map(|(index, event, _)| match (event, observed) {
-                    (Event::Restart, Observation::Restart) => Some((index, format!("when {node} restarted"))),
-                    (Event::LeaderChange, Observation::LeaderChange) => {
+                    (Event::Restart, ObservedEvent::Restart) => Some((index, format!("when {node} restarted"))),
+                    (Event::LeaderChange, ObservedEvent::LeaderChange) => {
                         Some((index, format!("when {node} became the leader")))
                     }
-                    (Event::CatchUp, Observation::Burst(bytes)) => {
+                    (Event::CatchUp, ObservedEvent::Burst(bytes)) => {
                         Some((index, format!("when {node} received {bytes} bytes to catch up")))
                     }
                     _ => None,
@@ -378,21 +382,21 @@ impl EngineState {
                 self.fire(index, node, description, None, None);
             }
         }
-        self.find_held();
+        self.fire_on_held_file_operation();
         if self
             .pending
             .as_ref()
             .is_some_and(|pending| pending.taken.is_none() && now > pending.due + RESPONSE_MAX)
         {
-            self.skip();
+            self.skip_pending_fault();
         }
-        self.follow_recovery(now, counts.ok);
+        self.track_recovery(now, counts.ok);
         self.set_traps();
         self.observer
             .hurry(self.pending.is_some() || self.span.is_some() && self.requests.has_abandoned_start());
     }
 
-    fn read_points(&mut self) {
+    fn refresh_crash_points(&mut self) {
         self.points_read = self.now();
         let mut seen = BTreeMap::new();
         let disks = self.config.nodes.iter().filter_map(|node| self.observer.disk(*node));
@@ -405,7 +409,7 @@ impl EngineState {
     }
 
     /// Fires for a file operation that a disk holds.
-    fn find_held(&mut self) {
+    fn fire_on_held_file_operation(&mut self) {
         let mut armed = self
             .traps
             .iter()
@@ -429,8 +433,11 @@ impl EngineState {
 
     fn fire(&mut self, index: usize, node: NodeId, mut description: String, point: Option<String>, trap: Option<Trap>) {
         let trigger = self.config.triggers.get(index);
-        let cue = self.search.step(self.episode().0.len()).map(|step| step.cue);
-        let is_catch_up = trigger.is_some_and(Trigger::is_search) && cue == Some(Cue::CatchUp);
+        let cue = self
+            .search
+            .scenario_step(self.current_fault_burst().0.len())
+            .map(|step| step.cue);
+        let is_catch_up = trigger.is_some_and(Trigger::is_crash_point_search) && cue == Some(AwaitedEvent::CatchUp);
         let drawn = is_catch_up.then(|| Duration::from_millis(self.rng.random_range(CATCH_UP_DELAYS_MS)));
         let delay = trigger.and_then(|trigger| trigger.delay).or(drawn).unwrap_or_default();
         if !delay.is_zero() {
@@ -449,7 +456,7 @@ impl EngineState {
         });
     }
 
-    fn skip(&mut self) {
+    fn skip_pending_fault(&mut self) {
         if let Some(pending) = self.pending.take() {
             self.record.triggers[pending.index].skipped += 1;
             self.ids.remove(&pending.index);
@@ -459,14 +466,17 @@ impl EngineState {
         }
     }
 
-    fn follow_recovery(&mut self, now: Duration, ok: u64) {
+    fn track_recovery(&mut self, now: Duration, ok: u64) {
         let (ClusterHealth::Disturbed(episode), Some((opened, end))) = (&mut self.phase, self.span) else {
             return;
         };
-        let next = self.search.step(episode.fired.len());
-        if episode.is_open(self.config.scenarios.may_kill_all) && next.is_some_and(|step| step.cue == Cue::Point) {
+        let next = self.search.scenario_step(episode.fired.len());
+        if episode.allows_another_fault(self.config.scenarios.may_kill_all)
+            && next.is_some_and(|step| step.cue == AwaitedEvent::Point)
+        {
             let rare = ok / 20 + 3 * self.record.firings.len() as u64;
-            self.search.await_points(&self.record.points, rare, &mut self.rng);
+            self.search
+                .choose_recovery_points(&self.record.points, rare, &mut self.rng);
         }
         let is_ready = |node: &NodeId| self.observer.running(*node).is_some_and(|running| running.is_ready);
         if episode.active > 0 || !episode.recovering.iter().all(is_ready) {
@@ -481,7 +491,7 @@ impl EngineState {
         let has_recovered = ok >= episode.ok_before + RECOVERY_OPERATIONS || now > episode.since + RECOVERY_MAX;
         if is_ahead && has_recovered && episode.active == 0 && self.pending.is_none() {
             self.phase = ClusterHealth::Healthy(now);
-            self.search.advance(&mut self.rng);
+            self.search.start_next_scenario(&mut self.rng);
             self.favored = self.config.nodes.choose(&mut self.rng).copied();
         }
     }
@@ -490,23 +500,26 @@ impl EngineState {
     fn set_traps(&mut self) {
         let mut wanted = Vec::new();
         for &node in self.config.nodes.iter().filter(|_| self.record.sees_files) {
-            let matchers = self.armed(node).into_iter().filter_map(|(index, event, moment)| {
-                let matcher = match event {
-                    Event::File {
-                        is_before,
-                        nth,
-                        operation,
-                        glob,
-                    } => Matcher::Nth {
-                        moment: format!("{} {operation}", if *is_before { "before" } else { "after" }),
-                        glob: glob.clone(),
-                        nth: *nth,
-                    },
-                    Event::CrashPoints => Matcher::AnyExcept(self.unarmed(false, moment)?),
-                    _ => return None,
-                };
-                Some((index, matcher))
-            });
+            let matchers = self
+                .armed_events(node)
+                .into_iter()
+                .filter_map(|(index, event, moment)| {
+                    let matcher = match event {
+                        Event::File {
+                            is_before,
+                            nth,
+                            operation,
+                            glob,
+                        } => Matcher::Nth {
+                            moment: format!("{} {operation}", if *is_before { "before" } else { "after" }),
+                            glob: glob.clone(),
+                            nth: *nth,
+                        },
+                        Event::CrashPoints => Matcher::AnyExcept(self.unarmed_crash_points(false, moment)?),
+                        _ => return None,
+                    };
+                    Some((index, matcher))
+                });
             wanted.push((node, matchers.collect::<Vec<_>>()));
         }
         self.ids.retain(|index, _| {
@@ -537,7 +550,7 @@ impl EngineState {
     }
 
     /// Returns the triggers that have fired since the cluster was last healthy, and the nodes that are recovering.
-    fn episode(&self) -> (&[usize], &[NodeId]) {
+    fn current_fault_burst(&self) -> (&[usize], &[NodeId]) {
         match &self.phase {
             ClusterHealth::Healthy(_) => (&[], &[]),
             ClusterHealth::Disturbed(episode) => (&episode.fired, &episode.recovering),

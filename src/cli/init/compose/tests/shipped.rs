@@ -6,7 +6,7 @@ use std::path::Path;
 use toml::{Table, Value};
 use tribunal_world_process::system::shipped::Shipped;
 
-use super::{Choices, init, init_project};
+use super::{UserChoices, init, init_project};
 
 /// The password in the files of `tests/data/compose`.
 const PASSWORD: &str = "example-pw";
@@ -63,11 +63,11 @@ fn fault_names(table: &Table) -> Vec<&String> {
 }
 
 #[test]
-fn every_shipped_system_loads_and_uses_only_what_its_image_has() {
+fn shipped_systems_load_and_use_only_programs_in_their_images() {
     for shipped in Shipped::ALL {
         let name = shipped.name;
         let project = project(shipped);
-        let (_, text, notes) = init_project(&project, &[], &Choices::default(), Some(*shipped))
+        let (_, text, notes) = init_project(&project, &[], &UserChoices::default(), Some(*shipped))
             .unwrap_or_else(|error| panic!("{name}: {error}"));
         let written: Table = text.parse().expect("TOML");
 
@@ -102,10 +102,10 @@ fn every_shipped_system_loads_and_uses_only_what_its_image_has() {
 }
 
 #[test]
-fn an_unknown_image_gets_no_command_without_a_warning() {
+fn warns_about_each_command_assumed_for_unknown_image() {
     let project = "services: {db: {image: compatible, expose: [7000], scale: 3}}";
     for shipped in Shipped::ALL {
-        let (_, text, notes) = init_project(project, &[], &Choices::default(), Some(*shipped))
+        let (_, text, notes) = init_project(project, &[], &UserChoices::default(), Some(*shipped))
             .unwrap_or_else(|error| panic!("{}: {error}", shipped.name));
 
         for command in container_commands(&text.parse().expect("TOML")) {
@@ -116,7 +116,7 @@ fn an_unknown_image_gets_no_command_without_a_warning() {
 }
 
 #[test]
-fn commands_follow_the_image_and_its_settings() {
+fn generated_commands_depend_on_image_and_settings() {
     for (settings, expected) in [
         (
             "image: valkey/valkey",
@@ -140,7 +140,7 @@ fn commands_follow_the_image_and_its_settings() {
     ] {
         let services = format!("\n  db: {{scale: 3, {settings}}}");
         let files = [("local.conf", "http: localhost:8222")];
-        let (_, text) = init(&services, &files, &Choices::default()).expect(settings);
+        let (_, text) = init(&services, &files, &UserChoices::default()).expect(settings);
         assert!(text.contains(expected), "{settings}: {text}");
     }
 }

@@ -7,7 +7,7 @@ use std::ops::Range;
 use rand_chacha::ChaCha8Rng;
 use rand_chacha::rand_core::{Rng as _, SeedableRng as _};
 
-use super::unsynced::{Change, Effect, Fate, FileId, Level, Loss, Unsynced};
+use super::unsynced::{ChangeEffect, Fate, FileId, Level, Loss, Unsynced, UnsyncedChange};
 use super::{PAGE, SECTOR};
 
 /// Number of the newest writes, and of the newest other changes, that are each lost alone.
@@ -86,7 +86,7 @@ impl Unsynced {
 
     /// Returns the loss that a pattern stands for at this level.
     pub fn loss(&self, level: Level, pattern: &LossPattern) -> Loss {
-        let all = |is_lost: &dyn Fn(usize, &Change) -> bool| {
+        let all = |is_lost: &dyn Fn(usize, &UnsyncedChange) -> bool| {
             let lost = self
                 .losable_changes(level)
                 .filter(|(index, change)| is_lost(*index, change));
@@ -96,8 +96,8 @@ impl Unsynced {
             LossPattern::Nothing => Loss::new(),
             LossPattern::Everything => all(&|_, _| true),
             LossPattern::Writes => all(&|_, change| change.is_write()),
-            LossPattern::Names => all(&|_, change| change.is_name()),
-            LossPattern::File(file) => all(&|_, change| change.file == *file && !change.is_name()),
+            LossPattern::Names => all(&|_, change| change.is_name_change()),
+            LossPattern::File(file) => all(&|_, change| change.file == *file && !change.is_name_change()),
             LossPattern::WritesBefore(last) => all(&|index, change| index < *last && change.is_write()),
             LossPattern::One(index, fate) => Loss::from([(*index, fate.clone())]),
             LossPattern::Random(seed) => self.random_loss(level, &mut ChaCha8Rng::seed_from_u64(*seed)),
@@ -109,11 +109,11 @@ impl Unsynced {
     /// reaches the disk, with what that depends on, and the data of other files does not.
     ///
     /// Unlike `ext4`, this cuts an append within a page. A cluster run has too few kills to hit the end of a page.
-    pub(crate) fn interrupted_write(&self) -> Loss {
+    pub(crate) fn interrupted_write_loss(&self) -> Loss {
         let mut loss = self.loss(Level::Ext4, &LossPattern::Writes);
         if let Some(last) = self.changes.last() {
             loss.retain(|index, _| self.changes[*index].file != last.file);
-            if let Effect::Write { range, .. } = &last.effect {
+            if let ChangeEffect::Write { range, .. } = &last.effect {
                 loss.extend(aligned_midpoint(range, SECTOR).map(|at| (self.changes.len() - 1, Fate::Cut(at))));
             }
         }
@@ -131,7 +131,7 @@ impl Unsynced {
                 continue;
             }
             let fate = match &change.effect {
-                Effect::Write { range, .. } if aligned_midpoint(range, SECTOR).is_some() && is_drawn(50) => {
+                ChangeEffect::Write { range, .. } if aligned_midpoint(range, SECTOR).is_some() && is_drawn(50) => {
                     let unit = if aligned_midpoint(range, PAGE).is_some() && is_drawn(50) {
                         PAGE
                     } else {
@@ -152,7 +152,7 @@ impl Unsynced {
     /// about two to this power.
     pub fn choices(&self, level: Level) -> u64 {
         let choices = self.losable_changes(level).map(|(_, change)| match &change.effect {
-            Effect::Write { range, old_length, .. } => {
+            ChangeEffect::Write { range, old_length, .. } => {
                 let length = u64::from(range.end > *old_length && level == Level::Posix);
                 range.end.div_ceil(SECTOR) - range.start / SECTOR + length
             }
@@ -171,8 +171,8 @@ fn aligned_midpoint(range: &Range<u64>, unit: u64) -> Option<u64> {
 }
 
 /// Returns the ways in which a write may reach the disk in part.
-fn torn_write_outcomes(change: &Change) -> Vec<(Fate, String)> {
-    let Effect::Write {
+fn torn_write_outcomes(change: &UnsyncedChange) -> Vec<(Fate, String)> {
+    let ChangeEffect::Write {
         range,
         old_length,
         tears,

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::Path;
 
-use super::unsynced::{Change, Effect, Fate, Loss, Unsynced};
-use crate::traps::kind_of;
+use super::unsynced::{ChangeEffect, Fate, Loss, Unsynced, UnsyncedChange};
+use crate::traps::file_kind_glob;
 
 /// Number of lost changes that a description names.
 const NAMED_MAX: usize = 3;
 
-impl Change {
-    fn verb(&self) -> &'static str {
+impl UnsyncedChange {
+    fn action_name(&self) -> &'static str {
         match &self.effect {
-            Effect::Names { removed: None, .. } => "creation",
-            Effect::Names { added: None, .. } => "deletion",
-            Effect::Names { .. } => "rename",
-            Effect::Resize { is_shrink: true, .. } => "truncation",
-            Effect::Resize { .. } => "extension",
-            Effect::Attributes(_) => "attribute change",
-            Effect::Write { .. } => "write",
+            ChangeEffect::Names { removed: None, .. } => "creation",
+            ChangeEffect::Names { added: None, .. } => "deletion",
+            ChangeEffect::Names { .. } => "rename",
+            ChangeEffect::Resize { is_shrink: true, .. } => "truncation",
+            ChangeEffect::Resize { .. } => "extension",
+            ChangeEffect::Attributes(_) => "attribute change",
+            ChangeEffect::Write { .. } => "write",
         }
     }
 
@@ -27,22 +27,22 @@ impl Change {
     pub(super) fn kind(&self) -> String {
         let verb = match &self.effect {
             _ if self.is_dropped => "dropped page",
-            Effect::Write { range, old_length, .. } if range.end > *old_length => "append",
-            Effect::Write { range, .. } if range.start == 0 => "header",
-            _ => self.verb(),
+            ChangeEffect::Write { range, old_length, .. } if range.end > *old_length => "append",
+            ChangeEffect::Write { range, .. } if range.start == 0 => "header",
+            _ => self.action_name(),
         };
         match &self.label.file_kind {
             Some(kind) => format!("{verb} {kind}"),
-            None => format!("{verb} {}", kind_of(&self.label.path.to_string_lossy())),
+            None => format!("{verb} {}", file_kind_glob(&self.label.path.to_string_lossy())),
         }
     }
 
     /// Returns a noun phrase without its article.
-    fn phrase(&self) -> String {
-        let verb = self.verb();
+    fn description(&self) -> String {
+        let verb = self.action_name();
         let path = self.label.path.display();
         match (&self.effect, &self.label.from) {
-            (Effect::Write { range, .. }, _) => {
+            (ChangeEffect::Write { range, .. }, _) => {
                 let range = self.dirty.as_ref().unwrap_or(range);
                 format!(
                     "write to {path} (offset {}, {} bytes)",
@@ -50,15 +50,15 @@ impl Change {
                     range.end - range.start
                 )
             }
-            (Effect::Resize { length, .. }, _) => format!("{verb} of {path} to {length} bytes"),
+            (ChangeEffect::Resize { length, .. }, _) => format!("{verb} of {path} to {length} bytes"),
             (_, Some(from)) => format!("{verb} of {} to {path}", from.display()),
             _ => format!("{verb} of {path}"),
         }
     }
 
     /// Returns the predicate of a sentence about the change.
-    fn outcome(&self, fate: &Fate) -> String {
-        let Effect::Write { range, old_length, .. } = &self.effect else {
+    fn describe_fate(&self, fate: &Fate) -> String {
+        let ChangeEffect::Write { range, old_length, .. } = &self.effect else {
             return "was lost".to_owned();
         };
         let range = self.dirty.as_ref().unwrap_or(range);
@@ -94,7 +94,7 @@ impl Unsynced {
         lost.sort_by_key(|(change, fate)| (**fate == Fate::Lost, change.is_write()));
         let named = lost.iter().take(NAMED_MAX);
         let mut clauses: Vec<String> = named
-            .map(|(change, fate)| format!("the {} {}", change.phrase(), change.outcome(fate)))
+            .map(|(change, fate)| format!("the {} {}", change.description(), change.describe_fate(fate)))
             .collect();
         if let Some(rest @ [_, ..]) = lost.get(NAMED_MAX..) {
             let paths: BTreeSet<_> = rest
@@ -133,7 +133,7 @@ impl Unsynced {
         if *fate != Fate::Lost {
             return "A write is not atomic until it is synced.".to_owned();
         }
-        let synced = match path.parent().filter(|_| lost.is_name()) {
+        let synced = match path.parent().filter(|_| lost.is_name_change()) {
             Some(parent) if parent == Path::new("") => "the data directory".to_owned(),
             Some(parent) => format!("the directory {}", parent.display()),
             None => path.display().to_string(),
@@ -143,12 +143,12 @@ impl Unsynced {
         let names = loss
             .keys()
             .map(|index| &self.changes[*index])
-            .filter(|one| one.is_name());
+            .filter(|one| one.is_name_change());
         let unnamed: BTreeSet<_> = names.map(|one| one.file).collect();
         match later.find(|(index, later)| !loss.contains_key(index) && !unnamed.contains(&later.file)) {
             Some((_, kept)) => format!(
                 "The later {} reached the disk. No sync of {synced} separates them.",
-                kept.phrase()
+                kept.description()
             ),
             None => format!("No sync of {synced} follows it."),
         }
@@ -179,7 +179,7 @@ impl Unsynced {
         let outcomes = self.changes.iter().enumerate().map(|(index, change)| {
             (
                 change.label.operation,
-                loss.get(&index).map(|fate| change.outcome(fate)),
+                loss.get(&index).map(|fate| change.describe_fate(fate)),
             )
         });
         outcomes.collect()

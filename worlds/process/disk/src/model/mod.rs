@@ -42,7 +42,7 @@ mod unsynced;
 pub use choices::LossPattern;
 pub use replay::{DiskModel, UnknownPath};
 pub use tree::FileTree;
-pub(crate) use unsynced::{Effect, Label};
+pub(crate) use unsynced::{ChangeEffect, ChangeOrigin};
 pub use unsynced::{Fate, Level, Loss, Unsynced};
 
 /// The unit in which the kernel caches a file.

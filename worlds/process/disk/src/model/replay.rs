@@ -5,9 +5,9 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use super::tree::{FileTree, Inode};
-use super::unsynced::{Change, Effect, Entry, Fate, FileId, Label, Loss, Unsynced};
+use super::unsynced::{ChangeEffect, ChangeOrigin, DirectoryEntry, Fate, FileId, Loss, Unsynced, UnsyncedChange};
 use super::{PAGE, SECTOR};
-use crate::recording::{Action, FileOperation, SyncScope};
+use crate::recording::{FileAction, FileOperation, SyncScope};
 
 /// Number of unsynced changes that are kept. Older ones count as written back, which only leaves out states.
 const CHANGES_MAX: usize = 1024;
@@ -66,12 +66,12 @@ impl DiskModel {
     pub fn state(&self, loss: &Loss) -> FileTree {
         let mut tree = self.durable.clone();
         for (index, change) in self.unsynced.changes.iter().enumerate() {
-            persist(&mut tree, change, loss.get(&index));
+            apply_surviving_part(&mut tree, change, loss.get(&index));
         }
         for change in self.unsynced.changes.iter().filter(|change| change.is_write()) {
             // Data whose length was lost is not part of the file.
-            let inode = tree.edit(change.file);
-            inode.cut(inode.length);
+            let inode = tree.get_mut(change.file);
+            inode.discard_from(inode.length);
         }
         tree
     }
@@ -89,7 +89,7 @@ impl DiskModel {
     pub fn apply(&mut self, operation: &FileOperation) -> Result<(), UnknownPath> {
         self.now += operation.delay;
         let path = operation.path();
-        let mut label = Label {
+        let mut label = ChangeOrigin {
             operation: self.operations,
             time: self.now,
             path: path.to_owned(),
@@ -97,48 +97,55 @@ impl DiskModel {
             file_kind: operation.file_kind.clone(),
             modified: operation.modified,
         };
-        let names = |removed, added| Effect::Names { removed, added };
+        let names = |removed, added| ChangeEffect::Names { removed, added };
         match &operation.action {
-            Action::Create(kind, attributes) => {
+            FileAction::Create(kind, attributes) => {
                 let mut inode = Inode::new(kind.clone(), *attributes);
                 inode.modified = label.modified.take();
                 self.durable.add(inode.clone());
                 let file = self.cached.add(inode);
-                self.change(file, names(None, Some(self.entry(path)?)), label);
+                self.record_change(file, names(None, Some(self.directory_entry(path)?)), label);
             }
-            Action::Link(original) => {
-                self.change(
+            FileAction::Link(original) => {
+                self.record_change(
                     self.find(original.as_ref())?,
-                    names(None, Some(self.entry(path)?)),
+                    names(None, Some(self.directory_entry(path)?)),
                     label,
                 );
             }
-            Action::Delete => self.change(self.find(path)?, names(Some(self.entry(path)?), None), label),
-            Action::Rename(from) => {
-                label.from = Some(from.into());
-                let effect = names(Some(self.entry(from.as_ref())?), Some(self.entry(path)?));
-                self.change(self.find(from.as_ref())?, effect, label);
+            FileAction::Delete => {
+                self.record_change(self.find(path)?, names(Some(self.directory_entry(path)?), None), label)
             }
-            Action::Write { offset, .. } => self.write(self.find(path)?, *offset, &operation.data, label),
-            Action::Zero(range) => {
+            FileAction::Rename(from) => {
+                label.from = Some(from.into());
+                let effect = names(
+                    Some(self.directory_entry(from.as_ref())?),
+                    Some(self.directory_entry(path)?),
+                );
+                self.record_change(self.find(from.as_ref())?, effect, label);
+            }
+            FileAction::Write { offset, .. } => self.write(self.find(path)?, *offset, &operation.data, label),
+            FileAction::Zero(range) => {
                 let file = self.find(path)?;
-                for part in Vec::from_iter(self.cached.get(file).allocated(range.clone())) {
+                for part in Vec::from_iter(self.cached.get(file).allocated_ranges(range.clone())) {
                     let end = part.end.min(self.cached.get(file).length).max(part.start);
                     self.write(file, part.start, &vec![0; (end - part.start) as usize], label.clone());
                 }
             }
-            Action::Resize(length) => {
+            FileAction::Resize(length) => {
                 let file = self.find(path)?;
                 let length = *length;
                 let old_length = self.cached.get(file).length;
                 if length != old_length {
                     let is_shrink = length < old_length;
-                    self.change(file, Effect::Resize { length, is_shrink }, label);
+                    self.record_change(file, ChangeEffect::Resize { length, is_shrink }, label);
                 }
             }
-            Action::SetAttributes(attributes) => self.change(self.find(path)?, Effect::Attributes(*attributes), label),
-            Action::Sync(scope) => self.sync(self.find(path)?, scope),
-            Action::FailedSync => {
+            FileAction::SetAttributes(attributes) => {
+                self.record_change(self.find(path)?, ChangeEffect::Attributes(*attributes), label)
+            }
+            FileAction::Sync(scope) => self.sync(self.find(path)?, scope),
+            FileAction::FailedSync => {
                 let file = self.find(path)?;
                 let inode = self.cached.get(file);
                 self.unsynced
@@ -147,7 +154,7 @@ impl DiskModel {
         }
         let excess = self.unsynced.changes.len().saturating_sub(CHANGES_MAX);
         for change in self.unsynced.changes.drain(..excess) {
-            persist(&mut self.durable, &change, None);
+            apply_surviving_part(&mut self.durable, &change, None);
         }
         self.unsynced.advance_time(self.now);
         self.operations += 1;
@@ -159,9 +166,9 @@ impl DiskModel {
         // of zeros may be a hole.
         let inode = self.durable.get(file);
         let allocates = self.unsynced.changes.iter().any(|change| match &change.effect {
-            Effect::Write { range, old_length, .. } if change.file == file => {
+            ChangeEffect::Write { range, old_length, .. } if change.file == file => {
                 let pages = range.end.div_ceil(PAGE) - range.start / PAGE;
-                range.end > *old_length || (inode.allocated(range.clone()).count() as u64) < pages
+                range.end > *old_length || (inode.allocated_ranges(range.clone()).count() as u64) < pages
             }
             _ => false,
         });
@@ -175,26 +182,26 @@ impl DiskModel {
             SyncScope::All | SyncScope::Data => self.unsynced.sync(file),
         };
         for change in durable {
-            persist(&mut self.durable, &change, None);
+            apply_surviving_part(&mut self.durable, &change, None);
         }
 
         // The range may lie in a hole that only an unsynced append has added to the file.
         if let SyncScope::Range(bytes) = scope {
-            let inode = self.durable.edit(file);
+            let inode = self.durable.get_mut(file);
             inode.length = inode.length.max(bytes.end.min(self.cached.get(file).length));
         }
     }
 
-    fn change(&mut self, file: FileId, effect: Effect, label: Label) {
+    fn record_change(&mut self, file: FileId, effect: ChangeEffect, label: ChangeOrigin) {
         self.unsynced.push(file, effect, label);
-        persist(
+        apply_surviving_part(
             &mut self.cached,
             self.unsynced.changes.last().expect("it was just added"),
             None,
         );
     }
 
-    fn write(&mut self, file: FileId, offset: u64, bytes: &[u8], label: Label) {
+    fn write(&mut self, file: FileId, offset: u64, bytes: &[u8], label: ChangeOrigin) {
         if bytes.is_empty() {
             return;
         }
@@ -209,20 +216,20 @@ impl DiskModel {
             Vec::new()
         };
         replaced.copy_from_slice(bytes);
-        let effect = Effect::Write {
+        let effect = ChangeEffect::Write {
             range,
             old_length: inode.length,
             sectors: sectors.into(),
             tears,
         };
-        self.change(file, effect, label);
+        self.record_change(file, effect, label);
     }
 
     fn find(&self, path: &Path) -> Result<FileId, UnknownPath> {
         self.cached.find(path).ok_or_else(|| UnknownPath(path.to_owned()))
     }
 
-    fn entry(&self, path: &Path) -> Result<Entry, UnknownPath> {
+    fn directory_entry(&self, path: &Path) -> Result<DirectoryEntry, UnknownPath> {
         let directory = self.find(path.parent().unwrap_or(path))?;
         Ok((directory, path.file_name().unwrap_or_default().to_owned()))
     }
@@ -243,51 +250,51 @@ fn tear_offsets(offset: u64, old: &[u8], new: &[u8]) -> Vec<u64> {
 }
 
 /// Applies the part of a change that its fate leaves.
-fn persist(tree: &mut FileTree, change: &Change, fate: Option<&Fate>) {
+fn apply_surviving_part(tree: &mut FileTree, change: &UnsyncedChange, fate: Option<&Fate>) {
     if fate == Some(&Fate::Lost) {
         return;
     }
     if change.label.modified.is_some() {
-        tree.edit(change.file).modified = change.label.modified;
+        tree.get_mut(change.file).modified = change.label.modified;
     }
 
     match &change.effect {
-        Effect::Attributes(attributes) => {
-            let inode = tree.edit(change.file);
+        ChangeEffect::Attributes(attributes) => {
+            let inode = tree.get_mut(change.file);
             inode.attributes = *attributes;
             inode.attribute_changes += 1;
         }
-        Effect::Names { removed, added } => {
+        ChangeEffect::Names { removed, added } => {
             if let Some((directory, name)) = removed {
-                tree.edit(*directory).entries.remove(name);
+                tree.get_mut(*directory).entries.remove(name);
             }
             if let Some((directory, name)) = added {
-                tree.edit(*directory).entries.insert(name.clone(), change.file);
+                tree.get_mut(*directory).entries.insert(name.clone(), change.file);
             }
         }
-        Effect::Resize { length, is_shrink } => {
-            let inode = tree.edit(change.file);
+        ChangeEffect::Resize { length, is_shrink } => {
+            let inode = tree.get_mut(change.file);
             match is_shrink {
-                true => inode.cut(*length),
+                true => inode.discard_from(*length),
                 false => inode.length = inode.length.max(*length),
             }
         }
-        Effect::Write {
+        ChangeEffect::Write {
             range,
             old_length,
             sectors,
             ..
         } => {
-            let inode = tree.edit(change.file);
+            let inode = tree.get_mut(change.file);
             let start = range.start / SECTOR * SECTOR;
-            let (parts, length) = change.surviving(fate);
+            let (parts, length) = change.surviving_ranges(fate);
             for part in parts {
                 let rest = sectors.get((part.start - start) as usize..).unwrap_or_default();
                 inode.write(part.start, &rest[..rest.len().min((part.end - part.start) as usize)]);
             }
             if let Some(Fate::Garbage(at)) = fate {
                 let from = range.start.max(*at).max(*old_length);
-                inode.write(from, &garbage(from..range.end));
+                inode.write(from, &garbage_bytes(from..range.end));
             }
             inode.length = inode.length.max(length);
         }
@@ -295,7 +302,7 @@ fn persist(tree: &mut FileTree, change: &Change, fate: Option<&Fate>) {
 }
 
 /// Returns bytes that stand for the former contents of a block.
-fn garbage(range: Range<u64>) -> Vec<u8> {
+fn garbage_bytes(range: Range<u64>) -> Vec<u8> {
     range
         .map(|offset| ((offset + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 56) as u8)
         .collect()

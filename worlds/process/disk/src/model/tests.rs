@@ -5,7 +5,7 @@ use std::time::Duration;
 use proptest::prelude::*;
 
 use super::*;
-use crate::recording::{Action, Attributes, FileKind, FileOperation, SyncScope};
+use crate::recording::{Attributes, FileAction, FileKind, FileOperation, SyncScope};
 
 const LEVELS: [Level; 2] = [Level::Posix, Level::Ext4];
 
@@ -28,25 +28,25 @@ fn operation(line: &str) -> FileOperation {
     let mut data = Vec::new();
     let mut delay = Duration::ZERO;
     let action = match words[0] {
-        "create" => Action::Create(FileKind::File, attributes),
-        "mkdir" => Action::Create(FileKind::Directory, attributes),
+        "create" => FileAction::Create(FileKind::File, attributes),
+        "mkdir" => FileAction::Create(FileKind::Directory, attributes),
         "write" => {
             data = vec![number(4) as u8; number(3) as usize];
             let offset = number(2);
             let is_mapped = false;
-            Action::Write { offset, is_mapped }
+            FileAction::Write { offset, is_mapped }
         }
-        "resize" => Action::Resize(number(2)),
-        "rename" => Action::Rename(std::mem::replace(&mut path, words[2]).into()),
-        "delete" => Action::Delete,
-        "sync" => Action::Sync(SyncScope::All),
-        "datasync" => Action::Sync(SyncScope::Data),
-        "dsync" => Action::Sync(SyncScope::Range(number(2)..number(2) + number(3))),
-        "fail" => Action::FailedSync,
+        "resize" => FileAction::Resize(number(2)),
+        "rename" => FileAction::Rename(std::mem::replace(&mut path, words[2]).into()),
+        "delete" => FileAction::Delete,
+        "sync" => FileAction::Sync(SyncScope::All),
+        "datasync" => FileAction::Sync(SyncScope::Data),
+        "dsync" => FileAction::Sync(SyncScope::Range(number(2)..number(2) + number(3))),
+        "fail" => FileAction::FailedSync,
         _ => {
             path = "";
             delay = Duration::from_secs(number(1));
-            Action::SetAttributes(attributes)
+            FileAction::SetAttributes(attributes)
         }
     };
     let mut operation = FileOperation::new(Path::new(path), action);
@@ -86,7 +86,7 @@ fn allows(script: &str, level: Level, path: &str, runs: Option<&[(usize, u8)]>) 
 }
 
 #[test]
-fn each_level_allows_the_documented_states() {
+fn each_filesystem_level_allows_documented_crash_states() {
     let old = "create a; write a 0 1024 1; sync a; sync .";
     type Case<'a> = (&'a str, &'a str, Option<&'a [(usize, u8)]>, [bool; 2]);
     let cases: [Case<'_>; 27] = [
@@ -189,7 +189,7 @@ fn describes_lost_changes() {
 }
 
 #[test]
-fn failed_sync_names_only_the_missing_bytes() {
+fn loss_after_failed_sync_reports_only_missing_bytes() {
     let model = model_after("create log; sync .; write log 0 12 1; sync log; write log 12 3 2; fail log; sync log");
     let loss = model.unsynced().loss(Level::Ext4, &LossPattern::Everything);
     assert_eq!(
@@ -199,7 +199,7 @@ fn failed_sync_names_only_the_missing_bytes() {
 }
 
 #[test]
-fn sync_protects_the_modification_time() {
+fn modification_time_survives_crash_only_after_sync() {
     let time = std::time::UNIX_EPOCH + Duration::from_secs(1_000_000_000);
     let keeps_time = |model: &DiskModel| {
         let directory = tempfile::tempdir().expect("a directory");
@@ -219,7 +219,7 @@ fn sync_protects_the_modification_time() {
 }
 
 #[test]
-fn a_loss_moves_back_to_positions_that_have_its_changes() {
+fn lost_changes_map_to_earlier_crash_points_that_contain_them() {
     let start = "create a; create b; write a 0 9 1";
     let middle = "write b 0 9 2";
     let last = model_after(&format!("{start}; {middle}; sync .; sync a"));
@@ -300,8 +300,8 @@ proptest! {
                 (_, Some(id), action) => {
                     let file = &mut plain[id];
                     match action {
-                        Action::Write { .. } if operation.data.is_empty() => {}
-                        Action::Write { offset, .. } => {
+                        FileAction::Write { .. } if operation.data.is_empty() => {}
+                        FileAction::Write { offset, .. } => {
                             let range = *offset as usize..*offset as usize + operation.data.len();
                             file.bytes.resize(file.bytes.len().max(range.end), 0);
                             file.is_safe.resize(file.bytes.len(), false);
@@ -309,17 +309,17 @@ proptest! {
                             file.is_safe[range.clone()].fill(false);
                             file.dropped.retain(|page| !(range.start / 4096..range.end.div_ceil(4096)).contains(page));
                         }
-                        Action::Resize(length) => {
+                        FileAction::Resize(length) => {
                             file.bytes.resize(*length as usize, 0);
                             file.is_safe.resize(*length as usize, false);
                         }
-                        Action::FailedSync => {
+                        FileAction::FailedSync => {
                             file.dropped = Vec::from_iter((0..file.bytes.len()).filter(|at| !file.is_safe[*at]).map(|at| at / 4096));
                             file.dropped.dedup();
                         }
-                        Action::Sync(SyncScope::Range(range)) => (range.start as usize..file.bytes.len().min(range.end as usize))
+                        FileAction::Sync(SyncScope::Range(range)) => (range.start as usize..file.bytes.len().min(range.end as usize))
                             .for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
-                        Action::Sync(_) => (0..file.bytes.len()).for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
+                        FileAction::Sync(_) => (0..file.bytes.len()).for_each(|at| file.is_safe[at] |= !file.dropped.contains(&(at / 4096))),
                         _ => continue,
                     }
                 }

@@ -61,7 +61,7 @@ impl Inode {
     pub(super) fn read(&self, range: Range<u64>) -> Vec<u8> {
         let mut bytes = vec![0; range.end.saturating_sub(range.start) as usize];
         for (part, number) in self
-            .allocated(range.clone())
+            .allocated_ranges(range.clone())
             .map(|part| (part.clone(), part.start / PAGE))
         {
             let source = &self.pages[&number].bytes[(part.start % PAGE) as usize..][..(part.end - part.start) as usize];
@@ -71,7 +71,7 @@ impl Inode {
     }
 
     /// Returns the parts of a range that may hold other bytes than zeros, one for each page.
-    pub(super) fn allocated(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    pub(super) fn allocated_ranges(&self, range: Range<u64>) -> impl Iterator<Item = Range<u64>> {
         let numbers = self
             .pages
             .range(range.start / PAGE..range.end.max(range.start).div_ceil(PAGE));
@@ -101,7 +101,7 @@ impl Inode {
     }
 
     /// Drops the bytes from this offset on.
-    pub(super) fn cut(&mut self, offset: u64) {
+    pub(super) fn discard_from(&mut self, offset: u64) {
         self.pages.split_off(&offset.div_ceil(PAGE));
         if self.pages.contains_key(&(offset / PAGE)) {
             self.write(offset, &ZEROS[(offset % PAGE) as usize..]);
@@ -133,7 +133,7 @@ impl Inode {
 
     fn save(&self, file: &File) -> io::Result<()> {
         file.set_len(self.length)?;
-        let mut parts = self.allocated(0..self.length).peekable();
+        let mut parts = self.allocated_ranges(0..self.length).peekable();
         while let Some(mut run) = parts.next() {
             while let Some(next) = parts.next_if(|next| next.start == run.end && run.end - run.start < 1 << 20) {
                 run.end = next.end;
@@ -163,7 +163,10 @@ impl FileTree {
             let id = match known.entry(metadata.ino()) {
                 Entry::Occupied(link) => *link.get(),
                 Entry::Vacant(new) => {
-                    let mut inode = Inode::new(FileKind::of(&path, &metadata)?, Attributes::of(&metadata));
+                    let mut inode = Inode::new(
+                        FileKind::from_metadata(&path, &metadata)?,
+                        Attributes::from_metadata(&metadata),
+                    );
                     if metadata.is_file() {
                         inode.modified = Some(metadata.modified()?);
                         inode.load(&File::open(&path)?, &mut budget)?;
@@ -172,7 +175,7 @@ impl FileTree {
                 }
             };
             if let Some((parent, name)) = parent.zip(path.file_name()) {
-                tree.edit(parent).entries.insert(name.to_owned(), id);
+                tree.get_mut(parent).entries.insert(name.to_owned(), id);
             }
             if metadata.is_dir() {
                 for entry in fs::read_dir(&path)? {
@@ -231,7 +234,7 @@ impl FileTree {
         if let Some((own, theirs)) = self.find(path).zip(other.find(path))
             && other.get(theirs).kind == FileKind::File
         {
-            *self.edit(own) = other.get(theirs).clone();
+            *self.get_mut(own) = other.get(theirs).clone();
         }
     }
 
@@ -287,7 +290,7 @@ impl FileTree {
         &self.0[&id]
     }
 
-    pub(super) fn edit(&mut self, id: FileId) -> &mut Inode {
+    pub(super) fn get_mut(&mut self, id: FileId) -> &mut Inode {
         Arc::make_mut(self.0.get_mut(&id).expect("files are never removed"))
     }
 }

@@ -44,15 +44,15 @@ pub type Loss = BTreeMap<usize, Fate>;
 pub(crate) type FileId = u64;
 
 /// A name in a directory.
-pub(crate) type Entry = (FileId, OsString);
+pub(crate) type DirectoryEntry = (FileId, OsString);
 
 /// What a change does to its file.
 #[derive(Clone, Debug)]
-pub(crate) enum Effect {
+pub(crate) enum ChangeEffect {
     /// A creation, a deletion, or with both entries a rename.
     Names {
-        removed: Option<Entry>,
-        added: Option<Entry>,
+        removed: Option<DirectoryEntry>,
+        added: Option<DirectoryEntry>,
     },
     Resize {
         length: u64,
@@ -73,7 +73,7 @@ pub(crate) enum Effect {
 
 /// The operation that made a change, for reports.
 #[derive(Clone, Debug)]
-pub(crate) struct Label {
+pub(crate) struct ChangeOrigin {
     /// The number of operations before it.
     pub(crate) operation: usize,
     pub(crate) time: Duration,
@@ -87,10 +87,10 @@ pub(crate) struct Label {
 
 /// A change that is not durable.
 #[derive(Clone, Debug)]
-pub(crate) struct Change {
+pub(crate) struct UnsyncedChange {
     pub(crate) file: FileId,
-    pub(crate) effect: Effect,
-    pub(crate) label: Label,
+    pub(crate) effect: ChangeEffect,
+    pub(crate) label: ChangeOrigin,
     /// True if it is durable on ext4.
     pub(crate) is_committed: bool,
     /// True for a page that a failed sync has marked clean.
@@ -99,18 +99,18 @@ pub(crate) struct Change {
     pub(crate) dirty: Option<Range<u64>>,
 }
 
-impl Change {
+impl UnsyncedChange {
     pub(crate) fn is_write(&self) -> bool {
-        matches!(self.effect, Effect::Write { .. })
+        matches!(self.effect, ChangeEffect::Write { .. })
     }
 
-    pub(crate) fn is_name(&self) -> bool {
-        matches!(self.effect, Effect::Names { .. })
+    pub(crate) fn is_name_change(&self) -> bool {
+        matches!(self.effect, ChangeEffect::Names { .. })
     }
 
-    fn entries(&self) -> impl Iterator<Item = &Entry> {
+    fn entries(&self) -> impl Iterator<Item = &DirectoryEntry> {
         match &self.effect {
-            Effect::Names { removed, added } => [removed.as_ref(), added.as_ref()],
+            ChangeEffect::Names { removed, added } => [removed.as_ref(), added.as_ref()],
             _ => [None, None],
         }
         .into_iter()
@@ -118,8 +118,8 @@ impl Change {
     }
 
     /// Returns the parts of a write's sectors that reach the disk, and the length that the file then has at least.
-    pub(crate) fn surviving(&self, fate: Option<&Fate>) -> (Vec<Range<u64>>, u64) {
-        let Effect::Write { range, old_length, .. } = &self.effect else {
+    pub(crate) fn surviving_ranges(&self, fate: Option<&Fate>) -> (Vec<Range<u64>>, u64) {
+        let ChangeEffect::Write { range, old_length, .. } = &self.effect else {
             return (Vec::new(), 0);
         };
         let whole = range.start / SECTOR * SECTOR..range.end.next_multiple_of(SECTOR);
@@ -147,29 +147,29 @@ impl Change {
 /// The changes that are not durable, oldest first.
 #[derive(Clone, Debug, Default)]
 pub struct Unsynced {
-    pub(crate) changes: Vec<Arc<Change>>,
+    pub(crate) changes: Vec<Arc<UnsyncedChange>>,
     has_failed_sync: bool,
 }
 
 impl Unsynced {
     /// Adds a change.
-    pub(crate) fn push(&mut self, file: FileId, effect: Effect, label: Label) {
+    pub(crate) fn push(&mut self, file: FileId, effect: ChangeEffect, label: ChangeOrigin) {
         if self.has_failed_sync {
             let touched = match &effect {
-                Effect::Write { range, .. } => range.clone(),
-                Effect::Resize { length, is_shrink } if *is_shrink => *length..u64::MAX,
+                ChangeEffect::Write { range, .. } => range.clone(),
+                ChangeEffect::Resize { length, is_shrink } if *is_shrink => *length..u64::MAX,
                 _ => 0..0,
             };
             // The kernel tracks whole pages, so any change to a dropped page makes all of it dirty again.
             for change in self.changes.iter_mut().filter(|one| one.is_dropped && one.file == file) {
-                if matches!(&change.effect, Effect::Write { range, .. }
+                if matches!(&change.effect, ChangeEffect::Write { range, .. }
                     if range.start < touched.end && touched.start < range.start + PAGE)
                 {
                     Arc::make_mut(change).is_dropped = false;
                 }
             }
         }
-        self.changes.push(Arc::new(Change {
+        self.changes.push(Arc::new(UnsyncedChange {
             file,
             effect,
             label,
@@ -193,23 +193,23 @@ impl Unsynced {
 
     /// Syncs the pages of a file that hold these bytes, and its metadata. Removes and returns the changes that become
     /// durable, oldest first.
-    pub(super) fn sync_range(&mut self, file: FileId, bytes: &Range<u64>) -> Vec<Arc<Change>> {
+    pub(super) fn sync_range(&mut self, file: FileId, bytes: &Range<u64>) -> Vec<Arc<UnsyncedChange>> {
         let mut covered = bytes.start / PAGE * PAGE..bytes.end.next_multiple_of(PAGE);
 
         // A change is never split. It takes the earlier changes of its sectors with it, which would otherwise undo it.
-        let mut is_durable = |change: &Change| match &change.effect {
-            Effect::Names { .. } => false,
-            Effect::Write { range, .. } if range.end <= covered.start || covered.end <= range.start => false,
-            Effect::Write { range, .. } => {
+        let mut is_durable = |change: &UnsyncedChange| match &change.effect {
+            ChangeEffect::Names { .. } => false,
+            ChangeEffect::Write { range, .. } if range.end <= covered.start || covered.end <= range.start => false,
+            ChangeEffect::Write { range, .. } => {
                 covered.start = covered.start.min(range.start / SECTOR * SECTOR);
                 covered.end = covered.end.max(range.end.next_multiple_of(SECTOR));
                 true
             }
-            Effect::Resize { is_shrink: true, .. } => {
+            ChangeEffect::Resize { is_shrink: true, .. } => {
                 covered = 0..u64::MAX;
                 true
             }
-            Effect::Resize { .. } | Effect::Attributes(_) => true,
+            ChangeEffect::Resize { .. } | ChangeEffect::Attributes(_) => true,
         };
         let newest_first = self.changes.drain(..).rev();
         let (mut durable, rest): (Vec<_>, Vec<_>) =
@@ -220,13 +220,13 @@ impl Unsynced {
     }
 
     /// Syncs a file or a directory. Removes and returns the changes that become durable, oldest first.
-    pub(crate) fn sync(&mut self, file: FileId) -> Vec<Arc<Change>> {
+    pub(crate) fn sync(&mut self, file: FileId) -> Vec<Arc<UnsyncedChange>> {
         // A durable name change takes the earlier changes of its names with it, even those in other directories.
-        let mut needed: BTreeSet<Entry> = BTreeSet::new();
+        let mut needed: BTreeSet<DirectoryEntry> = BTreeSet::new();
         let mut durable = Vec::new();
         let mut rest = Vec::new();
         for change in self.changes.drain(..).rev() {
-            let is_durable = match change.is_name() {
+            let is_durable = match change.is_name_change() {
                 true => change.entries().any(|entry| entry.0 == file || needed.contains(entry)),
                 false => change.file == file && !change.is_dropped,
             };
@@ -245,11 +245,11 @@ impl Unsynced {
     /// Fails a sync of a file of this length. Its dirty pages may or may not be on the disk, and later syncs skip them.
     /// `read` returns their contents.
     pub(crate) fn fail_sync(&mut self, file: FileId, length: u64, read: impl Fn(Range<u64>) -> Arc<[u8]>) {
-        let is_dirty = |change: &mut Arc<Change>| change.file == file && change.is_write();
+        let is_dirty = |change: &mut Arc<UnsyncedChange>| change.file == file && change.is_write();
         let mut pages = BTreeMap::new();
         let mut grown = None;
         for change in self.changes.extract_if(.., is_dirty) {
-            if let Effect::Write { range, old_length, .. } = &change.effect {
+            if let ChangeEffect::Write { range, old_length, .. } = &change.effect {
                 for number in range.start / PAGE..range.end.min(length).div_ceil(PAGE) {
                     let part = range.start.max(number * PAGE)..range.end.min((number + 1) * PAGE);
                     let (label, dirty) = pages.entry(number).or_insert((change.label.clone(), part.clone()));
@@ -261,17 +261,17 @@ impl Unsynced {
         }
         if let Some(label) = grown {
             let is_shrink = false;
-            self.push(file, Effect::Resize { length, is_shrink }, label);
+            self.push(file, ChangeEffect::Resize { length, is_shrink }, label);
         }
         for (number, (label, dirty)) in pages.into_iter().filter(|(number, _)| number * PAGE < length) {
             let range = number * PAGE..length.min((number + 1) * PAGE);
-            let effect = Effect::Write {
+            let effect = ChangeEffect::Write {
                 sectors: read(range.clone()),
                 range,
                 old_length: length,
                 tears: Vec::new(),
             };
-            self.changes.push(Arc::new(Change {
+            self.changes.push(Arc::new(UnsyncedChange {
                 file,
                 effect,
                 label,
@@ -295,7 +295,7 @@ impl Unsynced {
     }
 
     /// Marks changes as durable on ext4.
-    pub(crate) fn commit(&mut self, mut is_due: impl FnMut(&Change) -> bool) {
+    pub(crate) fn commit(&mut self, mut is_due: impl FnMut(&UnsyncedChange) -> bool) {
         for change in &mut self.changes {
             if !change.is_committed && is_due(change) {
                 Arc::make_mut(change).is_committed = true;
@@ -304,15 +304,15 @@ impl Unsynced {
     }
 
     /// Returns the changes that a power failure may lose at this level, with their indexes.
-    pub(super) fn losable_changes(&self, level: Level) -> impl DoubleEndedIterator<Item = (usize, &Change)> {
+    pub(super) fn losable_changes(&self, level: Level) -> impl DoubleEndedIterator<Item = (usize, &UnsyncedChange)> {
         let changes = self.changes.iter().map(|change| &**change).enumerate();
         changes.filter(move |(_, change)| level == Level::Posix || !change.is_committed)
     }
 
     /// Returns the loss of the same changes at an earlier position, unless one of them was not made yet.
     pub fn backdate(&self, loss: &Loss, earlier: &Self) -> Option<Loss> {
-        let identity = |change: &Change| match &change.effect {
-            Effect::Write { range, .. } => (change.label.operation, Some(range.clone()), change.is_dropped),
+        let identity = |change: &UnsyncedChange| match &change.effect {
+            ChangeEffect::Write { range, .. } => (change.label.operation, Some(range.clone()), change.is_dropped),
             _ => (change.label.operation, None, false),
         };
         let moved = loss.iter().map(|(index, fate)| {
@@ -335,19 +335,19 @@ impl Unsynced {
         for (index, change) in self.losable_changes(level) {
             let mut fate = wanted.get(&index).cloned();
             match &change.effect {
-                Effect::Names { .. } | Effect::Resize { .. } | Effect::Attributes(_) => {
+                ChangeEffect::Names { .. } | ChangeEffect::Resize { .. } | ChangeEffect::Attributes(_) => {
                     if is_ext4 && is_journal_cut || change.entries().any(|entry| lost_entries.contains(entry)) {
                         fate = Some(Fate::Lost);
                     }
                     if fate.is_some() {
                         is_journal_cut = true;
                         lost_entries.extend(change.entries());
-                        if matches!(change.effect, Effect::Resize { is_shrink: true, .. }) {
+                        if matches!(change.effect, ChangeEffect::Resize { is_shrink: true, .. }) {
                             lost_shrinks.insert(change.file);
                         }
                     }
                 }
-                Effect::Write { range, old_length, .. } if is_ext4 => {
+                ChangeEffect::Write { range, old_length, .. } if is_ext4 => {
                     let is_append = range.end > *old_length;
                     // New data after a truncation goes to new blocks, and a new length is an entry of the journal.
                     if lost_shrinks.contains(&change.file) || is_append && is_journal_cut {
@@ -355,10 +355,10 @@ impl Unsynced {
                     }
                     if is_append {
                         let appended = range.start.max(*old_length)..range.end;
-                        fate = restrict_append(change, appended, fate, gaps.entry(change.file).or_default());
+                        fate = allowed_append_fate(change, appended, fate, gaps.entry(change.file).or_default());
                     }
                 }
-                Effect::Write { .. } => {}
+                ChangeEffect::Write { .. } => {}
             }
             loss.extend(fate.map(|fate| (index, fate)));
         }
@@ -367,8 +367,8 @@ impl Unsynced {
 }
 
 /// Returns the fate of an append on ext4. `gaps` has the appended bytes of its file that are missing so far.
-fn restrict_append(
-    change: &Change,
+fn allowed_append_fate(
+    change: &UnsyncedChange,
     appended: Range<u64>,
     fate: Option<Fate>,
     gaps: &mut Vec<Range<u64>>,
@@ -386,7 +386,7 @@ fn restrict_append(
         },
         fate => fate,
     };
-    let (parts, length) = change.surviving(fate.as_ref());
+    let (parts, length) = change.surviving_ranges(fate.as_ref());
     let mut after = gaps.clone();
     let mut start = appended.start;
     for part in parts {

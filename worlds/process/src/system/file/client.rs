@@ -11,10 +11,10 @@ use tribunal_clients::{APIS, Api, Isolation, Options, Secret, Url, UrlError};
 use tribunal_history::NodeId;
 use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 
-use super::command::{Words, command};
-use super::error::{Mistake, unknown};
+use super::command::{Words, parse_command};
+use super::error::{SpannedError, unknown_name_message};
 use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
-use crate::declared::{Declaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, TlsTable};
+use crate::declared::{ClientDeclaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, TlsTable};
 use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
@@ -114,25 +114,26 @@ pub struct ApiSettings {
 
 impl ClientTable {
     /// Checks the table, and stores its settings in `details`.
-    pub(super) fn check(
+    pub(super) fn into_client_kind(
         mut self,
         span: Range<usize>,
         nodes: &Nodes,
         directory: &Path,
         details: &mut Details,
-    ) -> Result<ClientKind, Mistake> {
+    ) -> Result<ClientKind, SpannedError> {
         self.check_api_name()?;
-        details.declared = Declaration::parse(&mut self, directory)?.map(Arc::new);
+        details.declared = ClientDeclaration::parse(&mut self, directory)?.map(Arc::new);
         details.route = self.route;
         details.promises_failover = self.failover;
         details.value_bytes = self.value_bytes()?;
         details.read_share = self.read_share()?;
-        details.more_functions = self.take_more_functions()?;
+        details.more_functions = self.take_extra_workload_functions()?;
 
         let default_workload = self.workload.clone();
         let kind;
         if let Some(declared) = &details.declared {
-            let functions_of = |name| Some(declared.functions_of(Some(name))).filter(|functions| !functions.is_empty());
+            let functions_of =
+                |name| Some(declared.function_names(Some(name))).filter(|functions| !functions.is_empty());
             let more = MORE_WORKLOADS
                 .iter()
                 .filter_map(|&(name, _)| Some((name, functions_of(name)?)));
@@ -151,14 +152,14 @@ impl ClientTable {
             let more = details.more_functions.iter().map(|(name, _)| *name);
             let known = Vec::from_iter(functions.keys().map(|workload| workload.name()).chain(more));
             if !known.contains(&name.get_ref().as_str()) {
-                return Err((name.span(), unknown("workload", name.get_ref(), known)));
+                return Err((name.span(), unknown_name_message("workload", name.get_ref(), known)));
             }
             details.default_workload = Some(name.into_inner());
         }
         Ok(kind)
     }
 
-    fn check_api_name(&self) -> Result<(), Mistake> {
+    fn check_api_name(&self) -> Result<(), SpannedError> {
         let known = || {
             APIS.iter()
                 .map(|api| api.name)
@@ -167,13 +168,13 @@ impl ClientTable {
         };
         match &self.api {
             Some(name) if !known().any(|known| known == name.get_ref()) => {
-                Err((name.span(), unknown("api", name.get_ref(), known())))
+                Err((name.span(), unknown_name_message("api", name.get_ref(), known())))
             }
             _ => Ok(()),
         }
     }
 
-    fn value_bytes(&self) -> Result<Option<u32>, Mistake> {
+    fn value_bytes(&self) -> Result<Option<u32>, SpannedError> {
         let Some(size) = &self.value_bytes else { return Ok(None) };
         let has_registers = self.functions.keys().any(|name| name.get_ref() == "register");
         let problem = match *size.get_ref() {
@@ -186,7 +187,7 @@ impl ClientTable {
         Err((size.span(), problem.to_owned()))
     }
 
-    fn read_share(&self) -> Result<Option<f64>, Mistake> {
+    fn read_share(&self) -> Result<Option<f64>, SpannedError> {
         let Some(share) = &self.read_share else { return Ok(None) };
         match *share.get_ref() {
             value if value > 0.0 && value < 1.0 => Ok(Some(value)),
@@ -198,19 +199,19 @@ impl ClientTable {
     }
 
     /// Removes and checks the functions of the workloads that are not variants of the released [`Workload`].
-    fn take_more_functions(&mut self) -> Result<FunctionsByName, Mistake> {
+    fn take_extra_workload_functions(&mut self) -> Result<FunctionsByName, SpannedError> {
         let mut taken = Vec::new();
         for &(workload, known) in MORE_WORKLOADS {
             let known = if self.api.is_none() { known } else { &[] };
             for (name, named) in self.functions.extract_if(.., |name, _| name.get_ref() == workload) {
-                taken.push((workload, functions_of(known, &name, named)?));
+                taken.push((workload, validate_functions(known, &name, named)?));
             }
         }
         Ok(taken)
     }
 
     /// Checks a client that the file does not declare.
-    fn check_kind(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), Mistake> {
+    fn check_kind(self, span: Range<usize>, nodes: &Nodes) -> Result<(ClientKind, Option<ApiSettings>), SpannedError> {
         let api = self.api.as_ref().and_then(|name| Api::named(name.get_ref()));
         let Some(api) = api.filter(|_| self.command.is_none()) else {
             if let Some(key) = self.url.as_ref().or(self.isolation.as_ref()) {
@@ -235,7 +236,7 @@ impl ClientTable {
         ))
     }
 
-    fn check_api(&self, api: &'static Api, nodes: &Nodes) -> Result<ApiSettings, Mistake> {
+    fn check_api(&self, api: &'static Api, nodes: &Nodes) -> Result<ApiSettings, SpannedError> {
         if let Some(workload) = self.functions.keys().next() {
             let message = "this `api` has all its functions; remove them, and choose the default with `workload`";
             return Err((workload.span(), message.to_owned()));
@@ -246,7 +247,7 @@ impl ClientTable {
         let workloads = || api.workloads.iter().map(|(workload, _)| *workload);
         let workload = match &self.workload {
             Some(own) if workloads().any(|known| known == own.get_ref()) => own.get_ref(),
-            Some(own) => return Err((own.span(), unknown("workload", own.get_ref(), workloads()))),
+            Some(own) => return Err((own.span(), unknown_name_message("workload", own.get_ref(), workloads()))),
             None => api.workloads[0].0,
         };
         let isolation = self
@@ -257,7 +258,7 @@ impl ClientTable {
                 Some(level) => Ok(level),
                 None => Err((
                     level.span(),
-                    unknown("level", level.get_ref(), Isolation::ALL.map(Isolation::name)),
+                    unknown_name_message("level", level.get_ref(), Isolation::ALL.map(Isolation::name)),
                 )),
             });
         Ok(ApiSettings {
@@ -273,7 +274,7 @@ impl ClientTable {
         })
     }
 
-    fn check_custom_client(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, Mistake> {
+    fn check_custom_client(self, span: Range<usize>, nodes: &Nodes) -> Result<ClientKind, SpannedError> {
         let is_etcd = self.api.is_some();
         let mut functions = Functions::new();
         // These workloads of etcd's API have no functions to choose from. They compact and delete ranges of keys, and
@@ -285,7 +286,7 @@ impl ClientTable {
             functions.extend(all.map(|workload| (workload, BTreeSet::new())));
         }
         for (name, named) in self.functions {
-            let workload = workload_of(&name)?;
+            let workload = parse_workload(&name)?;
             if needs_new_store(&workload) {
                 let message = match nodes {
                     Nodes::Started(_) => {
@@ -299,10 +300,10 @@ impl ClientTable {
             }
             let is_supported = !is_etcd || workload.is_for_etcd();
             let known = if is_supported { workload.functions() } else { &[] };
-            functions.insert(workload, functions_of(known, &name, named)?);
+            functions.insert(workload, validate_functions(known, &name, named)?);
         }
         match (self.command, self.api) {
-            (Some(words), None) => Ok(ClientKind::Command(command(words)?, functions)),
+            (Some(words), None) => Ok(ClientKind::Command(parse_command(words)?, functions)),
             (None, Some(api)) if self.route == Route::Leader => {
                 Err((api.span(), "`route` needs a client `command`; remove it".to_owned()))
             }
@@ -354,11 +355,11 @@ fn check_url(url: &str, api: &Api) -> Result<(), ClientUrlError> {
 }
 
 /// Checks the functions of a workload: all required ones must be present, and no unknown ones.
-fn functions_of(
+fn validate_functions(
     known: &[Function],
     at: &Spanned<String>,
     named: Vec<Spanned<String>>,
-) -> Result<BTreeSet<String>, Mistake> {
+) -> Result<BTreeSet<String>, SpannedError> {
     let workload = at.get_ref();
     if known.is_empty() {
         return Err((at.span(), format!("{workload} cannot be run with this client")));
@@ -366,7 +367,7 @@ fn functions_of(
     for one in &named {
         if !known.iter().any(|known| known.name == one.get_ref()) {
             let names = known.iter().map(|known| known.name);
-            let message = format!("{workload}: {}", unknown("function", one.get_ref(), names));
+            let message = format!("{workload}: {}", unknown_name_message("function", one.get_ref(), names));
             return Err((one.span(), message));
         }
     }
@@ -393,7 +394,7 @@ fn functions_of(
     }
 }
 
-pub(super) fn workload_of(name: &Spanned<String>) -> Result<Workload, Mistake> {
+pub(super) fn parse_workload(name: &Spanned<String>) -> Result<Workload, SpannedError> {
     let parsed = name.get_ref().parse::<Workload>();
     parsed.map_err(|error| (name.span(), error.to_string()))
 }

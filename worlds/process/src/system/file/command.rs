@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Spanned;
-use super::error::Mistake;
+use super::error::SpannedError;
 use crate::system::template::{Template, TemplateError};
 
 /// A command, either as one string with a shell's quoting, or as a list of words.
@@ -34,32 +34,32 @@ impl Words {
 }
 
 /// Checks a command and its placeholders.
-pub(crate) fn command(words: Spanned<Words>) -> Result<Template, Mistake> {
+pub(crate) fn parse_command(words: Spanned<Words>) -> Result<Template, SpannedError> {
     let span = words.span();
     let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
-    template(words, false).map_err(|error| (span, error.to_string()))
+    words_to_template(words, false).map_err(|error| (span, error.to_string()))
 }
 
-/// Like [`command`], and also accepts `@client`.
-pub(super) fn probe(words: Spanned<Words>) -> Result<Template, Mistake> {
+/// Like [`parse_command`], and also accepts `@client`.
+pub(super) fn parse_probe(words: Spanned<Words>) -> Result<Template, SpannedError> {
     let span = words.span();
     let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
-    template(words, true).map_err(|error| (span, error.to_string()))
+    words_to_template(words, true).map_err(|error| (span, error.to_string()))
 }
 
 /// Checks commands that are joined by `&&`.
-pub(super) fn steps(words: Option<Spanned<Words>>, accepts_client: bool) -> Result<Vec<Template>, Mistake> {
+pub(super) fn parse_steps(words: Option<Spanned<Words>>, accepts_client: bool) -> Result<Vec<Template>, SpannedError> {
     let Some(words) = words else { return Ok(Vec::new()) };
     let span = words.span();
     let words = words.into_inner().split().map_err(|message| (span.clone(), message))?;
     words
         .split(|word| word == "&&")
-        .map(|step| template(step.to_vec(), accepts_client))
+        .map(|step| words_to_template(step.to_vec(), accepts_client))
         .collect::<Result<_, _>>()
         .map_err(|error| (span, error.to_string()))
 }
 
-fn template(words: Vec<String>, accepts_client: bool) -> Result<Template, TemplateError> {
+fn words_to_template(words: Vec<String>, accepts_client: bool) -> Result<Template, TemplateError> {
     let has_arguments = words.len() > 1;
     let template = Template::new(words)?;
     match template.is_client() {

@@ -10,7 +10,7 @@ use serde::Deserialize;
 use super::NodeCommand;
 use super::Spanned;
 use super::declared::{ComposeFileError, DeclaredService, file_services, project_services};
-use super::error::{Mistake, unknown};
+use super::error::{SpannedError, unknown_name_message};
 use super::node::{self, NodeTable};
 use super::roles::{Role, Roles};
 use crate::NetworkMode;
@@ -110,7 +110,7 @@ fn nodes_named<'a>(name: &str, all: &'a [DeclaredService]) -> Option<Vec<(String
     untagged,
     expecting = "expected a port from 1 to 65533, or a table with the port of each service"
 )]
-pub(crate) enum Ports {
+pub(crate) enum ClientPorts {
     /// The port of every node that serves clients.
     Same(u16),
     /// The port of each service.
@@ -123,7 +123,7 @@ pub(super) type ServiceNames = Spanned<Vec<Spanned<String>>>;
 /// The keys that describe the nodes of a Compose file.
 pub(super) struct ComposeKeys {
     pub(super) services: Option<ServiceNames>,
-    pub(super) port: Option<Spanned<Ports>>,
+    pub(super) port: Option<Spanned<ClientPorts>>,
     pub(super) engine: Option<Spanned<EngineKind>>,
     pub(super) mounts: BTreeMap<Spanned<String>, MountMode>,
 }
@@ -132,16 +132,16 @@ pub(super) struct ComposeKeys {
 type ServiceNode<'a> = (String, &'a DeclaredService);
 
 /// A stand-in for the command of the nodes, and their roles.
-type StandIns = (NodeCommand, Roles);
+type PlaceholderCommandAndRoles = (NodeCommand, Roles);
 
 /// Checks the keys. If there is a Compose file, it takes the `[[role]]` tables, and returns the nodes and the settings.
-pub(super) fn check(
+pub(super) fn validate_compose_keys(
     file: Option<Spanned<String>>,
     keys: ComposeKeys,
     (tables, own_faults): (&mut Vec<Spanned<NodeTable>>, &[String]),
     network: Option<&Spanned<NetworkMode>>,
     directory: &Path,
-) -> Result<Option<(StandIns, Compose)>, Mistake> {
+) -> Result<Option<(PlaceholderCommandAndRoles, Compose)>, SpannedError> {
     let Some(file) = file else {
         let stray = keys
             .services
@@ -166,7 +166,7 @@ pub(super) fn check(
     let groups = match (keys.services, tables.is_empty()) {
         (Some(names), true) => vec![(Role::default(), names)],
         (None, true) => vec![(Role::default(), default_services(&all, file.span()))],
-        (None, false) => node::compose_roles(std::mem::take(tables), own_faults)?,
+        (None, false) => node::validate_compose_roles(std::mem::take(tables), own_faults)?,
         (Some(names), false) => {
             let message = "with [[role]], each role lists its own `services`; remove this key";
             return Err((names.span(), message.to_owned()));
@@ -181,7 +181,7 @@ pub(super) fn check(
     let main = roles.iter().position(|role| role.serves_clients);
     let main = main.ok_or((file.span(), node::NO_CLIENTS.to_owned()))?;
     let roles = Roles::new(roles, main);
-    let ports = ports(keys.port, &nodes, &roles, file.span())?;
+    let ports = resolve_client_ports(keys.port, &nodes, &roles, file.span())?;
     let compose = Compose {
         file: path,
         services: nodes.iter().map(|(name, _)| name.clone()).collect(),
@@ -223,13 +223,13 @@ fn add_nodes<'a>(
     nodes: &mut Vec<ServiceNode<'a>>,
     names: ServiceNames,
     all: &'a [DeclaredService],
-) -> Result<u16, Mistake> {
+) -> Result<u16, SpannedError> {
     let span = names.span();
     let first = nodes.len();
     for name in names.into_inner() {
         let known = all.iter().map(|service| service.name.as_str());
         let named = nodes_named(name.get_ref(), all);
-        let named = named.ok_or_else(|| (name.span(), unknown("service", name.get_ref(), known)))?;
+        let named = named.ok_or_else(|| (name.span(), unknown_name_message("service", name.get_ref(), known)))?;
         if named.iter().any(|node| nodes.contains(node)) {
             return Err((name.span(), "this service is listed twice; remove one".to_owned()));
         }
@@ -252,16 +252,16 @@ fn add_nodes<'a>(
 }
 
 /// Returns the client port of each node.
-fn ports(
-    key: Option<Spanned<Ports>>,
+fn resolve_client_ports(
+    key: Option<Spanned<ClientPorts>>,
     nodes: &[ServiceNode<'_>],
     roles: &Roles,
     fallback: Range<usize>,
-) -> Result<Vec<u16>, Mistake> {
+) -> Result<Vec<u16>, SpannedError> {
     let span = key.as_ref().map_or(fallback, Spanned::span);
     let (same, table) = match key.map(Spanned::into_inner) {
-        Some(Ports::Same(port)) => (Some(port), BTreeMap::new()),
-        Some(Ports::ByService(table)) => (None, table),
+        Some(ClientPorts::Same(port)) => (Some(port), BTreeMap::new()),
+        Some(ClientPorts::ByService(table)) => (None, table),
         None => (None, BTreeMap::new()),
     };
     let names = || {
@@ -270,7 +270,7 @@ fn ports(
             .flat_map(|(name, service)| [name.as_str(), service.name.as_str()])
     };
     if let Some(stray) = table.keys().find(|key| !names().any(|name| name == *key)) {
-        return Err((span, unknown("node", stray, names())));
+        return Err((span, unknown_name_message("node", stray, names())));
     }
     let mut ports = Vec::new();
     for (role, numbers) in roles.iter() {

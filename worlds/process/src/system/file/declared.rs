@@ -76,8 +76,8 @@ pub(crate) fn project_services(path: &Path) -> Result<Vec<DeclaredService>, Comp
         let Some(file) = files.get(index).cloned() else {
             return Ok(services);
         };
-        let document = read(&file)?;
-        merge(&mut services, &document, index == 0);
+        let document = read_compose_file(&file)?;
+        merge_services(&mut services, &document, index == 0);
         for entry in one_or_many(&document["include"]) {
             let paths = one_or_many(entry.get("path").unwrap_or(entry)).iter();
             let paths = paths.filter_map(|path| Some(file.parent()?.join(path.as_str()?)));
@@ -91,11 +91,11 @@ pub(crate) fn project_services(path: &Path) -> Result<Vec<DeclaredService>, Comp
 /// Returns the services of one file.
 pub(super) fn file_services(path: &Path) -> Result<Vec<DeclaredService>, ComposeFileError> {
     let mut services = Vec::new();
-    merge(&mut services, &read(path)?, true);
+    merge_services(&mut services, &read_compose_file(path)?, true);
     Ok(services)
 }
 
-fn read(path: &Path) -> Result<Value, ComposeFileError> {
+fn read_compose_file(path: &Path) -> Result<Value, ComposeFileError> {
     let mut text = String::new();
     let read = std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_string(&mut text));
     if read.map_err(|error| ComposeFileError::Unreadable(path.to_owned(), error))? as u64 > FILE_BYTES_MAX {
@@ -107,7 +107,7 @@ fn read(path: &Path) -> Result<Value, ComposeFileError> {
     })
 }
 
-fn merge(services: &mut Vec<DeclaredService>, document: &Value, is_in_main_file: bool) {
+fn merge_services(services: &mut Vec<DeclaredService>, document: &Value, is_in_main_file: bool) {
     for (name, settings) in document["services"].as_object().into_iter().flatten() {
         let index = services.iter().position(|service| service.name == *name);
         let index = index.unwrap_or_else(|| {
@@ -168,7 +168,7 @@ services:
 "#;
 
     #[test]
-    fn services_come_from_all_files_in_order_with_the_port_inside_the_container() {
+    fn merges_compose_files_in_order_and_uses_container_ports() {
         let directory = tempfile::tempdir().expect("a directory");
         let write = |name, text| fs::write(directory.path().join(name), text).expect("written");
         write("compose.yaml", FILE);

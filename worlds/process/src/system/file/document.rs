@@ -8,12 +8,12 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
-use super::client::{ClientTable, workload_of};
-use super::command::{Words, command, probe, steps};
-use super::compose::{self, ComposeKeys, Ports};
-use super::error::Mistake;
+use super::client::{ClientTable, parse_workload};
+use super::command::{Words, parse_command, parse_probe, parse_steps};
+use super::compose::{self, ClientPorts, ComposeKeys};
+use super::error::SpannedError;
 use super::faults::{self, FaultTable, MembershipTable};
-use super::node::{self, NodeTable, endpoints_of};
+use super::node::{self, NodeTable, validate_endpoints};
 use super::options::Options;
 use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
@@ -63,7 +63,7 @@ pub struct Document {
     services: Option<Spanned<Vec<Spanned<String>>>>,
     /// The port inside the containers at which the nodes serve clients, or a table with the port of each service.
     /// Default: the first port that the first node of each role exposes or publishes.
-    port: Option<Spanned<Ports>>,
+    port: Option<Spanned<ClientPorts>>,
     /// The engine that runs the Compose file. Default: the first one that responds.
     engine: Option<Spanned<EngineKind>>,
     /// What a run does with each bind mount, by its path inside the containers: "copy", "empty" or "share". Default:
@@ -140,17 +140,17 @@ fn command_or_request(
     name: &str,
     words: Option<Spanned<Words>>,
     details: &Details,
-) -> Result<Option<Template>, Mistake> {
+) -> Result<Option<Template>, SpannedError> {
     let is_declared = details
         .declared
         .iter()
-        .any(|client| client.functions_of(None).contains(name));
+        .any(|client| client.function_names(None).contains(name));
     let Some(words) = words else {
         return Ok(is_declared.then(Template::client));
     };
 
     let span = words.span();
-    let command = probe(words)?;
+    let command = parse_probe(words)?;
     if is_declared && !command.is_client() {
         return Err((span, format!("[client] also has `{name}`; remove one of them")));
     }
@@ -159,10 +159,14 @@ fn command_or_request(
 
 impl Document {
     /// Checks every key, and how the keys fit together.
-    pub(super) fn check(mut self, path: &Path, absolute: &Path) -> Result<(SystemFile, Details), Mistake> {
+    pub(super) fn into_system_file(
+        mut self,
+        path: &Path,
+        absolute: &Path,
+    ) -> Result<(SystemFile, Details), SpannedError> {
         let mut is_embedded = false;
         if self.node.is_none() && self.role.is_empty() && self.endpoints.is_none() && self.compose.is_none() {
-            self.node = self.client.as_mut().and_then(node::embedded);
+            self.node = self.client.as_mut().and_then(node::extract_embedded_node);
             is_embedded = self.node.is_some();
         }
         let folder = absolute.parent().unwrap_or(Path::new("/")).to_owned();
@@ -175,7 +179,8 @@ impl Document {
             mounts: self.mounts,
         };
         let tables = (&mut self.role, &own_faults[..]);
-        let (containers, compose) = compose::check(self.compose, keys, tables, self.network.as_ref(), &folder)?.unzip();
+        let (containers, compose) =
+            compose::validate_compose_keys(self.compose, keys, tables, self.network.as_ref(), &folder)?.unzip();
         let started = |(node, roles)| (Nodes::Started(node), roles);
         let (nodes, roles) = match (self.node, self.role.first().map(Spanned::span), self.endpoints) {
             (None, None, None) if let Some(nodes) = containers => started(nodes),
@@ -183,9 +188,9 @@ impl Document {
                 let message = "`compose` replaces [node] and `endpoints`; keep one of them";
                 return Err((compose.offset..compose.offset + 1, message.to_owned()));
             }
-            (Some(node), None, None) => started(node::single(node, &own_faults)?),
-            (None, Some(_), None) => started(node::roles(self.role, &own_faults)?),
-            (None, None, Some(endpoints)) => (Nodes::Running(endpoints_of(endpoints)?), Roles::default()),
+            (Some(node), None, None) => started(node::validate_node_table(node, &own_faults)?),
+            (None, Some(_), None) => started(node::validate_role_tables(self.role, &own_faults)?),
+            (None, None, Some(endpoints)) => (Nodes::Running(validate_endpoints(endpoints)?), Roles::default()),
             (None, None, None) => {
                 let message =
                     "expected a table [node] with the `command` of a node, or the `endpoints` of running nodes";
@@ -211,7 +216,7 @@ impl Document {
             let message = "Compose runs its containers on this machine; remove `hosts` or `compose`";
             return Err((hosts.span(), message.to_owned()));
         }
-        let ssh = ssh::check(self.hosts, self.ssh, (&mut nodes, &roles), &folder)?;
+        let ssh = ssh::validate_ssh_settings(self.hosts, self.ssh, (&mut nodes, &roles), &folder)?;
 
         let name = match self.name {
             Some(name) if name.get_ref().trim().is_empty() => {
@@ -226,18 +231,22 @@ impl Document {
         let client = match self.client {
             Some(table) => {
                 let span = table.span();
-                table.into_inner().check(span, &nodes, &folder, &mut of_client)?
+                table
+                    .into_inner()
+                    .into_client_kind(span, &nodes, &folder, &mut of_client)?
             }
             None => ClientKind::Etcd(Functions::new()),
         };
 
         let mut guarantees = BTreeMap::new();
         for (workload, model) in self.guarantees {
-            guarantees.insert(workload_of(&workload)?, model.into_inner());
+            guarantees.insert(parse_workload(&workload)?, model.into_inner());
         }
 
-        let (faults, named_faults) = faults::check(self.fault)?;
-        let membership = self.membership.map(|table| faults::membership(table, &nodes));
+        let (faults, named_faults) = faults::validate_fault_tables(self.fault)?;
+        let membership = self
+            .membership
+            .map(|table| faults::validate_membership_table(table, &nodes));
 
         let details = Details {
             // The settings that `SystemFile` has no field for.
@@ -255,10 +264,10 @@ impl Document {
             compose,
             roles,
             is_embedded,
-            timeouts: self.timeouts.check()?,
-            integrity: self.integrity.map(command).transpose()?,
-            setup: steps(self.setup, true)?,
-            path: requires::directories(self.path, &folder)?,
+            timeouts: self.timeouts.into_timeouts()?,
+            integrity: self.integrity.map(parse_command).transpose()?,
+            setup: parse_steps(self.setup, true)?,
+            path: requires::expand_directory_patterns(self.path, &folder)?,
             requires: self.requires,
             ..of_client
         };
@@ -266,11 +275,11 @@ impl Document {
             path: path.to_owned(),
             folder,
             name,
-            build: self.build.map(command).transpose()?,
+            build: self.build.map(parse_command).transpose()?,
             nodes,
             ready: command_or_request("ready", self.ready, &details)?,
             leader: command_or_request("leader", self.leader, &details)?,
-            holds: self.holds.map(probe).transpose()?,
+            holds: self.holds.map(parse_probe).transpose()?,
             client,
             guarantees,
             faults,

@@ -7,7 +7,7 @@ use tribunal_clients::redact_message;
 use tribunal_history::names::UnknownName;
 
 /// The byte range of an error in the file, and a message with its cause and its fix.
-pub(crate) type Mistake = (Range<usize>, String);
+pub(crate) type SpannedError = (Range<usize>, String);
 
 /// An error in a system file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -29,7 +29,7 @@ impl SystemFileError {
         let before = text.get(..offset).unwrap_or(text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
         Self {
-            path: super::options::split(path).0.to_owned(),
+            path: super::options::split_path_and_options(path).0.to_owned(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
             message: redact_message(&message),
@@ -38,7 +38,7 @@ impl SystemFileError {
 }
 
 /// Returns the message for an unknown name of some `kind`: it suggests the closest known name, or else lists them all.
-pub(crate) fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
+pub(crate) fn unknown_name_message<'a>(kind: &str, name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
     let name: String = name.chars().take(60).collect();
     let mut known = known.into_iter().peekable();
     let note = if known.peek().is_none() {
@@ -50,13 +50,13 @@ pub(crate) fn unknown<'a>(kind: &str, name: &str, known: impl IntoIterator<Item 
 }
 
 /// Converts an error of the TOML parser.
-pub(super) fn of_toml(error: toml::de::Error) -> Mistake {
+pub(super) fn from_toml_error(error: toml::de::Error) -> SpannedError {
     let message = error.message().replace('\n', "; ");
     // Serde puts the unknown name and the known ones between backticks.
     let mut names = message.split('`').skip(1).step_by(2);
     let message = match (message.split('`').next(), names.next()) {
-        (Some("unknown field "), Some(name)) => unknown("key", name, names),
-        (Some("unknown variant "), Some(name)) => unknown("value", name, names),
+        (Some("unknown field "), Some(name)) => unknown_name_message("key", name, names),
+        (Some("unknown variant "), Some(name)) => unknown_name_message("value", name, names),
         (Some("missing field "), Some(name)) => format!("this table has no key `{name}`; add it"),
         _ => message,
     };
@@ -64,7 +64,7 @@ pub(super) fn of_toml(error: toml::de::Error) -> Mistake {
 }
 
 /// Returns the offset of a mistake in `text`. That of a placeholder may be many lines into its string.
-pub(super) fn offset((span, message): &Mistake, text: &str) -> usize {
+pub(super) fn error_offset((span, message): &SpannedError, text: &str) -> usize {
     let placeholder = message
         .strip_prefix("unknown placeholder \"")
         .and_then(|rest| rest.split('"').next());

@@ -9,8 +9,8 @@ use tribunal_nemesis::Script;
 use tribunal_nemesis::sequence::Role;
 
 use super::Spanned;
-use super::command::{Words, command};
-use super::error::{Mistake, unknown};
+use super::command::{Words, parse_command};
+use super::error::{SpannedError, unknown_name_message};
 use super::{FaultCommands, Nodes};
 use crate::system::template::Template;
 
@@ -92,7 +92,7 @@ pub(crate) struct MembershipCommands {
 type Faults = (BTreeMap<FaultKind, FaultCommands>, BTreeMap<String, NamedFault>);
 
 /// Checks the names and the commands of the faults.
-pub(super) fn check(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Faults, Mistake> {
+pub(super) fn validate_fault_tables(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Faults, SpannedError> {
     let (mut kinds, mut named) = Faults::default();
     for (name, table) in tables {
         // A file may have given its own fault a name that a built-in kind got later.
@@ -100,7 +100,7 @@ pub(super) fn check(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Fau
         let kind = name.get_ref().parse::<FaultKind>().ok();
         let Some(kind) = kind.filter(|kind| kind.stored_name() == name.get_ref() || !is_own) else {
             check_name(&name, table.about.is_some())?;
-            named.insert(name.into_inner(), table.check_named()?);
+            named.insert(name.into_inner(), table.into_named_fault()?);
             continue;
         };
         if let Some(key) = table.target.or(table.during).or(table.about) {
@@ -110,9 +110,9 @@ pub(super) fn check(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Fau
         let stop = table.stop;
         let stop = stop.ok_or_else(|| (name.span(), format!("add a `stop` command that undoes {kind}")))?;
         let commands = FaultCommands {
-            start: command(table.start)?,
-            stop: command(stop)?,
-            check: table.check.map(command).transpose()?,
+            start: parse_command(table.start)?,
+            stop: parse_command(stop)?,
+            check: table.check.map(parse_command).transpose()?,
         };
         kinds.insert(kind, commands);
     }
@@ -120,7 +120,7 @@ pub(super) fn check(tables: BTreeMap<Spanned<String>, FaultTable>) -> Result<Fau
 }
 
 /// Checks the name of a new fault. A name that resembles a built-in one counts as a typo unless it `is_described`.
-fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), Mistake> {
+fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), SpannedError> {
     let text = name.get_ref().as_str();
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_".contains(c);
     let is_group = FaultKind::ALL.iter().any(|kind| kind.group() == text);
@@ -129,7 +129,7 @@ fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), Mistake>
     } else if is_group || ["all", "none", "defragment"].contains(&text) || Script::named(text).is_some() {
         format!("--nemesis {text} already has a meaning; choose another name, or that of a single kind such as isolate")
     } else {
-        let typo = unknown("fault", text, FaultKind::ALL.map(FaultKind::stored_name));
+        let typo = unknown_name_message("fault", text, FaultKind::ALL.map(FaultKind::stored_name));
         if is_described || !typo.contains("did you mean") {
             return Ok(());
         }
@@ -139,7 +139,7 @@ fn check_name(name: &Spanned<String>, is_described: bool) -> Result<(), Mistake>
 }
 
 impl FaultTable {
-    fn check_named(self) -> Result<NamedFault, Mistake> {
+    fn into_named_fault(self) -> Result<NamedFault, SpannedError> {
         let target = self.target.map(|text| match text.get_ref().parse() {
             Ok(Role::Step(_) | Role::Triggered) => Err((
                 text.span(),
@@ -156,25 +156,28 @@ impl FaultTable {
             about: self.about.map(Spanned::into_inner).unwrap_or_default(),
             target: target.transpose()?,
             during: during.transpose()?,
-            start: command(self.start)?,
-            stop: self.stop.map(command).transpose()?,
-            check: self.check.map(command).transpose()?,
+            start: parse_command(self.start)?,
+            stop: self.stop.map(parse_command).transpose()?,
+            check: self.check.map(parse_command).transpose()?,
         })
     }
 }
 
 /// Checks the commands that change the members.
-pub(super) fn membership(table: Spanned<MembershipTable>, nodes: &Nodes) -> Result<MembershipCommands, Mistake> {
+pub(super) fn validate_membership_table(
+    table: Spanned<MembershipTable>,
+    nodes: &Nodes,
+) -> Result<MembershipCommands, SpannedError> {
     if let Nodes::Running(_) = nodes {
         let message = "Tribunal must start the nodes to change the members; use [node] instead of `endpoints`";
         return Err((table.span(), message.to_owned()));
     }
     let table = table.into_inner();
     Ok(MembershipCommands {
-        add: command(table.add)?,
-        remove: command(table.remove)?,
-        list: table.list.map(command).transpose()?,
-        join: table.join.map(command).transpose()?,
+        add: parse_command(table.add)?,
+        remove: parse_command(table.remove)?,
+        list: table.list.map(parse_command).transpose()?,
+        join: table.join.map(parse_command).transpose()?,
         start_first: table.start_first,
     })
 }

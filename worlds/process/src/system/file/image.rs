@@ -57,7 +57,7 @@ impl RoleImage {
 
     fn open(&self, directory: &Path, helper: &Path) -> std::io::Result<(Image, User)> {
         let versions = Versions::of_user();
-        let cache = versions.folder().ok_or_else(|| std::io::Error::other(NO_HOME))?;
+        let cache = versions.directory().ok_or_else(|| std::io::Error::other(NO_HOME))?;
         let cache = cache.join("images");
         let path = directory.join(&self.name);
         let is_archive = [".tar", ".gz", ".tgz"].iter().any(|suffix| self.name.ends_with(suffix));
@@ -86,7 +86,7 @@ impl RoleImage {
 
     /// Moves a job into the image. Unless the job starts the node, it stays on this machine if the image lacks its
     /// program.
-    pub(crate) fn enter(&self, mut job: Job, starts_node: bool, data_path: Option<&str>) -> Job {
+    pub(crate) fn apply_to_job(&self, mut job: Job, starts_node: bool, data_path: Option<&str>) -> Job {
         let runs_entry_point = job.program() == Path::new(ENTRY_POINT);
         let unpacked = self.unpacked.get();
         let unpacked =

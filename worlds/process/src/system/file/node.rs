@@ -11,9 +11,9 @@ use tribunal_history::FaultKind;
 use super::NodeCommand;
 use super::Spanned;
 use super::client::ClientTable;
-use super::command::{Words, command, probe, steps};
+use super::command::{Words, parse_command, parse_probe, parse_steps};
 use super::compose::{NEEDS_COMPOSE, ServiceNames};
-use super::error::{Mistake, unknown};
+use super::error::{SpannedError, unknown_name_message};
 use super::image::{ENTRY_POINT, RoleImage};
 use super::roles::{Role, Roles};
 use crate::system::template::{self, Template};
@@ -105,7 +105,7 @@ pub(super) fn has_volatile_disk<'a>(tables: impl IntoIterator<Item = &'a Spanned
 
 /// Returns the node of an embedded engine, if the client's command opens `{data}` itself. That command then becomes the
 /// node's, and the client only connects to it.
-pub(super) fn embedded(client: &mut Spanned<ClientTable>) -> Option<Spanned<NodeTable>> {
+pub(super) fn extract_embedded_node(client: &mut Spanned<ClientTable>) -> Option<Spanned<NodeTable>> {
     let command = client.get_mut().command.as_mut()?;
     let span = command.span();
     let words = command.get_ref().clone().split().ok()?;
@@ -132,24 +132,30 @@ pub(super) fn embedded(client: &mut Spanned<ClientTable>) -> Option<Spanned<Node
 }
 
 /// Checks a `[node]` table. `own_faults` has the names of the file's `[fault]` tables.
-pub(super) fn single(table: Spanned<NodeTable>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+pub(super) fn validate_node_table(
+    table: Spanned<NodeTable>,
+    own_faults: &[String],
+) -> Result<(NodeCommand, Roles), SpannedError> {
     let count = table.get_ref().count.as_ref().map(|count| *count.get_ref());
-    let (node, roles) = check_all(vec![table], own_faults)?;
+    let (node, roles) = tables_to_roles(vec![table], own_faults)?;
     Ok((NodeCommand { count, ..node }, roles))
 }
 
 /// Checks the `[[role]]` tables. Returns the main role's command with the total number of nodes, and the roles.
-pub(super) fn roles(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
-    check_names(&tables)?;
-    check_all(tables, own_faults)
+pub(super) fn validate_role_tables(
+    tables: Vec<Spanned<NodeTable>>,
+    own_faults: &[String],
+) -> Result<(NodeCommand, Roles), SpannedError> {
+    check_role_names(&tables)?;
+    tables_to_roles(tables, own_faults)
 }
 
 /// Checks the `[[role]]` tables of a Compose file. Returns each role, without its count, and its services.
-pub(super) fn compose_roles(
+pub(super) fn validate_compose_roles(
     tables: Vec<Spanned<NodeTable>>,
     own_faults: &[String],
-) -> Result<Vec<(Role, ServiceNames)>, Mistake> {
-    check_names(&tables)?;
+) -> Result<Vec<(Role, ServiceNames)>, SpannedError> {
+    check_role_names(&tables)?;
     let roles = tables.into_iter().map(|table| {
         let span = table.span();
         let table = table.into_inner();
@@ -163,8 +169,11 @@ pub(super) fn compose_roles(
             .ok_or((span, "this role has no `services`; list them".to_owned()))?;
         let role = Role {
             name: table.name.map(Spanned::into_inner).unwrap_or_default(),
-            ready: table.ready.map(probe).transpose()?,
-            faults: table.faults.map(|names| fault_names(names, own_faults)).transpose()?,
+            ready: table.ready.map(parse_probe).transpose()?,
+            faults: table
+                .faults
+                .map(|names| validate_fault_names(names, own_faults))
+                .transpose()?,
             serves_clients: table.clients.unwrap_or(true),
             ..Role::default()
         };
@@ -173,7 +182,7 @@ pub(super) fn compose_roles(
     roles.collect()
 }
 
-fn check_names(tables: &[Spanned<NodeTable>]) -> Result<(), Mistake> {
+fn check_role_names(tables: &[Spanned<NodeTable>]) -> Result<(), SpannedError> {
     let mut names = Vec::new();
     for table in tables {
         let Some(name) = &table.get_ref().name else {
@@ -182,7 +191,7 @@ fn check_names(tables: &[Spanned<NodeTable>]) -> Result<(), Mistake> {
                 "this role has no name; add one, such as name = \"store\"".to_owned(),
             ));
         };
-        if !template::is_word(name.get_ref()) || names.contains(&name.get_ref()) {
+        if !template::is_placeholder_name(name.get_ref()) || names.contains(&name.get_ref()) {
             let message = "expected a unique name of lowercase letters, digits and underscores";
             return Err((name.span(), message.to_owned()));
         }
@@ -191,13 +200,16 @@ fn check_names(tables: &[Spanned<NodeTable>]) -> Result<(), Mistake> {
     Ok(())
 }
 
-fn check_all(tables: Vec<Spanned<NodeTable>>, own_faults: &[String]) -> Result<(NodeCommand, Roles), Mistake> {
+fn tables_to_roles(
+    tables: Vec<Spanned<NodeTable>>,
+    own_faults: &[String],
+) -> Result<(NodeCommand, Roles), SpannedError> {
     let first = tables.first().map_or(0..0, Spanned::span);
     let mut roles = Vec::new();
     let mut total = 0;
     for table in tables {
         let span = table.span();
-        let role = table.into_inner().check(span.clone(), own_faults)?;
+        let role = table.into_inner().into_role(span.clone(), own_faults)?;
         total += role.count;
         if total > NODES_MAX {
             return Err((
@@ -244,7 +256,7 @@ impl NodeTable {
             || !(self.env.is_empty() && self.files.is_empty() && self.damage.is_empty())
     }
 
-    fn check(self, span: Range<usize>, own_faults: &[String]) -> Result<Role, Mistake> {
+    fn into_role(self, span: Range<usize>, own_faults: &[String]) -> Result<Role, SpannedError> {
         if let Some(services) = &self.services {
             return Err((services.span(), NEEDS_COMPOSE.to_owned()));
         }
@@ -271,12 +283,12 @@ impl NodeTable {
             ));
         }
         if let Some(cwd) = &self.cwd {
-            template::check(cwd.get_ref()).map_err(|error| (cwd.span(), error.to_string()))?;
+            template::check_placeholders(cwd.get_ref()).map_err(|error| (cwd.span(), error.to_string()))?;
         }
 
         let uses_data = self.uses_data();
         let main_command = match (self.command, &self.image) {
-            (Some(words), _) => command(words)?,
+            (Some(words), _) => parse_command(words)?,
             (None, Some(_)) => {
                 Template::new(vec![ENTRY_POINT.to_owned()]).map_err(|error| (span.clone(), error.to_string()))?
             }
@@ -303,7 +315,11 @@ impl NodeTable {
             command: main_command,
             files,
             count: None,
-            damage: self.damage.into_iter().map(pattern).collect::<Result<_, _>>()?,
+            damage: self
+                .damage
+                .into_iter()
+                .map(validate_file_pattern)
+                .collect::<Result<_, _>>()?,
         };
         let default = Role::default();
         let user = self.user.map(Spanned::into_inner);
@@ -313,16 +329,22 @@ impl NodeTable {
             min_count: self.min_count.map_or(default.min_count, Spanned::into_inner),
             node: Some(node),
             image: self.image.map(|name| RoleImage::new(name, user.clone(), uses_data)),
-            data_path: self.data_path.map(|path| data_path(path, has_image)).transpose()?,
+            data_path: self
+                .data_path
+                .map(|path| validate_data_path(path, has_image))
+                .transpose()?,
             user,
             env,
-            init: steps(self.init, false)?,
-            first_start: self.first_start.map(command).transpose()?,
-            bootstrap: self.bootstrap.map(command).transpose()?,
+            init: parse_steps(self.init, false)?,
+            first_start: self.first_start.map(parse_command).transpose()?,
+            bootstrap: self.bootstrap.map(parse_command).transpose()?,
             waits_for_leader: self.wait_for_leader.unwrap_or(false),
             cwd: self.cwd.map(Spanned::into_inner),
-            ready: self.ready.map(probe).transpose()?,
-            faults: self.faults.map(|names| fault_names(names, own_faults)).transpose()?,
+            ready: self.ready.map(parse_probe).transpose()?,
+            faults: self
+                .faults
+                .map(|names| validate_fault_names(names, own_faults))
+                .transpose()?,
             serves_clients: self.clients.unwrap_or(true),
             is_read_only: self.read_only.unwrap_or(false),
         })
@@ -334,18 +356,18 @@ fn check_text_table(
     table: BTreeMap<Spanned<String>, Spanned<String>>,
     is_valid: fn(&str) -> bool,
     expected: &str,
-) -> Result<BTreeMap<String, String>, Mistake> {
+) -> Result<BTreeMap<String, String>, SpannedError> {
     let entries = table.into_iter().map(|(name, text)| {
         if name.get_ref().is_empty() || name.get_ref().contains('\0') || !is_valid(name.get_ref()) {
             return Err((name.span(), expected.to_owned()));
         }
-        template::check(text.get_ref()).map_err(|error| (text.span(), error.to_string()))?;
+        template::check_placeholders(text.get_ref()).map_err(|error| (text.span(), error.to_string()))?;
         Ok((name.into_inner(), text.into_inner()))
     });
     entries.collect()
 }
 
-fn data_path(path: Spanned<String>, has_image: bool) -> Result<String, Mistake> {
+fn validate_data_path(path: Spanned<String>, has_image: bool) -> Result<String, SpannedError> {
     let parts: Vec<Component<'_>> = Path::new(path.get_ref()).components().collect();
     // On this machine, the mount point is created in a private copy of its parent, which cannot be the root.
     let is_deep_enough = parts.len() > if has_image { 1 } else { 2 };
@@ -356,7 +378,7 @@ fn data_path(path: Spanned<String>, has_image: bool) -> Result<String, Mistake> 
     Err((path.span(), message.to_owned()))
 }
 
-fn pattern(pattern: Spanned<String>) -> Result<String, Mistake> {
+fn validate_file_pattern(pattern: Spanned<String>) -> Result<String, SpannedError> {
     let mut parts = Path::new(pattern.get_ref()).components();
     if pattern.get_ref().is_empty() || !parts.all(|part| matches!(part, Component::Normal(_))) {
         let message = "expected a pattern for files in the data directory, such as \"wal/*.log\"";
@@ -368,7 +390,7 @@ fn pattern(pattern: Spanned<String>) -> Result<String, Mistake> {
     }
 }
 
-fn fault_names(names: Vec<Spanned<String>>, own_faults: &[String]) -> Result<Vec<String>, Mistake> {
+fn validate_fault_names(names: Vec<Spanned<String>>, own_faults: &[String]) -> Result<Vec<String>, SpannedError> {
     let mut known: Vec<&str> = FaultKind::ALL.iter().flat_map(|kind| kind.selectors()).collect();
     known.extend(own_faults.iter().map(String::as_str));
     known.sort_unstable();
@@ -377,12 +399,15 @@ fn fault_names(names: Vec<Spanned<String>>, own_faults: &[String]) -> Result<Vec
         .into_iter()
         .map(|name| match known.contains(&name.get_ref().as_str()) {
             true => Ok(name.into_inner()),
-            false => Err((name.span(), unknown("fault", name.get_ref(), known.iter().copied()))),
+            false => Err((
+                name.span(),
+                unknown_name_message("fault", name.get_ref(), known.iter().copied()),
+            )),
         });
     names.collect()
 }
 
-pub(super) fn endpoints_of(endpoints: Spanned<Vec<Spanned<String>>>) -> Result<Vec<String>, Mistake> {
+pub(super) fn validate_endpoints(endpoints: Spanned<Vec<Spanned<String>>>) -> Result<Vec<String>, SpannedError> {
     let span = endpoints.span();
     let endpoints = endpoints.into_inner();
     if endpoints.is_empty() || endpoints.len() > usize::from(NODES_MAX) {

@@ -12,7 +12,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Spanned;
-use super::error::{Mistake, unknown};
+use super::error::{SpannedError, unknown_name_message};
 
 /// The start of an option's placeholder.
 const PREFIX: &str = "{option.";
@@ -66,7 +66,7 @@ struct OnlyOptions {
 enum OptionError {
     #[error("{0:?} in --system has no value; write options as NAME=VALUE,NAME=VALUE")]
     MissingValue(String),
-    #[error("option {name}: {}", unknown("value", value, known.iter().map(String::as_str)))]
+    #[error("option {name}: {}", unknown_name_message("value", value, known.iter().map(String::as_str)))]
     UnknownValue {
         name: String,
         value: String,
@@ -76,7 +76,7 @@ enum OptionError {
 
 impl OptionEntry {
     /// Returns the text for the `given` value, or for the default.
-    fn text<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, OptionError> {
+    fn resolve_value<'a>(&'a self, name: &str, given: Option<&'a str>) -> Result<&'a str, OptionError> {
         let (value, values) = match self {
             Self::Free(default) => return Ok(given.unwrap_or(default)),
             Self::Choice { default, values } => (given.unwrap_or(default), values),
@@ -95,7 +95,7 @@ impl OptionEntry {
 }
 
 /// Splits `FILE.toml:NAME=VALUE,...` into the path of the file and its settings, which may be empty.
-pub(crate) fn split(path: &Path) -> (&Path, &str) {
+pub(crate) fn split_path_and_options(path: &Path) -> (&Path, &str) {
     const END: &[u8] = b".toml:";
     let bytes = path.as_os_str().as_bytes();
     let end = bytes.windows(END.len()).position(|window| window == END);
@@ -127,9 +127,9 @@ pub(crate) fn sets_only_listed_values(text: &str, settings: &str) -> bool {
 }
 
 /// Returns `text` with every `{option.NAME}` replaced by its value in `settings`, or else by its default.
-pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> {
+pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedError> {
     let options = toml::from_str::<OnlyOptions>(text)
-        .map_err(super::error::of_toml)?
+        .map_err(super::error::from_toml_error)?
         .options;
     let names = || options.keys().map(String::as_str);
     let first = options
@@ -139,11 +139,14 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> 
         .unwrap_or(0..0);
     let given = parse_settings(settings).map_err(|error| (first.clone(), error.to_string()))?;
     if let Some(name) = given.keys().find(|name| !options.contains_key(**name)) {
-        return Err((first, format!("--system sets an {}", unknown("option", name, names()))));
+        return Err((
+            first,
+            format!("--system sets an {}", unknown_name_message("option", name, names())),
+        ));
     }
     let mut values = BTreeMap::new();
     for (name, entry) in &options {
-        let value = entry.get_ref().text(name, given.get(&**name).copied());
+        let value = entry.get_ref().resolve_value(name, given.get(&**name).copied());
         let value = value.map_err(|error| (entry.span(), error.to_string()))?;
         if value.len() > VALUE_MAX || value.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
             let message = format!(
@@ -166,7 +169,7 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, Mistake> 
             ));
         };
         let value = values.get(name);
-        let value = value.ok_or_else(|| (start..start, unknown("option", name, names())))?;
+        let value = value.ok_or_else(|| (start..start, unknown_name_message("option", name, names())))?;
         result.extend([before, value]);
         if result.len() > TEXT_MAX {
             return Err((

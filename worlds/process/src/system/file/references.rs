@@ -1,10 +1,10 @@
 //! Checks that the roles and the client to which a file refers exist.
 
-use super::error::{Mistake, unknown};
+use super::error::{SpannedError, unknown_name_message};
 use super::{ClientKind, Details, SystemFile};
-use crate::system::template::is_word;
+use crate::system::template::is_placeholder_name;
 
-pub(super) fn check(text: &str, file: &SystemFile, details: &Details) -> Result<(), Mistake> {
+pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details) -> Result<(), SpannedError> {
     let roles = || details.roles.iter().map(|(role, _)| role);
     for (start, prefix) in text.match_indices("{role.") {
         let line = text[..start].rsplit('\n').next().unwrap_or_default();
@@ -12,12 +12,15 @@ pub(super) fn check(text: &str, file: &SystemFile, details: &Details) -> Result<
             .split(['|', '}', '{'])
             .next()
             .unwrap_or_default();
-        if is_word(name) && !line.trim_start().starts_with('#') && !roles().any(|role| role.name == name) {
-            return Err((start..start, unknown("role", name, roles().map(|role| &*role.name))));
+        if is_placeholder_name(name) && !line.trim_start().starts_with('#') && !roles().any(|role| role.name == name) {
+            return Err((
+                start..start,
+                unknown_name_message("role", name, roles().map(|role| &*role.name)),
+            ));
         }
     }
 
-    let declared = details.declared.as_ref().map(|client| client.functions_of(None));
+    let declared = details.declared.as_ref().map(|client| client.function_names(None));
     let probes = [("ready", &file.ready), ("leader", &file.leader), ("holds", &file.holds)];
     let probes = probes.into_iter().chain(roles().map(|role| ("ready", &role.ready)));
     let probes = probes.filter_map(|(name, command)| Some((name, command.as_ref()?)));

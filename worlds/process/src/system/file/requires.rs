@@ -10,7 +10,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Spanned;
-use super::error::Mistake;
+use super::error::SpannedError;
 
 /// Prints those of its arguments that are not the name of an installed module, without importing the others.
 const FIND_MODULES: &str = "import sys, importlib.util as u; print(*(m for m in sys.argv[1:] if not u.find_spec(m)))";
@@ -35,7 +35,7 @@ impl Requires {
     }
 
     /// Returns an error that lists everything that is missing, at the first such entry.
-    pub(super) fn check(&self, directory: &Path, search_path: &OsString) -> Result<(), Mistake> {
+    pub(super) fn check_installed(&self, directory: &Path, search_path: &OsString) -> Result<(), SpannedError> {
         let mut missing: Vec<(String, &Spanned<String>)> = Vec::new();
         for (program, fix) in &self.programs {
             if program.contains('/') {
@@ -88,7 +88,10 @@ fn is_executable(path: &Path) -> bool {
 
 /// Returns the directories that match `patterns`. The matches of a pattern are in descending order, so that the newest
 /// of several installed versions comes first.
-pub(super) fn directories(patterns: Vec<Spanned<String>>, base: &Path) -> Result<Vec<PathBuf>, Mistake> {
+pub(super) fn expand_directory_patterns(
+    patterns: Vec<Spanned<String>>,
+    base: &Path,
+) -> Result<Vec<PathBuf>, SpannedError> {
     let mut directories = Vec::new();
     for pattern in patterns {
         if pattern.get_ref().contains("**") || pattern.get_ref().contains(':') {

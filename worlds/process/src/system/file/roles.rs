@@ -98,7 +98,7 @@ impl Roles {
     }
 
     /// Returns the smallest total number of nodes. Only the main role can shrink.
-    pub(crate) fn total_min(&self) -> u16 {
+    pub(crate) fn min_total_nodes(&self) -> u16 {
         self.count_outside_main_role() + self.roles[self.main].min_count
     }
 
@@ -136,29 +136,29 @@ impl Roles {
     }
 
     /// Returns the role of a node.
-    pub(crate) fn of(&self, node: NodeId) -> &Role {
+    pub(crate) fn role_of(&self, node: NodeId) -> &Role {
         let found = self.iter().find(|(_, numbers)| numbers.contains(&node.0));
         found.map_or(&self.roles[self.main], |(role, _)| role)
     }
 
     /// Returns true if a node is the first one of its role.
-    pub(crate) fn is_first(&self, node: NodeId) -> bool {
+    pub(crate) fn is_first_in_role(&self, node: NodeId) -> bool {
         self.iter().any(|(_, numbers)| *numbers.start() == node.0)
     }
 
     /// Returns the name of a node's role.
     pub fn name_of(&self, node: NodeId) -> &str {
-        &self.of(node).name
+        &self.role_of(node).name
     }
 
     /// Returns true if clients connect to a node.
     pub fn serves_clients(&self, node: NodeId) -> bool {
-        self.of(node).serves_clients
+        self.role_of(node).serves_clients
     }
 
     /// Returns true if a fault may hit a node. `is_called` tests whether a name applies to the fault.
     pub fn allows(&self, node: NodeId, is_called: impl Fn(&str) -> bool) -> bool {
-        let names = self.of(node).faults.as_ref();
+        let names = self.role_of(node).faults.as_ref();
         names.is_none_or(|names| names.iter().any(|name| is_called(name)))
     }
 }

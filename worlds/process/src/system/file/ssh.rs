@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Spanned;
-use super::error::Mistake;
+use super::error::SpannedError;
 use super::{Nodes, Roles};
 
 /// Maximum number of hosts, as of nodes.
@@ -55,12 +55,12 @@ pub(crate) struct SshHosts {
 }
 
 /// Checks both keys, and makes the number of hosts the default number of nodes.
-pub(super) fn check(
+pub(super) fn validate_ssh_settings(
     hosts: Option<Spanned<Vec<Spanned<String>>>>,
     table: Option<Spanned<SshTable>>,
     (nodes, roles): (&mut Nodes, &Roles),
     folder: &Path,
-) -> Result<Option<SshHosts>, Mistake> {
+) -> Result<Option<SshHosts>, SpannedError> {
     let Some(hosts) = hosts else {
         let alone = "[ssh] needs `hosts = [\"user@host\", ...]` before the first table";
         return table.map_or(Ok(None), |table| Err((table.span(), alone.to_owned())));
@@ -84,7 +84,7 @@ pub(super) fn check(
         let few = format!("there are {count} nodes, so {count} hosts are needed; a host may be listed more than once");
         return Err((hosts.span(), few));
     }
-    if let Some(wrong) = hosts.get_ref().iter().find(|host| !is_destination(host.get_ref())) {
+    if let Some(wrong) = hosts.get_ref().iter().find(|host| !is_safe_destination(host.get_ref())) {
         let expected = "expected \"host\", \"user@host\" or \"ssh://user@host:port\"; put other options in an SSH \
                         configuration file";
         return Err((wrong.span(), expected.to_owned()));
@@ -136,7 +136,7 @@ fn remote_directory(text: &str) -> Option<PathBuf> {
 
 /// Returns whether `ssh` can take a text only as a destination. It passes the user and the host to a shell in
 /// `ProxyCommand`, so they must not contain anything that a shell interprets, or look like an option.
-fn is_destination(text: &str) -> bool {
+fn is_safe_destination(text: &str) -> bool {
     let text = text.strip_prefix("ssh://").unwrap_or(text);
     let is_plain = |part: &str| {
         let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-:[]".contains(&byte);
@@ -173,12 +173,12 @@ mod tests {
             "ssh://[::1]:22",
             "a@b@c",
         ] {
-            assert!(is_destination(good), "{good}");
+            assert!(is_safe_destination(good), "{good}");
         }
         for bad in [
             "", "-v", "ops@-v", "ssh://-v", "a b", "a;b", "$(a)", "`a`", "a\nb", "a'", "ops@", "a/b",
         ] {
-            assert!(!is_destination(bad), "{bad}");
+            assert!(!is_safe_destination(bad), "{bad}");
         }
     }
 }

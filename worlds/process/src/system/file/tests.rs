@@ -159,14 +159,16 @@ fn nodes_are_numbered_consecutively_across_roles() {
     roles.resize(6).expect("five stores");
     let names: Vec<&str> = (1..=7).map(|node| roles.name_of(NodeId(node))).collect();
     assert_eq!(names, ["meta", "store", "store", "store", "store", "store", "store"]);
-    assert!(roles.is_first(NodeId(2)) && !roles.is_first(NodeId(3)) && !roles.serves_clients(NodeId(1)));
+    assert!(
+        roles.is_first_in_role(NodeId(2)) && !roles.is_first_in_role(NodeId(3)) && !roles.serves_clients(NodeId(1))
+    );
     let allows = |node, fault: &str| roles.allows(NodeId(node), |name| name == fault);
     assert!(allows(1, "pause") && !allows(1, "kill") && allows(2, "kill"));
     assert!(roles.resize(1).expect_err("no store").contains("use --nodes 2"));
 }
 
 #[test]
-fn options_change_the_file_and_are_checked() {
+fn options_are_substituted_and_validated() {
     let command = |options| {
         let (file, _) = parse_full(options, FULL).map_err(|error| error.to_string())?;
         let Nodes::Started(node) = file.nodes else {
@@ -217,7 +219,7 @@ fn missing_program_error_suggests_fix() {
 }
 
 #[test]
-fn a_misspelled_name_is_reported_on_its_line_with_the_right_name() {
+fn misspelled_name_error_has_line_and_suggestion() {
     for (right, wrong) in [
         ("bootstrap", "botstrap"),
         ("recovery", "recovry"),

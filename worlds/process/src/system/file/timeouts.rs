@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 
 use super::Spanned;
-use super::error::Mistake;
+use super::error::SpannedError;
 
 /// The longest timeout that a file may set.
 const LONGEST: Duration = Duration::from_secs(24 * 3600);
@@ -20,7 +20,7 @@ pub(crate) struct TimeoutsTable {
     /// Time limit for each stage of the start: a command of `init` or `setup`, a role becoming ready, the first
     /// election. Default: 90 seconds.
     start: Option<Spanned<String>>,
-    /// Time limit for one run of `ready`, or of a fault's `check`. Default: 5 seconds.
+    /// Time limit for one run of `ready`, or of a fault's `into_timeouts`. Default: 5 seconds.
     probe: Option<Spanned<String>>,
     /// Time limit for one run of `leader`. Default: 1.8 seconds.
     leader: Option<Spanned<String>>,
@@ -79,23 +79,23 @@ impl Default for Timeouts {
 }
 
 impl TimeoutsTable {
-    pub(super) fn check(self) -> Result<Timeouts, Mistake> {
+    pub(super) fn into_timeouts(self) -> Result<Timeouts, SpannedError> {
         let default = Timeouts::default();
         Ok(Timeouts {
-            build: duration(self.build)?.unwrap_or(default.build),
-            start: duration(self.start)?.unwrap_or(default.start),
-            probe: duration(self.probe)?.unwrap_or(default.probe),
-            leader: duration(self.leader)?.unwrap_or(default.leader),
-            holds: duration(self.holds)?.unwrap_or(default.holds),
-            client: duration(self.client)?.unwrap_or(default.client),
-            operation: duration(self.operation)?,
-            recovery: duration(self.recovery)?,
-            outage: duration(self.outage)?,
+            build: parse_timeout(self.build)?.unwrap_or(default.build),
+            start: parse_timeout(self.start)?.unwrap_or(default.start),
+            probe: parse_timeout(self.probe)?.unwrap_or(default.probe),
+            leader: parse_timeout(self.leader)?.unwrap_or(default.leader),
+            holds: parse_timeout(self.holds)?.unwrap_or(default.holds),
+            client: parse_timeout(self.client)?.unwrap_or(default.client),
+            operation: parse_timeout(self.operation)?,
+            recovery: parse_timeout(self.recovery)?,
+            outage: parse_timeout(self.outage)?,
         })
     }
 }
 
-fn duration(text: Option<Spanned<String>>) -> Result<Option<Duration>, Mistake> {
+fn parse_timeout(text: Option<Spanned<String>>) -> Result<Option<Duration>, SpannedError> {
     let Some(text) = text else { return Ok(None) };
     match humantime::parse_duration(text.get_ref()) {
         Ok(time) if !time.is_zero() && time <= LONGEST => Ok(Some(time)),

@@ -2,7 +2,7 @@
 
 /// The nodes that a list covers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Group<'a> {
+pub(crate) enum NodeGroup<'a> {
     /// The nodes with the same role.
     All,
     /// The same, without the node itself.
@@ -13,18 +13,18 @@ pub(crate) enum Group<'a> {
 
 /// A text that is repeated for each node of a group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct List<'a> {
-    pub group: Group<'a>,
+pub(crate) struct ListPlaceholder<'a> {
+    pub group: NodeGroup<'a>,
     pub item: &'a str,
     pub separator: &'a str,
 }
 
 /// A part of a template.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Part<'a> {
+pub(crate) enum TemplatePart<'a> {
     Text(&'a str),
     Placeholder(&'a str),
-    List(List<'a>),
+    List(ListPlaceholder<'a>),
     /// The rest of a template in which a list is not closed.
     Unclosed(&'a str),
 }
@@ -34,43 +34,47 @@ fn is_word_char(c: char) -> bool {
 }
 
 /// Returns true if `name` has the form of a placeholder's name.
-pub(crate) fn is_word(name: &str) -> bool {
+pub(crate) fn is_placeholder_name(name: &str) -> bool {
     !name.is_empty() && name.chars().all(is_word_char)
 }
 
 /// Splits a template into its parts. Braces around anything else are text, as in many configuration files.
-pub(crate) fn parts(text: &str) -> Vec<Part<'_>> {
+pub(crate) fn parse_template(text: &str) -> Vec<TemplatePart<'_>> {
     let mut parts = Vec::new();
     let mut rest = text;
     let mut from = 0;
     while let Some(begin) = rest[from..].find('{').map(|index| from + index) {
-        match placeholder(&rest[begin..]) {
+        match parse_placeholder(&rest[begin..]) {
             Some((part, after)) => {
-                parts.extend([Part::Text(&rest[..begin]), part]);
+                parts.extend([TemplatePart::Text(&rest[..begin]), part]);
                 rest = after;
                 from = 0;
             }
             None => from = begin + 1,
         }
     }
-    parts.push(Part::Text(rest));
-    parts.retain(|part| *part != Part::Text(""));
+    parts.push(TemplatePart::Text(rest));
+    parts.retain(|part| *part != TemplatePart::Text(""));
     parts
 }
 
 /// Parses the placeholder at the start of `text`, which is an opening brace. Also returns the text after it.
-fn placeholder(text: &str) -> Option<(Part<'_>, &str)> {
+fn parse_placeholder(text: &str) -> Option<(TemplatePart<'_>, &str)> {
     let role = text[1..].strip_prefix("role.");
     let inside = role.unwrap_or(&text[1..]);
     let (name, rest) = inside.split_at(inside.find(|c| !is_word_char(c)).unwrap_or(inside.len()));
     let group = match name {
         "" => return None,
-        _ if role.is_some() => Group::Role(name),
-        "all" => Group::All,
-        "others" => Group::Others,
-        _ => return rest.strip_prefix('}').map(|after| (Part::Placeholder(name), after)),
+        _ if role.is_some() => NodeGroup::Role(name),
+        "all" => NodeGroup::All,
+        "others" => NodeGroup::Others,
+        _ => {
+            return rest
+                .strip_prefix('}')
+                .map(|after| (TemplatePart::Placeholder(name), after));
+        }
     };
-    let list = |item, separator| Part::List(List { group, item, separator });
+    let list = |item, separator| TemplatePart::List(ListPlaceholder { group, item, separator });
     if let Some(after) = rest.strip_prefix('}') {
         return Some((list("{link}", ","), after));
     }
@@ -94,5 +98,5 @@ fn placeholder(text: &str) -> Option<(Part<'_>, &str)> {
             _ => {}
         }
     }
-    Some((Part::Unclosed(text), ""))
+    Some((TemplatePart::Unclosed(text), ""))
 }

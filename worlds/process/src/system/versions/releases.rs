@@ -13,7 +13,7 @@ use super::{NO_HOME, TAIL_LINES, Versions, version};
 use crate::error::WorldError;
 
 /// The source of a system's releases.
-struct Source {
+struct ReleaseSource {
     /// The shipped system; its variants have names that begin with this one.
     system: &'static str,
     /// The option of the system file that selects the program.
@@ -28,8 +28,8 @@ struct Source {
     fetch: fn(&Versions, &str, &Path) -> io::Result<Command>,
 }
 
-const SOURCES: [Source; 2] = [
-    Source {
+const SOURCES: [ReleaseSource; 2] = [
+    ReleaseSource {
         system: "nats",
         option: "program",
         product: "nats-server",
@@ -37,7 +37,7 @@ const SOURCES: [Source; 2] = [
         tool: "Go (https://go.dev/dl)",
         fetch: go_install,
     },
-    Source {
+    ReleaseSource {
         system: "zookeeper",
         option: "classpath",
         product: "lib",
@@ -56,7 +56,7 @@ const ZOOKEEPER_LIBRARIES: [[&str; 3]; 4] = [
 ];
 
 fn go_install(versions: &Versions, version: &str, directory: &Path) -> io::Result<Command> {
-    let mut go = versions.command(&versions.go);
+    let mut go = versions.tool_command(&versions.go);
     go.args(["install", "-trimpath"])
         .arg(format!("github.com/nats-io/nats-server/v2@v{version}"))
         .env("GOBIN", directory)
@@ -81,7 +81,7 @@ fn maven_copy(versions: &Versions, version: &str, directory: &Path) -> io::Resul
         dependencies.collect::<String>()
     );
     fs::write(directory.join("pom.xml"), project)?;
-    let mut maven = versions.command(Path::new("mvn"));
+    let mut maven = versions.tool_command(Path::new("mvn"));
     maven.args([
         "--batch-mode",
         "--quiet",
@@ -122,15 +122,15 @@ impl Versions {
         let source = SOURCES.iter().find(|source| system.starts_with(source.system));
         let source =
             source.ok_or_else(|| failed("only etcd, nats and zookeeper can be fetched by version".to_owned()))?;
-        let cache = self.folder().ok_or_else(|| failed(NO_HOME.to_owned()))?;
+        let cache = self.directory().ok_or_else(|| failed(NO_HOME.to_owned()))?;
         let directory = cache.join(format!("{}-{version}", source.system));
-        let directory = std::path::absolute(&directory).map_err(WorldError::file("find", &directory))?;
+        let directory = std::path::absolute(&directory).map_err(WorldError::file_error_mapper("find", &directory))?;
         let product = directory.join(source.product);
         if !product.exists() {
-            fs::create_dir_all(&directory).map_err(WorldError::file("make", &directory))?;
+            fs::create_dir_all(&directory).map_err(WorldError::file_error_mapper("make", &directory))?;
             let lock = directory.join("lock");
             let held = File::create(&lock).and_then(|file| file.lock().map(|()| file));
-            let _held = held.map_err(WorldError::file("lock", &lock))?;
+            let _held = held.map_err(WorldError::file_error_mapper("lock", &lock))?;
             if !product.exists() {
                 eprintln!(
                     "fetching {} {version}, once; this can take a few minutes",
@@ -143,7 +143,7 @@ impl Versions {
         Ok(format!("{}={}{}", source.option, product.display(), source.suffix))
     }
 
-    fn fetch(&self, source: &Source, version: &str, directory: &Path) -> Result<(), FetchError> {
+    fn fetch(&self, source: &ReleaseSource, version: &str, directory: &Path) -> Result<(), FetchError> {
         let build = directory.join("build");
         let log = directory.join("log");
         let run = || {
@@ -180,7 +180,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_version_precedes_the_other_options() {
+    fn splits_leading_version_from_options() {
         assert_eq!(split_version("v2.10.22,sync=always"), (Some("2.10.22"), "sync=always"));
         assert_eq!(split_version("3.9.3"), (Some("3.9.3"), ""));
         assert_eq!(split_version("sync=always"), (None, "sync=always"));
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_release_is_fetched_once_and_a_failure_leaves_nothing() {
+    fn release_is_cached_and_failed_fetch_is_cleaned_up() {
         let directory = tempfile::tempdir().expect("a directory");
         let script = r#"echo "$3" >"$GOBIN/nats-server"; case $3 in *9.9.9) echo "unknown revision"; exit 1; esac"#;
         let versions = with_go(directory.path(), script);

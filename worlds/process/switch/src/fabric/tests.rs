@@ -1,5 +1,5 @@
 use super::*;
-use crate::packet::{ACK, SYN, Segment};
+use crate::packet::{ACK, SYN, TcpHeader};
 
 const A: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
 const B: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 2);
@@ -12,7 +12,7 @@ fn ms(millis: u64) -> Duration {
 struct TestFabric {
     fabric: Fabric,
     now: Duration,
-    delivered: Vec<(Ipv4Addr, Segment)>,
+    delivered: Vec<(Ipv4Addr, TcpHeader)>,
 }
 
 impl TestFabric {
@@ -24,25 +24,25 @@ impl TestFabric {
         }
     }
 
-    fn with(&mut self, act: impl FnOnce(&mut Fabric, Duration, Deliver<'_>)) {
+    fn with(&mut self, act: impl FnOnce(&mut Fabric, Duration, DeliverFn<'_>)) {
         act(&mut self.fabric, self.now, &mut |(_, to), bytes| {
             let framing = Framing::Ip;
             self.delivered
-                .push((to, Packet { framing, bytes }.tcp().expect("a segment")));
+                .push((to, Packet { framing, bytes }.tcp_header().expect("a segment")));
         });
     }
 
     fn add(&mut self, impairment: Impairment) -> RuleId {
-        self.fabric.add([(A, B)], impairment)
+        self.fabric.add_rule([(A, B)], impairment)
     }
 
     fn remove(&mut self, id: RuleId) {
-        self.with(|fabric, now, deliver| fabric.remove(id, now, deliver));
+        self.with(|fabric, now, deliver| fabric.remove_rule(id, now, deliver));
     }
 
     /// Sends a packet of 1,000 bytes.
     fn send_on(&mut self, link: Link, sequence: u32, flags: u8) {
-        let segment = Segment {
+        let segment = TcpHeader {
             from: (link.0, 1),
             to: (link.1, 2),
             sequence,
@@ -62,32 +62,32 @@ impl TestFabric {
     /// Lets time pass, and returns the sequence numbers that were delivered since the last call.
     fn delivered_after(&mut self, millis: u64) -> Vec<u32> {
         self.now += ms(millis);
-        self.with(|fabric, now, deliver| _ = fabric.release(now, deliver));
+        self.with(|fabric, now, deliver| _ = fabric.deliver_due(now, deliver));
         self.delivered.drain(..).map(|(_, segment)| segment.sequence).collect()
     }
 }
 
 #[test]
-fn cut_is_one_way_and_heal_delivers_last_segment() {
+fn partition_is_one_way_and_heal_delivers_last_segment() {
     let mut bench = TestFabric::new(1);
     let cut = bench.add(Impairment::Cut);
     bench.send(3);
     bench.send_on((B, A), 9, ACK);
     assert_eq!(bench.delivered_after(10_000), [9]);
-    assert_eq!(bench.fabric.affected(cut, (A, B)).bytes, 3_000);
+    assert_eq!(bench.fabric.affected_traffic(cut, (A, B)).bytes, 3_000);
     bench.remove(cut);
     assert_eq!(bench.delivered_after(0), [2]);
 }
 
 #[test]
-fn rules_stack_count_and_end_independently() {
+fn overlapping_impairments_are_counted_and_removed_independently() {
     let mut bench = TestFabric::new(1);
     let first = bench.add(Impairment::Cut);
     bench.send(2);
     let second = bench.add(Impairment::Cut);
     let delay = bench.add(Impairment::Delay(ms(5), ms(5)));
     bench.send(1);
-    let packets = [first, second].map(|id| bench.fabric.affected(id, (A, B)).packets);
+    let packets = [first, second].map(|id| bench.fabric.affected_traffic(id, (A, B)).packets);
     assert_eq!(packets, [3, 1]);
     bench.remove(first);
     assert!(bench.delivered_after(100).is_empty());
@@ -98,7 +98,7 @@ fn rules_stack_count_and_end_independently() {
 }
 
 #[test]
-fn a_cut_stops_packets_that_are_already_delayed() {
+fn partition_blocks_already_delayed_packets() {
     let mut bench = TestFabric::new(1);
     bench.add(Impairment::Delay(ms(5), ms(5)));
     bench.send(1);
@@ -121,7 +121,7 @@ fn held_packets_arrive_in_order_and_use_bounded_memory() {
 fn packet_loss_depends_on_seed_and_not_on_other_links() {
     let survivors = |seed, noise| {
         let mut bench = TestFabric::new(seed);
-        bench.fabric.add([(A, B), (B, A)], Impairment::Loss(30));
+        bench.fabric.add_rule([(A, B), (B, A)], Impairment::Loss(30));
         (0..noise).for_each(|_| bench.send_on((B, A), 0, ACK));
         bench.delivered_after(0);
         bench.send(1_000);
@@ -155,7 +155,7 @@ fn duplicates_arrive_twice() {
 }
 
 #[test]
-fn a_throttle_paces_packets_and_its_end_releases_them() {
+fn throttle_paces_packets_and_flushes_on_removal() {
     let mut bench = TestFabric::new(1);
     let throttle = bench.add(Impairment::Throttle(10_000));
     bench.send(20);
@@ -165,7 +165,7 @@ fn a_throttle_paces_packets_and_its_end_releases_them() {
 }
 
 #[test]
-fn a_refusal_resets_the_dialer_or_both_ends() {
+fn rejecting_link_resets_new_and_established_connections() {
     let mut bench = TestFabric::new(1);
     bench.add(Impairment::Refuse);
     bench.send_on((A, B), 0, SYN);

@@ -1,0 +1,164 @@
+//! Finds the outcome of an operation among the fields of its row.
+
+use super::{RowParser, as_integer, outcome_word};
+use crate::event::Ending;
+use crate::import::clock::{RecordedTime, TimeNotation};
+use crate::import::edn::{Edn, Position};
+use crate::import::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
+use crate::import::functions::{Function, FunctionTable, is_builtin_function};
+use crate::import::interpretation::Ambiguity;
+use crate::import::mapping::{ReadOptions, Section};
+use crate::import::outcome::{
+    OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, is_error, is_not_found, is_not_found_phrase,
+    known_word_meaning,
+};
+use crate::import::reading::{
+    Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
+    row_error, strip_read_results,
+};
+use crate::import::suspect_fields::PossibleOutcomeTable;
+use crate::import::vocabulary::{FieldRole, normalize_name};
+use crate::operation::SESSION_FIELD;
+
+impl RowParser<'_> {
+    /// Sets the ending and the error of a completion, and returns the meaning of its signals.
+    pub(super) fn set_outcome(
+        &mut self,
+        row: &mut Row,
+        function: &Function,
+        cells: &mut RowCells,
+        has_end: bool,
+    ) -> OutcomeMeaning {
+        let mapping = &self.options.mapping;
+        let is_stated = |signal: &OutcomeSignal| signal.mapped_meaning(&function.name, &self.fields, mapping).is_some();
+        // Jepsen's `:type` is the outcome, whatever the error says.
+        let jepsen_type = cells
+            .signals
+            .first()
+            .filter(|first| self.fields[first.field].is_jepsen && first.source == SignalSource::Type);
+        let jepsen_type =
+            jepsen_type.filter(|_| self.fields.uses_only_jepsen_fields() && !cells.signals.iter().any(is_stated));
+        let (meaning, cause) = match jepsen_type.and_then(|signal| outcome_word(&signal.word)) {
+            Some(meaning) => {
+                let error = cells.signals.iter().find(|signal| signal.source == SignalSource::Error);
+                (meaning, error.map(|signal| abbreviate(&signal.word)))
+            }
+            None => {
+                self.take_result_as_outcome(row.at, function, cells);
+                self.add_outcome_in_output(row.at, function, cells);
+                let outputs = [FieldRole::Value, FieldRole::Output, FieldRole::Result];
+                let has_empty_output = outputs
+                    .into_iter()
+                    .filter_map(|role| cells.get(role))
+                    .all(is_go_zero_value);
+                let signals = std::mem::take(&mut cells.signals);
+                let mapping = &self.options.mapping;
+                let resolved =
+                    self.outcomes
+                        .resolve(row.at, (function, has_empty_output), signals, &self.fields, mapping);
+                match has_end || resolved.is_explicit {
+                    true => (resolved.meaning, resolved.cause.as_ref().map(abbreviate)),
+                    false => (OutcomeMeaning::Info, None),
+                }
+            }
+        };
+        row.error = cause.filter(|_| meaning != OutcomeMeaning::Absent);
+        row.ending = Some(match meaning {
+            OutcomeMeaning::Ok | OutcomeMeaning::Absent => Ending::Ok,
+            OutcomeMeaning::Fail => Ending::Fail,
+            OutcomeMeaning::Info | OutcomeMeaning::Invoke | OutcomeMeaning::Return => Ending::Info,
+        });
+        meaning
+    }
+
+    /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
+    pub(super) fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
+        let (Some(field), Some(result)) = (cells.field(FieldRole::Result), cells.get(FieldRole::Result)) else {
+            return;
+        };
+        let is_write = is_write(function.usual);
+        let values = || {
+            [FieldRole::Value, FieldRole::Output]
+                .into_iter()
+                .filter_map(|role| cells.get(role))
+        };
+        let has_column = values().next().is_some();
+        let has_own_value = values().any(|value| *value != Edn::Nil && !is_transaction(value) && value != result);
+        if *result != Edn::Nil && !is_write && has_own_value && !self.options.is_for_model {
+            self.result_as_outcome.get_or_insert(at);
+        }
+        let has_outcome = cells.signals.iter().any(|signal| {
+            signal.source == SignalSource::Outcome
+                || signal.source == SignalSource::Type && outcome_word(&signal.word).is_some()
+        });
+        let signal = OutcomeSignal {
+            field,
+            source: SignalSource::Outcome,
+            word: result.clone(),
+        };
+        let is_outcome = match result {
+            _ if signal
+                .mapped_meaning(&function.name, &self.fields, &self.options.mapping)
+                .is_some() =>
+            {
+                true
+            }
+            Edn::Bool(_) if self.options.is_for_model && (has_outcome || !is_write) => false,
+            _ if outcome_word(result).is_some() => true,
+            _ if Some(result) == cells.get(FieldRole::Value) => false,
+            Edn::Text(_) if is_not_found(result) && (has_column || !has_outcome) => true,
+            _ if has_outcome => return,
+            // The response to a write is not a value of the object, but it may be a number such as a version.
+            Edn::Text(_) if is_write => true,
+            Edn::Int(number) if is_write => is_error(result) || *number == 0 && function.usual == "cas",
+            Edn::Text(_) | Edn::Int(_) if has_column && self.result_as_outcome.is_some() => true,
+            Edn::Text(text) => text.contains(' ') || has_column && is_error(result),
+            _ => false,
+        };
+        if is_outcome {
+            cells.take(FieldRole::Result);
+            cells.signals.push(signal);
+        } else if has_column && *result != Edn::Nil && !is_write && !has_own_value {
+            self.result_as_value.get_or_insert((at, field));
+        }
+    }
+
+    /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
+    pub(super) fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
+        match (
+            function.usual,
+            cells.field(FieldRole::Output).zip(cells.get(FieldRole::Output)),
+        ) {
+            _ if self.options.is_for_model => return,
+            ("read" | "get", _) => {}
+            ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
+                let source = SignalSource::Outcome;
+                let word = word.clone();
+                return cells.signals.push(OutcomeSignal { field, source, word });
+            }
+            ("add", Some((_, Edn::Int(sum)))) if *sum != 0 => {
+                self.first_returned_sum.get_or_insert(at);
+                return;
+            }
+            _ => return,
+        }
+        for role in [FieldRole::Value, FieldRole::Output] {
+            let (Some(field), Some(word @ Edn::Text(text))) = (cells.field(role), cells.get(role)) else {
+                continue;
+            };
+            // Shorter words, such as "missing" and "404", are likely enough to be stored values.
+            let is_phrase = || text.len() < 32 && text.contains(['N', 'n']) && is_not_found_phrase(text);
+            let is_stated = || {
+                self.options
+                    .mapping
+                    .outcome_of(&function.name, &self.fields[field].path, word)
+                    .is_some()
+            };
+            if is_phrase() || is_stated() {
+                let source = SignalSource::Error;
+                let word = word.clone();
+                cells.signals.push(OutcomeSignal { field, source, word });
+            }
+        }
+    }
+}
