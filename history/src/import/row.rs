@@ -10,14 +10,11 @@ mod summary;
 
 use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
-use super::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
+use super::fields::{FieldId, FieldScope, FieldTable, RowCells};
 use super::functions::{Function, FunctionTable, is_builtin_function};
 use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
-use super::outcome::{
-    OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, is_error, is_not_found, is_not_found_phrase,
-    known_word_meaning,
-};
+use super::outcome::{OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, known_word_meaning};
 use super::reading::{
     Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
     row_error, strip_read_results,

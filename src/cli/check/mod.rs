@@ -16,7 +16,7 @@ use tribunal_history::import::guess::guess_own;
 use tribunal_history::import::{self, Format, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{AnomalyClass, Event, Finding, Manifest, Outcome, Record as _, Report, Value, file};
+use tribunal_history::{AnomalyClass, Event, Manifest, Outcome, Value};
 use tribunal_reports::shell_word;
 use tribunal_runner::again::{self, ReportExtras, Source};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
@@ -25,7 +25,6 @@ use tribunal_runner::run_dir::STAMP;
 use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
 use tribunal_runner::verdict::{counted, grouped};
 use tribunal_runner::{ExternalModel, run_dir};
-use tribunal_workload::{Workload, maelstrom};
 
 use self::export::ExportArgs;
 use self::follow::FollowOptions;

@@ -25,7 +25,7 @@ use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tonic::transport::{Channel, Endpoint, Uri};
-use tonic::{Code, Status, Streaming};
+use tonic::{Code, Streaming};
 use tower::service_fn;
 use tribunal_env::{CallError, Method, PeerStream, Transport};
 use tribunal_history::MemberId;

@@ -554,7 +554,7 @@ mod tests {
 
     fn read(path: &Path, text: &[u8]) -> Result<Vec<Event>, ImportError> {
         let mut events = Vec::new();
-        super::read_report_file(path, text, &mut |event| {
+        read_report_file(path, text, &mut |event| {
             events.push(event);
             Ok(())
         })?;

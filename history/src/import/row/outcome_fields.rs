@@ -1,24 +1,15 @@
 //! Finds the outcome of an operation among the fields of its row.
 
-use super::{RowParser, as_integer, outcome_word};
+use super::{RowParser, outcome_word};
 use crate::event::Ending;
-use crate::import::clock::{RecordedTime, TimeNotation};
 use crate::import::edn::{Edn, Position};
-use crate::import::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
-use crate::import::functions::{Function, FunctionTable, is_builtin_function};
-use crate::import::interpretation::Ambiguity;
-use crate::import::mapping::{ReadOptions, Section};
+use crate::import::fields::{RowCells, is_go_zero_value};
+use crate::import::functions::Function;
 use crate::import::outcome::{
-    OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, is_error, is_not_found, is_not_found_phrase,
-    known_word_meaning,
+    OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, is_not_found_phrase,
 };
-use crate::import::reading::{
-    Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
-    row_error, strip_read_results,
-};
-use crate::import::suspect_fields::PossibleOutcomeTable;
-use crate::import::vocabulary::{FieldRole, normalize_name};
-use crate::operation::SESSION_FIELD;
+use crate::import::reading::{Row, abbreviate, is_transaction, is_write};
+use crate::import::vocabulary::FieldRole;
 
 impl RowParser<'_> {
     /// Sets the ending and the error of a completion, and returns the meaning of its signals.
