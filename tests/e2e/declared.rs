@@ -90,6 +90,15 @@ fn line_client_passes_correct_store_and_fails_broken_one() {
 }
 
 #[test]
+fn wrong_success_rule_is_not_blamed_on_the_store() {
+    let Some(toy) = Toy::new("http") else { return };
+    toy.edit("store.toml", "ok = 200 }", "ok = 204 }");
+
+    let headline = toy.run(2, " --liveness-bound 2s").verdict.headline;
+    assert!(headline.contains("matches no rule"), "{headline}");
+}
+
+#[test]
 fn damaged_values_that_match_no_rule_do_not_pass() {
     let Some(toy) = Toy::new("line") else { return };
     toy.edit("server.py", "import sys", "import sys, random; random.seed(1)");

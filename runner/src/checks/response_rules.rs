@@ -4,13 +4,16 @@
 //! the damaged values that the test should find.
 
 use tribunal_history::report::FunctionCounts;
-use tribunal_history::{Event, Property};
+use tribunal_history::{Event, Outcome, Property};
 use tribunal_reports::plural;
 
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// How a declared client begins the cause of such a read.
 const NO_RULE: &str = "no rule matches: ";
+
+/// The functions that change nothing.
+const READS: [&str; 2] = ["read", "list"];
 
 /// A response with one of these is an error, which needs no rule.
 const ERROR_WORDS: [&str; 9] = [
@@ -39,13 +42,37 @@ pub(super) fn property(events: &[Event], counts: &[FunctionCounts]) -> Option<Pr
         Event::Fail(end) => end.cause.as_ref()?.text.strip_prefix(NO_RULE),
         _ => None,
     });
-    let reads = counts
-        .iter()
-        .filter(|counts| ["read", "list"].contains(&counts.function.as_str()));
+    let reads = counts.iter().filter(|counts| READS.contains(&counts.function.as_str()));
     Some(assess_unmatched_responses(
         responses,
         reads.map(|counts| counts.ok).reduce(|sum, ok| sum + ok)?,
     ))
+}
+
+/// Makes a failed recovery inconclusive if the store responds, but a function has never matched its rule for success.
+/// The rule is then more likely wrong than the store.
+pub(super) fn excuse_wrong_rule(recovery: &mut Property, events: &[Event], counts: &[FunctionCounts]) {
+    let never_succeeded = |is_read: bool| {
+        let mut used = counts
+            .iter()
+            .filter(|counts| counts.function != "cas" && counts.total() > 0);
+        used.any(|counts| READS.contains(&counts.function.as_str()) == is_read && counts.ok == 0)
+    };
+    let mut unmatched = events.iter().filter_map(|event| {
+        let end = match event {
+            Event::Fail(end) if never_succeeded(true) => end,
+            Event::Info(end) if never_succeeded(false) => end,
+            _ => return None,
+        };
+        end.cause.as_ref()?.text.strip_prefix(NO_RULE)
+    });
+
+    if recovery.verdict == Outcome::Fail
+        && let Some(response) = unmatched.find(|response| !is_error(response))
+    {
+        recovery.verdict = Outcome::Unknown;
+        recovery.detail += &format!(", but the response {response:?} matches no rule; check `ok` in the system file");
+    }
 }
 
 fn assess_unmatched_responses<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Property {
@@ -76,8 +103,6 @@ fn is_error(response: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::Outcome;
-
     use super::*;
 
     #[test]

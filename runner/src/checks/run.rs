@@ -239,7 +239,11 @@ impl FinishedRun<'_> {
         let bound = spec.checks.liveness_bound;
         if spec.clients.workload.profile().checks_liveness {
             let served = checked.activity.serving_nodes(Phase::Liveness);
-            properties.push(liveness::recovery_property(bound, seen, &served, events, load));
+            let mut recovery = liveness::recovery_property(bound, seen, &served, events, load);
+            if spec.system.has_declared_client {
+                super::response_rules::excuse_wrong_rule(&mut recovery, events, &checked.counts);
+            }
+            properties.push(recovery);
         }
 
         // The follower and availability checks apply only to a run without harness errors.
