@@ -21,7 +21,7 @@
 //! An element missing from a set needs no search: the addition and the read are the counterexample ([`elements`]).
 //!
 //! Objects whose operations do not name their values are reduced in other ways: to some of their parts
-//! ([`Spec::restrict_to_parts`]), such as one element of a set, by dropping reads, and to the operations after the last moment at
+//! ([`Spec::within`]), such as one element of a set, by dropping reads, and to the operations after the last moment at
 //! which only one state is possible (`late`). Where a write replaces the whole object, the part of the history that
 //! begins with it ([`window`]) is tried first. Strings lose the tokens that no read shows and those that have no part
 //! in the violation (`strings`).

@@ -38,7 +38,7 @@ pub struct Specification {
     pub(crate) check: CheckFn,
     /// Creates the online checker, if the specification has one.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
-    /// See [`measure_sensitivity`](crate::sensitivity::sensitivity).
+    /// See [`sensitivity`](crate::sensitivity::sensitivity).
     pub(crate) sensitivity: SensitivityFn,
     /// See [`Specification::property`].
     pub(crate) property: Option<(&'static str, &'static str)>,

@@ -52,7 +52,7 @@ impl<S: Spec> Entry<S> {
         Entry { id, op, ret, call, end }
     }
 
-    /// Restricts the entry to some parts of the object; see [`Spec::restrict_to_parts`].
+    /// Restricts the entry to some parts of the object; see [`Spec::within`].
     pub(crate) fn restrict_to_parts(&self, kept: &BTreeSet<Value>) -> Option<Self> {
         S::within(&self.op, self.ret.as_ref(), kept).map(|rest| self.with_operation(rest))
     }

@@ -77,7 +77,7 @@ impl ClientNumbering {
         number
     }
 
-    /// Like [`allocate_successor`](Self::next_for), for operations that follow those of `client` in its session.
+    /// Like [`allocate_successor`](Self::allocate_successor), for operations that follow those of `client` in its session.
     pub fn allocate_session_successor(&mut self, client: u32) -> u32 {
         let number = self.allocate_successor(client);
         let session = self.sessions.get(&client).copied().unwrap_or(client);

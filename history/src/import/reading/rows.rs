@@ -269,7 +269,7 @@ impl Rows {
     }
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
-    /// invocation or successful completion that was appended by [`push_scanned_row`](Self::push_direct).
+    /// invocation or successful completion that was appended by [`push_scanned_row`](Self::push_scanned_row).
     pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
         let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {

@@ -20,7 +20,7 @@ pub(crate) struct TimeoutsTable {
     /// Time limit for each stage of the start: a command of `init` or `setup`, a role becoming ready, the first
     /// election. Default: 90 seconds.
     start: Option<Spanned<String>>,
-    /// Time limit for one run of `ready`, or of a fault's `into_timeouts`. Default: 5 seconds.
+    /// Time limit for one run of `ready`, or of a fault's `check`. Default: 5 seconds.
     probe: Option<Spanned<String>>,
     /// Time limit for one run of `leader`. Default: 1.8 seconds.
     leader: Option<Spanned<String>>,
