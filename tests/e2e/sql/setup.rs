@@ -23,16 +23,17 @@ fn postgresql_phantom_is_violation_only_where_forbidden() {
 
     // With many keys, few transactions conflict outside the ranges. The run continues until it has an anomaly.
     let weak = "--isolation repeatable-read --keys 100000 --rate 300 --time-limit 5m --op-timeout 20s --fail-fast";
-    let text = tribunal(
-        directory,
-        &format!("run --url {url} {weak} --consistency serializable"),
-        1,
-    );
+    let words = format!("run --url {url} {weak} --consistency serializable");
+
+    // Sometimes, a write skew on single rows ends the run first.
+    let text = (0..10)
+        .map(|_| tribunal(directory, &words, 1))
+        .find(|text| text.contains("not serializable · write skew on a range (G2)"))
+        .expect("a phantom within ten runs");
     for expected in [
         "tables: \"My app\".tribunal_",
         "found tables of other runs: tribunal_0123456789ab*",
         "or a pool: connection_limit",
-        "write skew on a range (G2)",
     ] {
         assert!(text.contains(expected), "{expected}: {text}");
     }
