@@ -95,7 +95,7 @@ impl Source {
     pub fn error(&self, at: &Range<usize>, message: impl fmt::Display) -> FileError {
         let before = self.text.get(..at.start).unwrap_or(&self.text);
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
-        FileError::SpannedError {
+        FileError::Wrong {
             path: self.path.clone(),
             line: before.matches('\n').count() + 1,
             column: before[line_start..].chars().count() + 1,
@@ -117,7 +117,7 @@ pub enum FileError {
     },
     /// The file contains a mistake.
     #[error("{path}:{line}:{column}: {message}", path = path.display())]
-    SpannedError {
+    Wrong {
         /// The file.
         path: PathBuf,
         /// Line, counted from 1.
