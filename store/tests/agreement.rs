@@ -155,6 +155,50 @@ fn member_of_recreated_cluster_keeps_old_data_and_stops() {
     });
 }
 
+#[test]
+fn former_leader_stops_if_its_term_gets_another_leader() {
+    let why = (0..20)
+        .find_map(|_| refusal_after_repeated_term())
+        .expect("a repeated term");
+    names_the_way_back(&why);
+    assert!(why.contains("both led term"), "{why}");
+}
+
+/// Returns `None` if a split vote made the restored members end up in another term.
+fn refusal_after_repeated_term() -> Option<String> {
+    crate::group::in_virtual_time(async {
+        let mut group = Group::with(3, quick()).await;
+        put(&group, 0, 0..1).await;
+
+        // No member restarts after these copies, so no handshake reveals their age.
+        TokioRuntime::sleep(Duration::from_secs(1)).await;
+        let copies: Vec<_> = (0..3).map(|place| group.copy_disk(place)).collect();
+        group.leader().await.leave().await;
+        put(&group, 0, 1..2).await;
+        let leader = group.leader().await;
+        let term = leader.status().term;
+        let former = group
+            .nodes
+            .iter()
+            .position(|node| node.id() == leader.id())
+            .expect("a member");
+        let disk = group.kill(former).await;
+
+        let others = [(former + 1) % 3, (former + 2) % 3];
+        for place in others {
+            group.kill(place).await;
+        }
+        for place in others {
+            group.revive(place, copy(&copies[place])).await.expect("starts");
+        }
+        put(&group, others[0], 100..101).await;
+        if group.nodes[others[0]].status().term != term {
+            return None;
+        }
+        Some(refusal(&mut group, former, disk).await)
+    })
+}
+
 /// Log and identity are older copies, but the snapshot beside them is not.
 #[test]
 fn rejects_log_older_than_snapshot() {

@@ -397,6 +397,11 @@ impl Group {
         left
     }
 
+    /// Returns a copy of a running member's disk.
+    pub fn copy_disk(&self, place: usize) -> MemoryDisk {
+        self.envs[place].disk.left(|_, bytes| Some(bytes))
+    }
+
     /// Starts a killed member, on this disk.
     pub async fn revive(&mut self, place: usize, disk: MemoryDisk) -> Result<(), StartError> {
         self.envs[place].disk = disk;

@@ -22,7 +22,7 @@ use tribunal_history::{MemberId, Term};
 use super::digests::StateDigest;
 use super::log_digest::LogDigest;
 use crate::consensus::node::Node;
-use crate::consensus::types::LogId;
+use crate::consensus::types::{LogId, Vote};
 use crate::consensus::wire::{self, CompareRequest};
 use crate::service::Consensus as _;
 use crate::wal::Position;
@@ -39,6 +39,28 @@ pub(in crate::consensus) struct LogDiverged {
 }
 
 impl<E: Env> Node<E> {
+    /// Checks that a leader does not claim the term that this member led before its restart. openraft would follow it,
+    /// since it keeps such a vote as uncommitted, although their entries of that term can differ.
+    ///
+    /// # Errors
+    /// The term has had two leaders: this member has stopped taking part.
+    pub(in crate::consensus) fn check_term_has_one_leader(&self, claimed: &Vote) -> Result<(), LogDiverged> {
+        let term = claimed.leader_id.term;
+        let is_other = claimed.leader_id.voted_for != self.inner.own.0;
+        let has_led = self.inner.log.vote().is_some_and(|vote| {
+            vote.committed && vote.leader_id.term == term && vote.leader_id.voted_for == self.inner.own.0
+        });
+
+        // A member that still leads rejects the request by itself, and planted defects should be found from outside.
+        let still_leads = || self.raft().metrics().borrow_watched().state == ServerState::Leader;
+        if is_other && has_led && !still_leads() && self.inner.settings.defects.is_empty() {
+            return Err(self.stop_as_diverged(&format!(
+                "this member and another one have both led term {term}: {CAUSES}"
+            )));
+        }
+        Ok(())
+    }
+
     /// Compares entries named by the leader of a term with those committed here.
     ///
     /// # Errors

@@ -193,6 +193,9 @@ impl<E: Env> PeerHandler<E> {
         }
 
         // openraft assumes that committed entries never conflict, so check that before it sees the request.
+        self.node
+            .check_term_has_one_leader(&request.vote)
+            .map_err(to_refused_error)?;
         let entries = request.entries.iter().map(|entry| entry.log_id);
         let agreed = self.node.check_committed_entries(
             Term(request.vote.leader_id.term),
@@ -277,6 +280,9 @@ impl<E: Env> PeerHandler<E> {
 
     /// Passes a complete snapshot to consensus, unless it contradicts the committed log.
     async fn offer_snapshot(&self, request: &InstallRequest, stored: StoredSnapshot<E>) -> InstallResult<E> {
+        self.node
+            .check_term_has_one_leader(&request.vote)
+            .map_err(to_refused_error)?;
         let log_digest = log_digest_of(&stored).map_err(|e| to_failed_error(&e))?;
         self.node.check_log_digest(&log_digest).map_err(to_refused_error)?;
         let snapshot = to_raft_snapshot(stored).map_err(|e| to_failed_error(&e))?;
