@@ -613,9 +613,8 @@ async fn check_functions(
     }
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
-    let (value, number) = (written_value(&write), |value: &Value| {
-        value.as_int().unwrap_or_default()
-    });
+    let value = written_value(&write);
+    let number = |value: &Value| value.as_int().unwrap_or_default();
     let is_right = |after: &Value| match workload {
         // A stale first read may lack the increments through other nodes.
         Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),

@@ -51,7 +51,7 @@ impl<E: Env> Node<E> {
             vote.committed && vote.leader_id.term == term && vote.leader_id.voted_for == self.inner.own.0
         });
 
-        // A member that still leads rejects the request by itself, and planted defects should be found from outside.
+        // openraft rejects the request while this member leads, and planted defects should be found from outside.
         let still_leads = || self.raft().metrics().borrow_watched().state == ServerState::Leader;
         if is_other && has_led && !still_leads() && self.inner.settings.defects.is_empty() {
             return Err(self.stop_as_diverged(&format!(
