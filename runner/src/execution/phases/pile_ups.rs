@@ -38,6 +38,8 @@ const SLOWDOWNS: [FaultKind; 3] = [FaultKind::SlowSync, FaultKind::SlowProcess, 
 /// A client that waits for its cue.
 struct WaitingClient<E, C> {
     state: ClientState<E, C>,
+    /// The node to which the client was last assigned. A routed client may have left it.
+    home: NodeId,
     /// True if its last operation succeeded.
     is_connected: bool,
 }
@@ -87,7 +89,8 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut keys = clients[0].state.generator.keys();
         keys.truncate(2);
 
-        let operations_per_race = f64::from(2 * racer_count);
+        // Each racer reads and writes, and about half of them read again.
+        let operations_per_race = 2.5 * f64::from(racer_count);
         let race_interval = Duration::try_from_secs_f64(operations_per_race / (self.spec.clients.rate * RACE_SHARE));
         let race_interval = race_interval.unwrap_or(Duration::MAX);
         let mut next_race = self.recorder.elapsed().saturating_add(race_interval);
@@ -118,6 +121,7 @@ impl<W: World> PhaseRunner<'_, W> {
             } else if now >= next_race && !racers.is_empty() {
                 next_race = now.saturating_add(race_interval);
                 races += 1;
+                self.move_to_leader(racers);
                 race_conditional_writes(racers, &keys, races % 2 == 0).await;
             }
 
@@ -131,16 +135,38 @@ impl<W: World> PhaseRunner<'_, W> {
     fn waiting_clients(&self) -> Vec<WaitingClient<W::Env, W::Client>> {
         let counts = self.spec.clients.pile_ups;
         let nodes = self.world.nodes();
-        let leader = self.recorder.counts().leader.map(|(node, _)| node);
-        let shared = leader.filter(|node| nodes.contains(node)).or(nodes.first().copied());
+        let shared = self.serving_leader().or(nodes.first().copied());
 
         let homes = std::iter::repeat_n(shared.unwrap_or(NodeId(1)), counts.racers as usize).chain(nodes);
         let numbers = self.spec.total_clients() - counts.client_count()..self.spec.total_clients();
         let clients = numbers.zip(homes).map(|(number, node)| WaitingClient {
             state: self.new_client_state(node, number),
+            home: node,
             is_connected: false,
         });
         clients.collect()
+    }
+
+    /// Moves the racers to a new leader. A follower may reject their requests, and when the leader is paused, each
+    /// further read has a chance to be served before the successor's first message.
+    fn move_to_leader(&self, racers: &mut [WaitingClient<W::Env, W::Client>]) {
+        let Some(leader) = self.serving_leader() else { return };
+
+        for racer in racers {
+            if racer.home != leader && racer.state.client.node() != leader {
+                (_, racer.state.client) = self.world.client(racer.state.lane.index, leader);
+                // Session guarantees do not carry over to another connection.
+                racer.state.process = racer.state.recorder.new_process();
+                racer.is_connected = false;
+            }
+            racer.home = leader;
+        }
+    }
+
+    /// Returns the latest known leader, if it serves clients.
+    fn serving_leader(&self) -> Option<NodeId> {
+        let (leader, _) = self.recorder.counts().leader?;
+        self.world.nodes().contains(&leader).then_some(leader)
     }
 }
 
@@ -166,4 +192,11 @@ async fn race_conditional_writes<E: Env, C: Client>(
         join_all(rivals.iter_mut().map(|rival| rival.compare_and_swap(contested))).await;
     };
     join(blocker.compare_and_swap(other), swaps).await;
+
+    // A lost race looks like a lost connection. A read tells them apart, so that the losers are ready for a pause.
+    if rivals.iter().any(|rival| rival.is_connected) {
+        let losers = rivals.iter_mut().filter(|rival| !rival.is_connected);
+        let reads: Vec<_> = losers.map(|loser| loser.connect_and_read(contested)).collect();
+        join_all(reads).await;
+    }
 }
