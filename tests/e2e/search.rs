@@ -23,6 +23,7 @@ fn flags_and_tolerated_faults_restrict_search_space() {
         "partition: ",
         "scenarios: ",
         "stalls: ",
+        "pile-ups: ",
         "crash-test: ",
         "--final-restart",
         "snapshot_every=4",

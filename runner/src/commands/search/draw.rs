@@ -89,6 +89,7 @@ impl SearchSpace {
         match choice {
             FaultChoice::CrashTest => return self.draw_crash_test(config, round),
             FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
+            FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
             _ => {}
         }
 
@@ -147,6 +148,22 @@ impl SearchSpace {
         }
     }
 
+    /// The default timing lets a successor take over, and with so few keys it overwrites all of them.
+    fn draw_pile_ups(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
+        config.nemesis = Some("pause".to_owned());
+        config.keys.get_or_insert(2);
+        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
+        if self.adapts_timing && config.nemesis_interval.is_none() {
+            config.fault_timing = Some(FaultTiming::Adaptive);
+        }
+        if self.varies_disk {
+            config.disk = Some(DiskMode::Real.name().to_owned());
+        }
+
+        let options = self.draw_settings(&mut config, 0.3, rng);
+        TestSettings { config, options }
+    }
+
     /// Returns a test with the faults and the workload that a pass still needs. The first one is like a default run.
     pub fn coverage_test_settings(&self, case: usize, seed: u64, exercised: &ExercisedFeatureCounts) -> TestSettings {
         let mut faults = BTreeSet::from_iter(self.usual_faults.iter().filter(|_| exercised.is_empty()));
@@ -200,7 +217,11 @@ impl SearchSpace {
                 config.overlap = config.overlap.or(pick(rng, &[None, Some(2), Some(2), Some(3)]));
                 core.choose(rng).cloned().into_iter().chain(others).collect()
             }
-            FaultChoice::CrashPoints | FaultChoice::Tour { .. } | FaultChoice::CrashTest | FaultChoice::SlowLinks => {
+            FaultChoice::CrashPoints
+            | FaultChoice::Tour { .. }
+            | FaultChoice::CrashTest
+            | FaultChoice::SlowLinks
+            | FaultChoice::PileUps => {
                 config
                     .trigger
                     .extend(choice.triggers().iter().copied().map(str::to_owned));

@@ -55,6 +55,8 @@ pub(super) enum FaultChoice {
     CrashTest,
     /// Large values on links with little bandwidth.
     SlowLinks,
+    /// Pauses that outlast a failover, with reads waiting at their end.
+    PileUps,
     /// One drawn trigger, which fires many times.
     OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
@@ -66,7 +68,7 @@ impl FaultChoice {
     /// are too rare to be spread over all workloads.
     pub fn usual_workload_chance(&self) -> f64 {
         match self {
-            Self::Tour { has_stalls: true } | Self::CrashTest | Self::SlowLinks => 1.0,
+            Self::Tour { has_stalls: true } | Self::CrashTest | Self::SlowLinks | Self::PileUps => 1.0,
             Self::CrashPoints | Self::OneTrigger => 0.4,
             Self::Fixed(list) if list != "none" => 0.4,
             _ => 0.0,
@@ -304,6 +306,10 @@ impl SearchSpace {
         }
         if may_tour && space.allows_crash_tests(is_cluster) {
             space.add_strategy("crash-test", 30, FaultChoice::CrashTest);
+        }
+
+        if widest.clients.pile_ups.readers > 0 && kinds.contains(&FaultKind::Pause) {
+            space.add_strategy("pile-ups", 6, FaultChoice::PileUps);
         }
 
         let has_slow_links = usual.system.promises_progress_on_slow_links || space.table.tolerates_slow_links;
