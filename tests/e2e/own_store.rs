@@ -7,7 +7,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Output};
+use std::process::{Command, Output, Stdio};
 
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
@@ -281,6 +281,38 @@ fn report_shows_leaders_and_replica_agreement() {
     assert!(
         verdict == Outcome::Fail && detail.contains("3 are missing from some nodes"),
         "{detail}"
+    );
+}
+
+#[test]
+fn interrupt_ends_the_wait_for_replicas_to_agree() {
+    if !is_installed("python3") {
+        return;
+    }
+    let folder = toy("python");
+    // The replicas never agree, and the first comparison interrupts the run.
+    let pid = folder.path().join("pid");
+    let holds = format!(
+        "holds = \"mv {0} {0}.used && kill -INT $(cat {0}.used); echo {{name}}\"\n[node]\n",
+        pid.display()
+    );
+    change(folder.path(), "store.toml", "[node]\n", &holds);
+
+    let run = Command::new(crate::support::program())
+        .args("run --system toy/store.toml --nemesis none --time-limit 2s --liveness-bound 1m".split(' '))
+        .current_dir(folder.path())
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the binary runs");
+    fs::write(pid, run.id().to_string()).expect("the folder is writable");
+
+    // A run that waits out the bound reports the difference, and exits 1.
+    let output = run.wait_with_output().expect("it ends");
+    assert_eq!(
+        output.status.code(),
+        Some(130),
+        "{}",
+        String::from_utf8_lossy(&output.stdout)
     );
 }
 

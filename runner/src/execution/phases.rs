@@ -33,6 +33,7 @@ use tribunal_world_process::{Cluster, Harness};
 
 #[cfg(feature = "bundled")]
 pub(crate) use self::restart::FINAL_RESTART;
+use crate::backend::run::unless_stopped;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
 use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::checks::replica_dumps::NodeDumps;
@@ -199,7 +200,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         reads.await
     }
 
-    /// Compares the replicas while there are no writes.
+    /// Compares the replicas while there are no writes. If they differ, that takes the whole liveness bound, so in real
+    /// time a stop ends the wait.
     async fn compare_replicas(&self, seen: &mut Observations) {
         if self.has_workload_ended() || self.has_given_up(seen) {
             return;
@@ -207,16 +209,22 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
         let bound = self.spec.checks.liveness_bound;
         if let Some(cluster) = self.cluster.filter(|_| !seen.have_replicas_diverged()) {
-            seen.holdings = NodeDumps::at_rest(cluster, bound).await;
+            seen.holdings = unless_stopped(self.stop, NodeDumps::at_rest(cluster, bound))
+                .await
+                .flatten();
         }
         if self.spec.system.replica_comparison == ReplicaComparison::Never {
             return;
         }
 
         let mut final_agreement = Agreement::default();
-        self.member_clients(self.spec.config.op_timeout())
-            .rest(self.world.env(), bound, &mut final_agreement)
-            .await;
+        let mut members = self.member_clients(self.spec.config.op_timeout());
+        let comparison = members.rest(self.world.env(), bound, &mut final_agreement);
+        if self.spec.system.has_virtual_time {
+            comparison.await;
+        } else if unless_stopped(self.stop, comparison).await.is_none() {
+            return;
+        }
         if let Some(difference) = &mut final_agreement.difference {
             difference.seen = self.recorder.elapsed();
         }
