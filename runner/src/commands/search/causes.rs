@@ -70,6 +70,11 @@ impl<'a> FailureOccurrence<'a> {
         self.workload.is_some() && self.faults.is_empty()
     }
 
+    /// Returns true if a kill came before it, or if its ID does not record the faults.
+    pub fn may_need_kill(&self) -> bool {
+        self.workload.is_none() || self.faults.contains("kill")
+    }
+
     pub fn is_stale_read(&self) -> bool {
         self.anomaly() == AnomalyClass::StaleRead.name()
     }

@@ -1,7 +1,7 @@
 //! The tests of a search as a batch: which one comes next, and what its result adds.
 #![expect(clippy::disallowed_methods, reason = "the budget of a search is real time")]
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -43,7 +43,7 @@ const TESTS_MIN: u32 = 20;
 /// Largest share of the tests that reduce or repeat known failures.
 const FOLLOW_UP_SHARE: f64 = 0.2;
 
-/// Number of run directories that are kept for each failure, besides that of its smallest test.
+/// Number of run directories that are kept for each failure, besides its smallest test and the first of each strategy.
 const DIRS_PER_FAILURE: u32 = 3;
 
 /// The search gives up if this many tests end with a harness error before any has worked.
@@ -98,6 +98,8 @@ struct SearchSource<'a> {
     causes: FailureCauses,
     /// The number of tests with each occurrence, apart from those in which it was a symptom of another.
     seen: BTreeMap<String, u32>,
+    /// Each cause, with the strategies that have shown it.
+    shown_by: BTreeSet<(String, usize)>,
     current_test: String,
     /// What the tests took besides their time limits.
     overheads: Vec<Duration>,
@@ -154,6 +156,7 @@ impl Search {
             obstacles: 0,
             causes: FailureCauses::default(),
             seen: BTreeMap::new(),
+            shown_by: BTreeSet::new(),
             current_test: String::new(),
             overheads: Vec::new(),
             began: Instant::now(),
@@ -478,6 +481,10 @@ impl SearchSource<'_> {
             (self.on_event)(SearchEvent::NewFailure(failure));
         }
 
+        // Two bugs can have one symptom. Another strategy is the likeliest to have found the second.
+        let cause = self.causes.cause_of(&failure.id).id.to_owned();
+        let is_first_of_strategy = self.shown_by.insert((cause, drawn.case));
+
         let example = self.build_failure_example(drawn, run, failure, observed);
         let smallest = match self.reductions.iter_mut().find(|one| is_same(&one.smallest.failure)) {
             _ if failure.class == PropertyClass::Harness => None,
@@ -494,7 +501,7 @@ impl SearchSource<'_> {
             }
         };
         let Some(smallest) = smallest else {
-            return Ok(earlier < DIRS_PER_FAILURE);
+            return Ok(earlier < DIRS_PER_FAILURE || is_first_of_strategy);
         };
         self.journal.append(JournalEntry::Smallest(smallest))?;
         Ok(true)

@@ -157,6 +157,8 @@ impl TestScheduler {
             let Some(seed) = self.seeds[case].pop() else { break };
             let mut settings = self.known.continue_past_known_anomalies(space.draw(case, seed));
             self.known.maybe_weaken_consistency(&mut settings, space, &mut self.rng);
+            self.known
+                .maybe_avoid_power_failures(&mut settings, space, &mut self.rng);
             match space.resolve(case, adjust(settings)) {
                 Ok(drawn)
                     if self

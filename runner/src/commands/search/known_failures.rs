@@ -4,11 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::{Rng, RngExt as _};
 use tribunal_checker::convergence::EVENTUAL;
+use tribunal_world_process::DiskMode;
 
 use super::causes::{DIVERGENCE, FailureOccurrence};
-use super::draw::{TestSettings, workload_of};
+use super::draw::{TestFeature, TestSettings, workload_of};
 use super::journal::TestEntry;
 use super::space::SearchSpace;
+use crate::config::search_table::ToleranceAssumption;
 use crate::verdict::BuiltInProperty;
 
 /// Number of tests with stale reads from which on the weaker model is checked too.
@@ -18,7 +20,11 @@ const STALE_TESTS_MIN: u32 = 2;
 const WEAK_SHARE: f64 = 0.25;
 const WEAK_SHARE_IF_ALWAYS_STALE: f64 = 0.9;
 
-/// What has gone wrong under each workload.
+/// Number of live tests with one failure, all with power failures, from which on most kills keep unsynced writes.
+const POWER_FAILURE_TESTS_MIN: u32 = 2;
+const PLAIN_KILL_SHARE: f64 = 0.75;
+
+/// What has gone wrong so far.
 #[derive(Default)]
 pub(super) struct KnownFailures {
     /// The workloads with an anomaly after which the store keeps running.
@@ -26,6 +32,10 @@ pub(super) struct KnownFailures {
     diverging: BTreeSet<String>,
     stale_tests: BTreeMap<String, u32>,
     always_stale: BTreeSet<String>,
+    /// For each symptom, the number of live tests with power failures that have shown it.
+    after_power_failures: BTreeMap<String, u32>,
+    /// The symptoms that have occurred without one.
+    without_power_failures: BTreeSet<String>,
 }
 
 impl KnownFailures {
@@ -45,6 +55,40 @@ impl KnownFailures {
         if occurrences().any(|occurrence| occurrence.is_stale_read()) {
             *self.stale_tests.entry(workload()).or_default() += 1;
         }
+
+        // The features of a crash test do not tell whether its failing state has lost anything.
+        if test.features.contains(&TestFeature::CrashTest) {
+            return;
+        }
+        let loses_power = test
+            .features
+            .contains(&TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+        for occurrence in test.failures.iter().map(|id| FailureOccurrence::from_id(id)) {
+            let symptom = occurrence.symptom.to_owned();
+            if loses_power && occurrence.may_need_kill() {
+                *self.after_power_failures.entry(symptom).or_default() += 1;
+            } else {
+                self.without_power_failures.insert(symptom);
+            }
+        }
+    }
+
+    /// Moves most live tests to the real disk once power failures keep breaking the store. A missing sync would
+    /// otherwise end every test with kills, and hide the bugs that a plain kill exposes.
+    pub fn maybe_avoid_power_failures(&self, settings: &mut TestSettings, space: &SearchSpace, rng: &mut impl Rng) {
+        if space.varies_disk
+            && !settings.config.crash_test
+            && self.has_recurring_power_failure()
+            && rng.random_bool(PLAIN_KILL_SHARE)
+        {
+            settings.config.disk = Some(DiskMode::Real.name().to_owned());
+        }
+    }
+
+    fn has_recurring_power_failure(&self) -> bool {
+        self.after_power_failures
+            .iter()
+            .any(|(symptom, tests)| *tests >= POWER_FAILURE_TESTS_MIN && !self.without_power_failures.contains(symptom))
     }
 
     /// Lets a test go on past a known anomaly, without analyzing it again.
@@ -78,5 +122,42 @@ impl KnownFailures {
         if rng.random_bool(share) {
             config.consistency = Some(EVENTUAL.to_owned());
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn avoids_power_failures(tests: &[(&str, bool)]) -> bool {
+        let mut known = KnownFailures::default();
+        for (failure, loses_power) in tests {
+            let assumption = loses_power.then_some(TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+            known.add(&TestEntry {
+                case: 0,
+                seed: 1,
+                features: assumption.into_iter().collect(),
+                exercised: BTreeSet::new(),
+                failures: vec![(*failure).to_owned()],
+                symptoms: Vec::new(),
+                elapsed_ms: 0,
+                crash_points: BTreeMap::new(),
+                obstacle: None,
+            });
+        }
+        known.has_recurring_power_failure()
+    }
+
+    #[test]
+    fn power_failures_are_avoided_only_if_a_recurring_failure_needs_them() {
+        let crash = "no-crash/no-snapshot/all";
+        let loss = "linearizable/lost-write/kill.register";
+        let stale = "linearizable/stale-read/delay.register";
+
+        assert!(avoids_power_failures(&[(crash, true), (crash, true)]));
+        assert!(avoids_power_failures(&[(loss, true), (stale, false), (loss, true)]));
+        assert!(!avoids_power_failures(&[(crash, true), (loss, true)]));
+        assert!(!avoids_power_failures(&[(crash, true), (crash, true), (crash, false)]));
+        assert!(!avoids_power_failures(&[(stale, true), (stale, true)]));
     }
 }
