@@ -47,7 +47,7 @@ pub struct ResultArgs {
     only_new: bool,
     #[command(flatten)]
     verdict: VerdictArgs,
-    /// Print the summary as one JSON object
+    /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
 }

@@ -22,7 +22,7 @@ pub struct ReportArgs {
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     pub expect_fail: bool,
-    /// Print the report as one JSON object
+    /// Print the result as one JSON object
     #[arg(long)]
     pub json: bool,
 }

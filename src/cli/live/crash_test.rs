@@ -22,7 +22,7 @@ pub struct CrashTestArgs {
     expect_fail: bool,
     #[command(flatten)]
     verdict: results::VerdictArgs,
-    /// Print the report as one JSON object
+    /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
 }

@@ -39,7 +39,7 @@ struct TestArgs {
     /// Number of tests; stops at the first one that does not pass
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..), value_name = "COUNT")]
     test_count: u32,
-    /// Print the report as one JSON object
+    /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
     /// Open the report of the last test in your browser

@@ -54,7 +54,7 @@ pub struct RunCommand {
     /// Open the report in your browser
     #[arg(help_heading = RESULTS, long)]
     open: bool,
-    /// Print the report as one JSON object
+    /// Print the result as one JSON object
     #[arg(help_heading = RESULTS, long)]
     json: bool,
 }

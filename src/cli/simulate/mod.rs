@@ -63,7 +63,7 @@ pub struct SimulateArgs {
     /// Expect a violation: swap exit codes 0 and 1
     #[arg(long)]
     expect_fail: bool,
-    /// Print the summary as one JSON object
+    /// Print the result as one JSON object
     #[arg(long)]
     json: bool,
 }

@@ -132,7 +132,7 @@ pub struct RunConfig {
     #[arg(help_heading = FAULTS, long, value_delimiter = '\n', value_name = "TRIGGER")]
     #[serde(serialize_with = "serialize_as_lines")]
     pub(crate) trigger: Vec<String>,
-    /// Kill and restart all nodes before the final reads
+    /// Kill and restart all nodes at the end, and read again
     #[arg(help_heading = FAULTS, hide_short_help = true, long)]
     pub(crate) final_restart: bool,
     /// Check progress with every link limited to SIZE per second
