@@ -404,6 +404,6 @@ fn undetected_defect_property(names: &str) -> Property {
 fn not_exercised_if_cut_short(property: &mut Property) {
     if property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage {
         property.verdict = Outcome::Vacuous;
-        property.detail = format!("the run ended early ({})", property.detail);
+        property.detail = format!("the run ended early: {}", property.detail);
     }
 }

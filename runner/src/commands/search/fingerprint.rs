@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
-use tribunal_history::{FaultKind, PropertyClass, Report, log};
+use tribunal_history::{Fault, FaultKind, PropertyClass, Report, log};
 
 use super::causes::{ANY_FAULTS, DIVERGENCE, FailureOccurrence, occurrence_id};
 use crate::batch::failure;
@@ -16,8 +16,8 @@ use crate::verdict::headline::EXIT_SEPARATOR;
 /// Number of words of a crash message that its ID keeps.
 const WORDS_MAX: usize = 8;
 
-/// Returns the failures of a live test.
-pub(super) fn live_test_failures(report: &Report) -> Vec<Failure> {
+/// Returns the failures of a live test. `maintenance` names the system's commands that are ordinary work.
+pub(super) fn live_test_failures(report: &Report, maintenance: &[String]) -> Vec<Failure> {
     let mut failures = failure::failures(report, ANY_FAULTS);
 
     // The final reads only confirm a loss that another check has described.
@@ -49,7 +49,7 @@ pub(super) fn live_test_failures(report: &Report) -> Vec<Failure> {
         failures.retain(|failure| failure.class != PropertyClass::Liveness);
     }
 
-    let renamed = |failure: &Failure| (failure.id.clone(), failure_id_with_faults(failure, report));
+    let renamed = |failure: &Failure| (failure.id.clone(), failure_id_with_faults(failure, report, maintenance));
     let ids: BTreeMap<String, String> = failures.iter().map(renamed).collect();
     for failure in &mut failures {
         failure.id = ids[&failure.id].clone();
@@ -59,7 +59,7 @@ pub(super) fn live_test_failures(report: &Report) -> Vec<Failure> {
 }
 
 /// Returns the ID of a failure with the faults that had begun when it showed.
-fn failure_id_with_faults(failure: &Failure, report: &Report) -> String {
+fn failure_id_with_faults(failure: &Failure, report: &Report, maintenance: &[String]) -> String {
     if failure.class == PropertyClass::Harness || failure.property == BuiltInProperty::NoCrash.id() {
         return failure.id.clone();
     }
@@ -78,7 +78,16 @@ fn failure_id_with_faults(failure: &Failure, report: &Report) -> String {
     } else {
         symptom
     };
-    occurrence_id(symptom, before.map(|fault| fault.kind), &report.run.workload)
+    let kinds = before.filter_map(|one| kind_unless_maintenance(&one.fault, maintenance));
+    occurrence_id(symptom, kinds, &report.run.workload)
+}
+
+/// All commands of a system file have the same kind, so only the name tells maintenance from a fault.
+fn kind_unless_maintenance(fault: &Fault, maintenance: &[String]) -> Option<FaultKind> {
+    match fault {
+        Fault::Recorded { name } if maintenance.contains(name) => None,
+        _ => Some(fault.kind()),
+    }
 }
 
 /// Returns a failure for each finding of a crash test, with the ID that a live test would give it.
@@ -116,6 +125,17 @@ fn crash_signature(detail: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn maintenance_commands_are_not_listed_as_faults() {
+        let id_after = |name: &str| {
+            let command = Fault::Recorded { name: name.to_owned() };
+            let kind = kind_unless_maintenance(&command, &["rewrite-log".to_owned()]);
+            occurrence_id("lost-write", kind.into_iter().chain([FaultKind::Kill]), "set")
+        };
+        assert_eq!(id_after("rewrite-log"), "lost-write/kill.set");
+        assert_eq!(id_after("drop-packets"), "lost-write/delay-kill.set");
+    }
 
     #[test]
     fn crash_name_omits_nodes_numbers_and_paths() {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Property, Record as _, Report};
+use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
 use tribunal_nemesis::fault_name;
 
 use super::draw::{DrawnTest, TestFeature};
@@ -66,13 +66,20 @@ fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeatur
         RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
         _ => false,
     };
-    let holds = |wanted: BuiltInProperty| {
+    let has_outcome = |wanted: BuiltInProperty, outcome: Outcome| {
         report
             .properties
             .iter()
-            .any(|one| wanted.matches(one) && one.verdict == Outcome::Pass)
+            .any(|one| wanted.matches(one) && one.verdict == outcome)
     };
+    let holds = |wanted| has_outcome(wanted, Outcome::Pass);
     let effective = || report.faults.iter().filter(|fault| fault.effective);
+
+    // A power failure usually counts once a read has followed it. A store that it breaks serves none.
+    let is_down_after_kill = effective().any(|fault| fault.kind == FaultKind::Kill)
+        && (has_outcome(BuiltInProperty::NoCrash, Outcome::Fail)
+            || has_outcome(BuiltInProperty::Recovery, Outcome::Fail));
+
     let took_effect = |feature: &&TestFeature| match feature {
         TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
         TestFeature::Setting(_) => true,
@@ -80,7 +87,9 @@ fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeatur
         TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
         TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
         TestFeature::Trigger(_) => holds(BuiltInProperty::Triggers),
-        TestFeature::Assumes(ToleranceAssumption::PowerFailures) => holds(BuiltInProperty::PowerFailure),
+        TestFeature::Assumes(ToleranceAssumption::PowerFailures) => {
+            holds(BuiltInProperty::PowerFailure) || is_down_after_kill
+        }
         TestFeature::Assumes(assumption) => {
             effective().any(|fault| ToleranceAssumption::from_fault_kind(fault.kind) == Some(*assumption))
         }

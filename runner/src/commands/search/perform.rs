@@ -44,7 +44,7 @@ pub(super) fn run_live_test(
     Ok(TestOutput {
         observed: TestObservations::read(drawn, &report, &dir),
         run: CampaignRun {
-            failures: fingerprint::live_test_failures(&report),
+            failures: fingerprint::live_test_failures(&report, &test.spec.checks.extensions.search.maintenance),
             ..run_record(&test, report, None)
         },
         dir: Some(dir),

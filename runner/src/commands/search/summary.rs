@@ -17,6 +17,7 @@ use super::observations::leaves_workload_untested;
 use super::requirements::{CoverageRequirements, ExercisedFeatureCounts};
 use crate::batch::matching::is_lost_write;
 use crate::batch::results::BatchCoverage;
+use crate::config::search_table::ToleranceAssumption;
 use crate::support::counted;
 use crate::verdict::outcome::merge_repeated_properties;
 use crate::verdict::untested::allow_coverage_gaps;
@@ -162,6 +163,22 @@ impl SearchSummary {
         BuiltInProperty::EnoughTests.property(assessment.fail_if_untested())
     }
 
+    /// Describes the coverage properties that no test has met. Their titles would read as if they held.
+    fn coverage_gaps(&self) -> Vec<String> {
+        let has_lost_power = self
+            .exercised
+            .contains_key(&TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+        let gaps = self
+            .properties
+            .iter()
+            .filter(|one| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass)
+            .filter(|one| !(has_lost_power && BuiltInProperty::PowerFailure.matches(one)));
+
+        // What follows a semicolon is a list of details, and advice for a single run.
+        gaps.map(|gap| format!("{}: {}", gap.id, gap.detail.split("; ").next().unwrap_or_default()))
+            .collect()
+    }
+
     /// Returns the names of the features of one kind that could have been drawn, and never took effect.
     fn unexercised_features(&self, kind: &str) -> Vec<String> {
         let missed = self
@@ -300,14 +317,8 @@ impl BatchCoverage for SearchSummary {
                 .iter()
                 .map(|reason| format!("a crash test could not run: {reason}")),
         );
-        let is_gap = |one: &&Property| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass;
-        for gap in self.properties.iter().filter(is_gap).filter(|_| self.has_complete_test) {
-            // What follows a semicolon is a list of details, and advice for a single run.
-            missed.push(format!(
-                "{}: {}",
-                gap.title,
-                gap.detail.split("; ").next().unwrap_or_default()
-            ));
+        if self.has_complete_test {
+            missed.extend(self.coverage_gaps());
         }
         notes.add_section("Never reached", missed);
         notes
@@ -418,6 +429,19 @@ mod tests {
             summary.count(&mut test);
         }
         summary.properties()
+    }
+
+    #[test]
+    fn power_failures_are_a_gap_only_if_no_test_exercised_them() {
+        let mut summary = SearchSummary::new(Vec::new());
+        let gap = Assessment::untested("no read succeeded; kill earlier");
+        summary.properties.push(BuiltInProperty::PowerFailure.property(gap));
+        assert_eq!(summary.coverage_gaps(), ["power-failure: no read succeeded"]);
+
+        summary
+            .exercised
+            .insert(TestFeature::Assumes(ToleranceAssumption::PowerFailures), 1);
+        assert_eq!(summary.coverage_gaps(), [""; 0]);
     }
 
     #[test]
