@@ -293,7 +293,7 @@ fn interrupt_ends_the_wait_for_replicas_to_agree() {
     // The replicas never agree, and the first comparison interrupts the run.
     let pid = folder.path().join("pid");
     let holds = format!(
-        "holds = \"mv {0} {0}.used && kill -INT $(cat {0}.used); echo {{name}}\"\n[node]\n",
+        "holds = \"sh -c 'mv {0} {0}.used && kill -INT $(cat {0}.used); echo {{name}}'\"\n[node]\n",
         pid.display()
     );
     change(folder.path(), "store.toml", "[node]\n", &holds);

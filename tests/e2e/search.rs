@@ -134,7 +134,8 @@ fn resumed_search_shrinks_failure_and_keeps_baseline_crash_states() {
 fn search_generated_flags_take_effect_in_run() {
     let dir = tempfile::tempdir().expect("a directory");
     let run = "run --nodes 1 --nemesis none --time-limit 5s --op-timeout 10s --min-ok 20 --seed 1 --no-sensitivity";
-    let shape = "--load bursts --read-share 0.2 --delete-share 0.5 --name shaped";
+    // The clients of pile-ups have their own mix of operations.
+    let shape = "--load bursts --read-share 0.2 --delete-share 0.5 --no-pile-ups --name shaped";
     tribunal(dir.path(), 0, &format!("{run} {shape}"));
     let export = "check runs/shaped/latest/history.jsonl.gz --export jsonl --out plain.jsonl";
     tribunal(dir.path(), 0, export);
