@@ -8,7 +8,10 @@
 use std::fs;
 use std::path::Path;
 use std::process::{Command, Output, Stdio};
+use std::time::Duration;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
 
@@ -285,26 +288,31 @@ fn report_shows_leaders_and_replica_agreement() {
 }
 
 #[test]
+#[expect(clippy::disallowed_methods, reason = "it waits for a real process")]
 fn interrupt_ends_the_wait_for_replicas_to_agree() {
     if !is_installed("python3") {
         return;
     }
     let folder = toy("python");
-    // The replicas never agree, and the first comparison interrupts the run.
-    let pid = folder.path().join("pid");
+    // The replicas never agree.
+    let marker = folder.path().join("compared");
     let holds = format!(
-        "holds = \"sh -c 'mv {0} {0}.used && kill -INT $(cat {0}.used); echo {{name}}'\"\n[node]\n",
-        pid.display()
+        "holds = \"sh -c 'touch {}; echo {{name}}'\"\n[node]\n",
+        marker.display()
     );
     change(folder.path(), "store.toml", "[node]\n", &holds);
 
-    let run = Command::new(crate::support::program())
+    let mut run = Command::new(crate::support::program())
         .args("run --system toy/store.toml --nemesis none --time-limit 2s --liveness-bound 1m".split(' '))
         .current_dir(folder.path())
         .stdout(Stdio::piped())
         .spawn()
         .expect("the binary runs");
-    fs::write(pid, run.id().to_string()).expect("the folder is writable");
+    while !marker.exists() {
+        assert_eq!(run.try_wait().expect("a status"), None, "no replicas were compared");
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    kill(Pid::from_raw(run.id().cast_signed()), Signal::SIGINT).expect("it runs");
 
     // A run that waits out the bound reports the difference, and exits 1.
     let output = run.wait_with_output().expect("it ends");
