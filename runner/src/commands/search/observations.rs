@@ -47,7 +47,7 @@ impl TestObservations {
             scenario.clear();
         }
         Self {
-            exercised: exercised_features(drawn, report),
+            exercised: exercised_features(drawn, report, &record),
             scenario: scenario.into_iter().map(str::to_owned).collect(),
             crash_points: record
                 .file_points()
@@ -59,7 +59,7 @@ impl TestObservations {
 }
 
 /// Returns the features of a test that took effect.
-fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeature> {
+fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord) -> BTreeSet<TestFeature> {
     let has_verdict = match report.verdict.outcome {
         RunOutcome::Pass | RunOutcome::Violation => true,
         // One fault without an effect does not undo what the others did.
@@ -86,7 +86,8 @@ fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeatur
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
         TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
         TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
-        TestFeature::Trigger(_) => holds(BuiltInProperty::Triggers),
+        // The property holds only if all triggers of the test have fired.
+        TestFeature::Trigger(text) => holds(BuiltInProperty::Triggers) || has_fired(record, text),
         TestFeature::Assumes(ToleranceAssumption::PowerFailures) => {
             holds(BuiltInProperty::PowerFailure) || is_down_after_kill
         }
@@ -103,8 +104,31 @@ fn exercised_features(drawn: &DrawnTest, report: &Report) -> BTreeSet<TestFeatur
         .collect()
 }
 
+fn has_fired(record: &TriggerRecord, trigger: &str) -> bool {
+    record
+        .triggers
+        .iter()
+        .any(|count| count.trigger == trigger && count.fired > 0)
+}
+
 /// Returns true if a property shows that a test has said nothing about the promise of its workload.
 pub(super) fn leaves_workload_untested(property: &Property) -> bool {
     property.verdict == Outcome::Fail
         && (BuiltInProperty::Exercised.matches(property) || BuiltInProperty::Concurrency.matches(property))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn trigger_counts_even_if_another_one_never_fired() {
+        let counts = r#"[{"trigger":"tour","fired":0,"skipped":1},{"trigger":"stall","fired":2,"skipped":0}]"#;
+        let record = TriggerRecord {
+            triggers: serde_json::from_str(counts).expect("valid counts"),
+            ..TriggerRecord::default()
+        };
+        assert!(has_fired(&record, "stall"));
+        assert!(!has_fired(&record, "tour"));
+    }
 }
