@@ -18,7 +18,6 @@ use tribunal_workload::maelstrom::MaelstromWorkload;
 use tribunal_world_maelstrom::{Cluster, Config, Faults, Printer, Statistics, journal, schedule};
 
 use super::{BackendDriver, command_for_run_dir, directory_name};
-use crate::backend::run::unless_stopped;
 use crate::backend::{Backend, Test};
 use crate::checks::observations::{Measurements, Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
@@ -32,6 +31,7 @@ use crate::execution::{ActiveRun, Stage};
 use crate::output::RunError;
 use crate::support::grouped;
 use crate::support::program::program;
+use crate::support::waiting::unless_stopped;
 use crate::verdict::{Assessment, BuiltInProperty, harness_status, measurement_property};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.

@@ -42,6 +42,7 @@ use crate::execution::fail_fast::PeriodicCheck;
 use crate::execution::recorder::Recorder;
 use crate::execution::{ActiveRun, Progress};
 use crate::output::RunError;
+use crate::support::waiting::{unless_stopped, with_timeout};
 use crate::verdict::outcome::ExitPolicy;
 
 /// Interval at which the history is flushed, the display refreshed, and stalls of Tribunal itself measured.
@@ -170,29 +171,6 @@ fn start_online_checks(run: ActiveRun<'_>) -> Option<PeriodicCheck> {
         ));
     }
     periodic.map(|specification| PeriodicCheck::new(history, specification, &checks.options))
-}
-
-/// Awaits `future`, or drops it when `stop` is set.
-pub(crate) async fn unless_stopped<T>(stop: &AtomicBool, future: impl Future<Output = T>) -> Option<T> {
-    let mut future = std::pin::pin!(future);
-
-    loop {
-        if let Some(output) = with_timeout(TICK, future.as_mut()).await {
-            return Some(output);
-        }
-        if stop.load(Ordering::SeqCst) {
-            return None;
-        }
-    }
-}
-
-/// Polls `future` for at most `time`. Unlike the runtime's timeout, it takes a future that is not `Send`.
-pub(crate) async fn with_timeout<T>(time: Duration, future: impl Future<Output = T>) -> Option<T> {
-    tokio::select! {
-        biased;
-        output = future => Some(output),
-        () = ToolRuntime::sleep(time) => None,
-    }
 }
 
 /// Awaits `running` while the history is written and the display refreshed. Also returns the longest time for which

@@ -33,7 +33,6 @@ use tribunal_world_process::{Cluster, Harness};
 
 #[cfg(feature = "bundled")]
 pub(crate) use self::restart::FINAL_RESTART;
-use crate::backend::run::unless_stopped;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
 use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::checks::replica_dumps::NodeDumps;
@@ -43,6 +42,7 @@ use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
 use crate::execution::timing::RunObserver;
 use crate::execution::{ActiveRun, Progress, Stage};
+use crate::support::waiting::unless_stopped;
 
 /// Longest time that clients that are processes may take to start. The run then goes on without the missing ones.
 const CLIENT_START_TIMEOUT: Duration = Duration::from_secs(60);

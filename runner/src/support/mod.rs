@@ -5,6 +5,7 @@ pub(crate) mod job_limit;
 pub mod program;
 pub mod threads;
 pub mod user_program;
+pub(crate) mod waiting;
 
 use std::time::Duration;
 

@@ -15,7 +15,6 @@ use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld
 
 use crate::backend::process::bisect_divergence as narrow;
 use crate::backend::process::start_notices::with_notices;
-use crate::backend::run::{unless_stopped, with_timeout};
 use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
@@ -30,6 +29,7 @@ use crate::execution::triggers::RunningTriggers;
 use crate::execution::{ActiveRun, Stage};
 use crate::support::nanos;
 use crate::support::threads::run_blocking;
+use crate::support::waiting::{unless_stopped, with_timeout};
 
 /// Starts the cluster, runs the phases and shuts it down. A failure to start or stop is recorded as a harness error.
 pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, Measurements) {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribunal_world_process::{Harness, StartStep};
 
-use crate::backend::run::with_timeout;
+use crate::support::waiting::with_timeout;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -26,9 +26,9 @@ use super::recording::{CrashKind, CrashState, Recording, RunStart};
 use super::recover::RecoveryInput;
 use super::workload::{WorkloadScript, WorkloadShape};
 use super::{SharedSearchState, WORKERS_DIR};
-use crate::backend::run::unless_stopped;
 use crate::config::variation::SettingsVariation;
 use crate::support::threads::lock;
+use crate::support::waiting::unless_stopped;
 
 /// The percentage of the time that each kind of crash gets on one node, and in a cluster.
 const SHARES: [(CrashKind, u32, u32); 4] = [

@@ -66,19 +66,23 @@ fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord
         RunOutcome::InsufficientCoverage => report.operations.iter().any(|count| count.ok > 0),
         _ => false,
     };
-    let has_outcome = |wanted: BuiltInProperty, outcome: Outcome| {
+    let holds = |wanted: BuiltInProperty| {
         report
             .properties
             .iter()
-            .any(|one| wanted.matches(one) && one.verdict == outcome)
+            .any(|one| wanted.matches(one) && one.verdict == Outcome::Pass)
     };
-    let holds = |wanted| has_outcome(wanted, Outcome::Pass);
+    let fails = |wanted: BuiltInProperty| {
+        report
+            .properties
+            .iter()
+            .any(|one| wanted.matches(one) && one.verdict == Outcome::Fail)
+    };
     let effective = || report.faults.iter().filter(|fault| fault.effective);
 
     // A power failure usually counts once a read has followed it. A store that it breaks serves none.
     let is_down_after_kill = effective().any(|fault| fault.kind == FaultKind::Kill)
-        && (has_outcome(BuiltInProperty::NoCrash, Outcome::Fail)
-            || has_outcome(BuiltInProperty::Recovery, Outcome::Fail));
+        && (fails(BuiltInProperty::NoCrash) || fails(BuiltInProperty::Recovery));
 
     let took_effect = |feature: &&TestFeature| match feature {
         TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
