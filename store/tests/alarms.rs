@@ -72,11 +72,11 @@ fn alarm_restricts_all_members_until_disarmed() {
             let deleted = kv.delete_range(group.within(LONG), delete).await;
             assert_eq!(deleted.is_ok(), kind == AlarmType::Nospace);
 
-            let saved = Kv::decode(group.nodes[0].with_state(Kv::encode)).expect("a checkpoint");
-            assert!(
-                group.nodes[0].with_state(|kv| *kv == saved),
-                "a snapshot keeps the alarm"
-            );
+            // n1 may not have applied the delete yet, so encode and compare under one lock.
+            group.nodes[0].with_state(|kv| {
+                let saved = Kv::decode(kv.encode()).expect("a checkpoint");
+                assert!(*kv == saved, "a snapshot keeps the alarm");
+            });
             assert_eq!(alarm(&group, 2, Deactivate, kind, LONG).await, Ok(1));
             group.put(&group.nodes[1], LONG, "k", "v").await.expect("it has ended");
         }
