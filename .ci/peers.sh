@@ -15,7 +15,7 @@ export PATH=$PATH:$NODE_PATH/.bin
 # Debian's package for each program.
 declare -A packages=([etcd]=etcd-server [etcdctl]=etcd-client [chromium]=chromium [python3]=python3 [go]=golang-go
   [openssl]=openssl [curl]=curl [setpriv]=util-linux [sshd]=openssh-server [ssh]=openssh-client [ip]=iproute2 [node]=nodejs [npm]=npm
-  [postgres]=postgresql [mariadbd]=mariadb-server
+  [postgres]=postgresql [mariadbd]=mariadb-server [redis-server]=redis-server
   [dockerd]=docker.io [podman]="podman runc netavark aardvark-dns")
 
 # Pinned, so that a new rule in a new release does not fail an unrelated change.
@@ -26,7 +26,7 @@ node_modules=(@biomejs/biome@2.6.11 typescript@7.1.2 playwright-core@1.66.1)
 tools=(actionlint=1.7.12 cargo-deny=0.19.0 cargo-nextest=0.9.132 mdbook=0.5.2 shellcheck=0.11.0)
 
 # The shipped systems, which only the full tier needs: from Debian, from conda-forge, and their drivers from PyPI.
-declare -A database_packages=([redis-server]=redis-server [java]=default-jre-headless [mvn]=maven [zookeeper]=zookeeper
+declare -A database_packages=([java]=default-jre-headless [mvn]=maven [zookeeper]=zookeeper
   [busybox]=busybox [nats-server]=nats-server [patroni]="patroni python3-etcd")
 databases=(mongodb seaweedfs)
 drivers=(confluent-kafka kazoo nats-py pymongo redis)
