@@ -71,7 +71,13 @@ fn passes_correct_store_and_fails_broken_one(api: &str) {
     assert!(writes.ok > 0 && writes.info > 0 && writes.fail == 0, "{writes:?}");
 
     toy.edit("server.py", "REPLACE INTO", "INSERT OR IGNORE INTO");
-    assert_eq!(toy.run(1, "").findings[0].property, "linearizable");
+
+    // The durability check reports the same bug, and timing decides which finding comes first.
+    let findings = toy.run(1, "").findings;
+    assert!(
+        findings.iter().any(|finding| finding.property == "linearizable"),
+        "{findings:?}"
+    );
 }
 
 #[test]
@@ -94,7 +100,8 @@ fn wrong_success_rule_is_not_blamed_on_the_store() {
     let Some(toy) = Toy::new("http") else { return };
     toy.edit("store.toml", "ok = 200 }", "ok = 204 }");
 
-    let headline = toy.run(2, " --liveness-bound 2s").verdict.headline;
+    // If Tribunal itself stalls for a quarter of the bound, the headline blames the machine instead.
+    let headline = toy.run(2, " --liveness-bound 8s").verdict.headline;
     assert!(headline.contains("matches no rule"), "{headline}");
 }
 
@@ -219,7 +226,8 @@ fn recovery_failure_shows_client_error_and_repeated_log_line() {
                  if database.total_changes > 3: return print('cannot append', flush=True) or 'ERR stuck'";
     toy.edit("server.py", "with lock:", stuck);
 
-    let context = &toy.run(1, " --liveness-bound 5s").findings[0].context;
+    // Log lines are stamped when Tribunal reads them, so the healthy period must outlast a scheduling delay.
+    let context = &toy.run(1, " --rate 20 --liveness-bound 5s").findings[0].context;
     assert!(
         context.contains("ERR stuck") && context.contains("cannot append"),
         "{context}"

@@ -27,16 +27,19 @@ fn assert_harness_error(flags: &str, command: &str, sabotage: impl FnOnce(u32), 
     run.args(arguments.split(' ')).current_dir(&directory);
     let mut run = run.stdout(Stdio::piped()).spawn().expect("it starts");
 
-    let log = || {
+    let read = |name: &str| {
         let runs = fs::read_dir(directory.path().join("runs/run"))
             .into_iter()
             .flatten()
             .flatten();
-        let mut logs = runs.filter_map(|run| fs::read_to_string(run.path().join("tribunal.log")).ok());
-        logs.next().unwrap_or_default()
+        let mut texts = runs.filter_map(|run| fs::read_to_string(run.path().join(name)).ok());
+        texts.next().unwrap_or_default()
     };
+    let log = || read("tribunal.log");
+
+    // Without an operation, `no-crash` would be vacuous.
     let began = Instant::now();
-    while !log().contains("Safety") {
+    while !read("history.jsonl").contains(r#""type":"invoke""#) {
         assert!(
             run.try_wait().expect("a child").is_none() && began.elapsed() < BOUND,
             "{}",

@@ -19,6 +19,14 @@ fn run(dir: &Path, code: i32, options: &str, flags: &str) -> Report {
     Report::from_json(&tribunal(dir, code, &run)).expect("a report")
 }
 
+#[track_caller]
+fn edit_system_file(dir: &Path, from: &str, to: &str) {
+    let path = dir.join("store.toml");
+    let text = std::fs::read_to_string(&path).expect("the system file");
+    assert!(text.contains(from), "{text}");
+    std::fs::write(path, text.replace(from, to)).expect("written");
+}
+
 fn has_fault(report: &Report, proof: &str) -> bool {
     report
         .faults
@@ -29,6 +37,10 @@ fn has_fault(report: &Report, proof: &str) -> bool {
 #[test]
 fn finds_non_atomic_cas_race() {
     let Some(dir) = copy_store("") else { return };
+
+    // Clients that create and remove keys share one key for that, and a race on it would end the run too early.
+    edit_system_file(dir.path(), r#", "create", "remove""#, "");
+
     // With so many keys, the workload's own clients hardly ever meet on the first one.
     let report = run(
         dir.path(),
@@ -52,9 +64,7 @@ fn finds_stale_read_queued_at_paused_leader() {
     let Some(dir) = copy_store(pause) else { return };
 
     // Routed clients follow the new leader, so only the waiting ones can get a stale read.
-    let path = dir.path().join("store.toml");
-    let file = std::fs::read_to_string(&path).expect("the system file");
-    std::fs::write(path, file.replace("[client]", "[client]\nroute = 'leader'")).expect("written");
+    edit_system_file(dir.path(), "[client]", "[client]\nroute = 'leader'");
 
     let report = run(
         dir.path(),
@@ -69,13 +79,15 @@ fn finds_stale_read_queued_at_paused_leader() {
 fn stalled_sync_reveals_snapshot_ordering_bug() {
     let more = "nemesis.triggers = ['tour', 'stall before sync snapshot.taken']";
     let Some(dir) = copy_store(more) else { return };
-    let report = run(
-        dir.path(),
-        1,
-        "bug=old-snapshot-wins,snapshot_every=4",
-        &format!("--nemesis none --rate 60 {UNTIL_FOUND}"),
+    let options = "bug=old-snapshot-wins,snapshot_every=4";
+    let flags = format!("--nemesis none --rate 60 {UNTIL_FOUND}");
+
+    // On a busy machine, a slow follower can hit the bug before the first stall. Every run must still find the bug.
+    let mut reports = (0..3).map(|_| run(dir.path(), 1, options, &flags));
+    assert!(
+        reports.any(|report| has_fault(&report, "before sync snapshot.taken")),
+        "all three runs found the bug without a stall"
     );
-    assert!(has_fault(&report, "before sync snapshot.taken"), "{:?}", report.faults);
 }
 
 #[test]

@@ -80,12 +80,18 @@ start_until() {
 
 passes_and_finds_the_bug() {
   system ops none
-  expect 0 'faults that took effect' run --system "$file" --nemesis kill,pause,isolate,slow-sync,wall-jump --nemesis-interval 1s \
-    --time-limit 12s --rate 40 --seed 1 --verbose --allow-untested faults,power-failure
+  # The toy's nodes talk only to forward requests. A short partition could therefore drop nothing, above all after a kill.
+  printf '[[steps]]\nfault = "%s"\ntarget = "%s"\nfor = "%s"\n' \
+    isolate n1 3s slow-sync n1 2s pause n2 1s wall-clock-jump n3 1s kill all 1s >faults.toml
+  expect 0 'faults that took effect' run --system "$file" --nemesis faults.toml --time-limit 14s --rate 40 --seed 1 --verbose
+  for kind in isolate slow-sync pause wall-clock-jump kill; do
+    grep -q "$kind [1-9] of " out || fail "$kind had no effect"
+  done
   grep -q 'Sometimes: n2 starts' runs/run/latest/report.json || fail "the assertion of n2 is missing"
   is_clean_within 0 db1 db2 db3
   system ops stale-reads
-  expect 1 'stale' run --system "$file" --nemesis isolate --nemesis-interval 1s --time-limit 60s --fail-fast --rate 100 --seed 1
+  # If two nodes return the same old value, the finding calls it a lost write.
+  expect 1 '^FAIL  not linearizable.*(stale read|lost write)' run --system "$file" --nemesis isolate --nemesis-interval 1s --time-limit 60s --fail-fast --rate 100 --seed 1
 }
 
 leaves_the_users_files_alone() {
