@@ -1,8 +1,8 @@
 //! Every engine and every specification is compared with trying every order.
 //!
-//! `cargo test --release -p tribunal-checker --test every_order engines` tries a hundred thousand small histories of
-//! each kind, or the number in `TRIBUNAL_DIFFERENTIAL`, and different ones for each `TRIBUNAL_DIFFERENTIAL_SLICE`. In
-//! addition, valid histories are changed in one place, and checked again.
+//! `cargo test --release -p tribunal-checker --test every_order engines` tries 25,000 small histories of each kind,
+//! or the number in `TRIBUNAL_DIFFERENTIAL`, and different ones for each `TRIBUNAL_DIFFERENTIAL_SLICE`. In addition,
+//! valid histories are changed in one place, and checked again.
 
 use std::ops::Deref;
 use std::sync::LazyLock;
