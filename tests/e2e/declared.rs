@@ -74,10 +74,8 @@ fn passes_correct_store_and_fails_broken_one(api: &str) {
 
     // The durability check reports the same bug, and timing decides which finding comes first.
     let findings = toy.run(1, "").findings;
-    assert!(
-        findings.iter().any(|finding| finding.property == "linearizable"),
-        "{findings:?}"
-    );
+    let first = findings.iter().find(|finding| finding.property != "durability");
+    assert_eq!(first.expect("a finding").property, "linearizable");
 }
 
 #[test]
@@ -100,8 +98,7 @@ fn wrong_success_rule_is_not_blamed_on_the_store() {
     let Some(toy) = Toy::new("http") else { return };
     toy.edit("store.toml", "ok = 200 }", "ok = 204 }");
 
-    // If Tribunal itself stalls for a quarter of the bound, the headline blames the machine instead.
-    let headline = toy.run(2, " --liveness-bound 8s").verdict.headline;
+    let headline = toy.run(2, " --liveness-bound 2s").verdict.headline;
     assert!(headline.contains("matches no rule"), "{headline}");
 }
 

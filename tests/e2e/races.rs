@@ -6,7 +6,7 @@ use std::path::Path;
 
 use tribunal_history::{AnomalyClass, Record as _, Report};
 
-use crate::reference_store::{copy_store, tribunal};
+use crate::reference_store::{copy_store, edit_system_file, tribunal};
 
 /// A run with these flags goes on until it has found the bug, so that a slow machine only makes it longer.
 const UNTIL_FOUND: &str = "--fail-fast --time-limit 3m";
@@ -17,14 +17,6 @@ fn run(dir: &Path, code: i32, options: &str, flags: &str) -> Report {
         "run --system store.toml:{options} {flags} --concurrency 1n --min-ok 10 --seed 1 --no-sensitivity --json"
     );
     Report::from_json(&tribunal(dir, code, &run)).expect("a report")
-}
-
-#[track_caller]
-fn edit_system_file(dir: &Path, from: &str, to: &str) {
-    let path = dir.join("store.toml");
-    let text = std::fs::read_to_string(&path).expect("the system file");
-    assert!(text.contains(from), "{text}");
-    std::fs::write(path, text.replace(from, to)).expect("written");
 }
 
 fn has_fault(report: &Report, proof: &str) -> bool {
@@ -79,15 +71,13 @@ fn finds_stale_read_queued_at_paused_leader() {
 fn stalled_sync_reveals_snapshot_ordering_bug() {
     let more = "nemesis.triggers = ['tour', 'stall before sync snapshot.taken']";
     let Some(dir) = copy_store(more) else { return };
-    let options = "bug=old-snapshot-wins,snapshot_every=4";
-    let flags = format!("--nemesis none --rate 60 {UNTIL_FOUND}");
-
-    // On a busy machine, a slow follower can hit the bug before the first stall. Every run must still find the bug.
-    let mut reports = (0..3).map(|_| run(dir.path(), 1, options, &flags));
-    assert!(
-        reports.any(|report| has_fault(&report, "before sync snapshot.taken")),
-        "all three runs found the bug without a stall"
+    let report = run(
+        dir.path(),
+        1,
+        "bug=old-snapshot-wins,snapshot_every=4",
+        &format!("--nemesis none --rate 60 {UNTIL_FOUND}"),
     );
+    assert!(has_fault(&report, "before sync snapshot.taken"), "{:?}", report.faults);
 }
 
 #[test]

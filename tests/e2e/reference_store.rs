@@ -45,6 +45,15 @@ pub(crate) fn copy_store(more: &str) -> Option<TempDir> {
     Some(dir)
 }
 
+/// Replaces text in the system file of a copy of the store.
+#[track_caller]
+pub(crate) fn edit_system_file(dir: &Path, from: &str, to: &str) {
+    let path = dir.join("store.toml");
+    let text = fs::read_to_string(&path).expect("the system file");
+    assert!(text.contains(from), "{text}");
+    fs::write(path, text.replace(from, to)).expect("written");
+}
+
 /// Runs a command that must exit with `code`, and returns its standard output.
 #[track_caller]
 pub(crate) fn tribunal(dir: &Path, code: i32, arguments: &str) -> String {
@@ -62,9 +71,7 @@ pub(crate) fn tribunal(dir: &Path, code: i32, arguments: &str) -> String {
 #[track_caller]
 fn run_with_snapshot_transfer(dir: &Path, code: i32, bug: &str) -> Report {
     // The system file does not list this value, because it would slow down a search.
-    let path = dir.join("store.toml");
-    let file = fs::read_to_string(&path).expect("the system file");
-    fs::write(path, file.replace("values = [", "values = ['1', ")).expect("written");
+    edit_system_file(dir, "values = [", "values = ['1', ");
 
     let run = format!(
         "run --system store.toml:snapshot_every=1,bug={bug} --nemesis fall-behind --time-limit 8s --rate 30 \
