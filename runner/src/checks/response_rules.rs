@@ -67,7 +67,8 @@ pub(super) fn excuse_wrong_rule(recovery: &mut Property, events: &[Event], count
         end.cause.as_ref()?.text.strip_prefix(NO_RULE)
     });
 
-    if recovery.verdict == Outcome::Fail
+    // A slow machine may have made it inconclusive already, but the rule is the likelier cause.
+    if matches!(recovery.verdict, Outcome::Fail | Outcome::Unknown)
         && let Some(response) = unmatched.find(|response| !is_error(response))
     {
         recovery.verdict = Outcome::Unknown;
@@ -104,6 +105,26 @@ fn is_error(response: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn unmatched_response_is_named_even_if_the_machine_was_slow() {
+        let line = r#"{"type":"info","seq":2,"time_ns":1,"process":0,"cause":{"code":"timeout","text":"no rule matches: DONE"}}"#;
+        let events: [Event; 1] = [serde_json::from_str(line).expect("an event")];
+        let counts = [FunctionCounts {
+            function: "write".to_owned(),
+            ok: 0,
+            fail: 0,
+            info: 1,
+            latency_us: None,
+        }];
+
+        for assessment in [Assessment::violated("no write"), Assessment::undecided("no write")] {
+            let mut recovery = BuiltInProperty::Recovery.property(assessment);
+            excuse_wrong_rule(&mut recovery, &events, &counts);
+            assert_eq!(recovery.verdict, Outcome::Unknown);
+            assert!(recovery.detail.contains(r#""DONE" matches no rule"#), "{recovery:?}");
+        }
+    }
 
     #[test]
     fn values_matching_no_response_rule_prevent_pass() {
