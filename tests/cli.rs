@@ -76,6 +76,21 @@ fn usage_errors_exit_64_and_name_the_remedy() {
 }
 
 #[test]
+fn repeat_command_keeps_the_limits_of_an_exploration() {
+    let runs = tempfile::tempdir().expect("a directory");
+    let runs = format!("--runs-dir={}", runs.path().display());
+    for command in [
+        "explore check --layer basic --nodes 1 --time-limit 1m30s --memory 1073741824",
+        "explore walk --layer basic --steps 5 --time-limit 50ms --seed 1",
+        "explore replay --nodes 2 --terms 1 --entries 1 --traces 1",
+    ] {
+        let words: Vec<&str> = command.split(' ').chain([&runs, "--json"]).collect();
+        let json = text(&tribunal(&words).stdout);
+        assert!(json.contains(command), "{command}\n{json}");
+    }
+}
+
+#[test]
 fn unwritable_directory_exits_4_before_start() {
     let folder = tempfile::tempdir().expect("a folder");
     let file = folder.path().join("file");

@@ -1,6 +1,7 @@
 //! The flags and the output of commands that record no history.
 
 use std::path::PathBuf;
+use std::time::Duration;
 
 use clap::Args;
 use tribunal_runner::program::program;
@@ -43,4 +44,10 @@ impl ReportArgs {
         results::print_report(&report, &dir, self.json);
         Ok(report.verdict.exit_code)
     }
+}
+
+/// Returns a flag with its value, to be appended to the arguments that repeat a command.
+pub fn duration_argument(flag: &str, time: Duration) -> String {
+    let value = humantime::format_duration(time).to_string().replace(' ', "");
+    format!(" --{flag} {value}")
 }

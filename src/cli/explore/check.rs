@@ -10,7 +10,7 @@ use itertools::Itertools as _;
 use tribunal_exploration::{Layer, Progress, STATE_BYTES};
 
 use super::{Bounds, report_exploration};
-use crate::cli::console::report_args::ReportArgs;
+use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
 use tribunal_runner::explore::{Exploration, StopReason};
@@ -92,7 +92,9 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         [] => String::new(),
         layers => format!(" --layer {}", layers.iter().join(",")),
     };
-    let command = format!("explore check{layers}{}", args.bounds.to_arguments());
+    let mut command = format!("explore check{layers}{}", args.bounds.to_arguments());
+    command.extend(args.time_limit.map(|limit| duration_argument("time-limit", limit)));
+    command.extend(args.memory.map(|bytes| format!(" --memory {bytes}")));
     report_exploration(&exploration, &args.report, &command)
 }
 

@@ -77,6 +77,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     let terms = args.terms;
     let entries = args.entries;
     let planted = planted.unwrap_or_default();
-    let command = format!("explore replay --nodes {nodes} --terms {terms} --entries {entries}{planted}");
+    let mut command = format!("explore replay --nodes {nodes} --terms {terms} --entries {entries}{planted}");
+    command.extend(args.traces.map(|count| format!(" --traces {count}")));
     args.report.write_and_print_report(report, &command)
 }

@@ -6,7 +6,7 @@ use clap::Args;
 use tribunal_exploration::{Layer, Settings};
 
 use super::{Bounds, report_exploration};
-use crate::cli::console::report_args::ReportArgs;
+use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::interrupt;
 use crate::cli::run::draw_seed;
 use crate::cli::values::positive_duration;
@@ -46,9 +46,10 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
     let command = format!(
-        "explore walk{layer}{} --steps {} --seed {seed}",
+        "explore walk{layer}{} --steps {}{} --seed {seed}",
         args.bounds.to_arguments(),
-        args.steps
+        args.steps,
+        duration_argument("time-limit", args.time_limit)
     );
     status!("{} {command}\n{settings}", program());
     let interrupted = interrupt::install_flag()?;

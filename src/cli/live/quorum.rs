@@ -10,7 +10,7 @@ use tribunal_runner::run_dir;
 use tribunal_store::defect::Defect;
 use tribunal_world_process::System;
 
-use crate::cli::console::report_args::ReportArgs;
+use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::{Seeds, positive_duration, sizes};
@@ -70,7 +70,10 @@ pub fn run(args: &QuorumArgs) -> CommandResult {
     let report = quorum.run(&interrupted, &|result| status!("{}: {}", result.title, result.detail))?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let system = shell_word(&args.system);
-    let recall = if args.recall { " --recall" } else { "" };
-    let command = format!("quorum --nodes {first}..{last} --system {system}{planted}{recall}");
+    let mode = match args.recall {
+        true => " --recall".to_owned(),
+        false => duration_argument("silence", args.silence),
+    };
+    let command = format!("quorum --nodes {first}..{last} --system {system}{planted}{mode}");
     Ok(args.report.write_and_print_report(report, &command)?)
 }
