@@ -1,13 +1,15 @@
 //! `tribunal search` on the reference store. `.ci/full/62-search` searches for each of its bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+mod redis;
+
 use std::fs;
 use std::process::Command;
 
 use tribunal_history::Record as _;
 use tribunal_history::campaign::CampaignSummary;
 
-use crate::reference_store::{copy_store, tribunal};
+use crate::reference_store::{copy_store, python, tribunal};
 use crate::support::program;
 
 #[test]
@@ -42,6 +44,47 @@ fn flags_and_tolerated_faults_restrict_search_space() {
         narrowed.lines().all(is_narrowed) && !narrowed.contains("=4 "),
         "{narrowed}"
     );
+}
+
+#[test]
+fn second_test_has_heavy_load_unless_flags_rule_it_out() {
+    let Some(dir) = copy_store("") else { return };
+    let list = |flags: &str| tribunal(dir.path(), 0, &format!("search --list --seed 7 {flags}"));
+    for (system, clients) in [("builtin", "--concurrency 100 "), ("store.toml", "--concurrency 24 ")] {
+        let tests = list(&format!("--system {system}"));
+        let second = tests.lines().nth(1).expect("two tests");
+        assert!(
+            second.starts_with("heavy-load: ") && second.contains(clients),
+            "{tests}"
+        );
+        // With the usual timeouts, the backlog of a slow store would look like a hang.
+        assert!(
+            second.contains("--op-timeout 8s") && second.contains("--liveness-bound 1m"),
+            "{second}"
+        );
+        assert_eq!(tests.matches("heavy-load: ").count(), 1, "{tests}");
+    }
+    for flags in ["--rate 50", "--concurrency 3", "--nemesis kill"] {
+        assert!(!list(flags).contains("heavy-load"), "{flags}");
+    }
+}
+
+#[test]
+#[ignore = "full tier: waits for a slow store"]
+fn slow_store_passes_under_heavy_load() {
+    let Some(python) = python() else { return };
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = include_str!("search/slow.toml").replace("python3", &python);
+    fs::write(dir.path().join("slow.toml"), file).expect("written");
+    fs::write(dir.path().join("slow.py"), include_str!("search/slow.py")).expect("written");
+
+    let tests = tribunal(dir.path(), 0, "search --list --system slow.toml --min-ok 5 --seed 7");
+    let heavy = tests
+        .lines()
+        .find(|line| line.starts_with("heavy-load: "))
+        .expect(&tests);
+    let (_, flags) = heavy.split_once(" run ").expect(heavy);
+    tribunal(dir.path(), 0, &format!("run {flags}"));
 }
 
 #[test]

@@ -73,6 +73,9 @@ built_in! {
     Cases: Coverage, "cases", "Every case was run";
     EnoughTests: Coverage, "search", "Enough tests";
     Workloads: Coverage, "workloads", "Every workload was tested";
+    CrashTests: Coverage, "crash-tests", "A crash test was run";
+    Tours: Coverage, "tours", "A tour was run";
+    HeavyLoad: Coverage, "heavy-load", "A heavy load was tested";
 
     // `tribunal quorum` and `tribunal explore`
     QuorumSize: Safety, "", "";

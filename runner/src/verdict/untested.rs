@@ -93,6 +93,9 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
         (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),
         (BuiltInProperty::Followers, "the followers"),
         (BuiltInProperty::PrivateNetwork, "the private network"),
+        (BuiltInProperty::CrashTests, "crash states"),
+        (BuiltInProperty::Tours, "tours"),
+        (BuiltInProperty::HeavyLoad, "heavy load"),
     ];
     let all = CoverageGap::value_variants()
         .iter()

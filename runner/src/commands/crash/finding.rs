@@ -11,7 +11,7 @@ use super::execute::{ClusterExecutor, ExecutionRecord};
 use super::recording::CrashState;
 use super::recover::RestartOrder;
 use super::saved::SavedState;
-use super::series::FindingKind;
+use super::series::{FindingKind, FindingSummary};
 use super::symptom::Symptom;
 use super::{explain, picture};
 use crate::verdict::BuiltInProperty;
@@ -143,6 +143,15 @@ impl CrashFinding {
             crashes: picture::crash_fault_summaries(&failed.state),
             logs: failed.logs,
             ..Self::new(failed.symptom, "after a crash", &cause, &explanation, failed.history)
+        }
+    }
+
+    pub fn summary(&self) -> FindingSummary {
+        let is_loss = |condition: &FailureCondition| matches!(condition, FailureCondition::Loses(_));
+        FindingSummary {
+            kind: self.kind.clone(),
+            loses_unsynced_data: self.conditions.iter().any(is_loss),
+            needs_posix: self.conditions.contains(&FailureCondition::Posix),
         }
     }
 

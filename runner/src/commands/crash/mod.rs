@@ -50,7 +50,9 @@ use tribunal_world_process::Harness;
 use self::finding::CrashFinding;
 use self::plan::CrashPlan;
 use self::results::SearchResults;
-pub(crate) use self::series::{CrashSeries, FindingKind};
+#[cfg(feature = "bundled")]
+pub(crate) use self::series::FindingKind;
+pub(crate) use self::series::{CrashSeries, FindingSummary};
 use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
@@ -172,7 +174,7 @@ fn time_needed_by_new_worker(longest_recording: Duration) -> Duration {
     (2 * longest_recording).max(ADMISSION_TIME_MIN)
 }
 
-/// Runs a crash test, writes its report, and also returns the kind of each finding. A test of a series has one worker,
+/// Runs a crash test, writes its report, and also returns a summary of each finding. A test of a series has one worker,
 /// since its caller decides how many clusters run at once.
 pub(crate) async fn run(
     test: &Test,
@@ -180,7 +182,7 @@ pub(crate) async fn run(
     policy: &ExitPolicy,
     progress: &dyn Progress,
     mut interrupt: BoxFuture<'static, ()>,
-) -> Result<(Report, PathBuf, Vec<FindingKind>), RunError> {
+) -> Result<(Report, PathBuf, Vec<FindingSummary>), RunError> {
     let (dir, _, digests) = files::create_run_dir(test)?;
     let plan = CrashPlan::from_spec(&test.spec);
     let obstacle = plan.inapplicable_reason(&test.spec);
@@ -241,7 +243,7 @@ pub(crate) async fn run(
     digests.wait_for_manifest()?;
     let mut results = std::mem::take(&mut *lock(&shared.results));
     results.findings.sort_by_key(CrashFinding::severity_sort_key);
-    let kinds = results.findings.iter().map(|finding| finding.kind.clone()).collect();
+    let summaries = results.findings.iter().map(CrashFinding::summary).collect();
     lock(&shared.series.symptoms).extend(results.findings.iter().map(|finding| finding.symptom.clone()));
 
     // The logs explain a node that did not start or has exited.
@@ -255,7 +257,7 @@ pub(crate) async fn run(
         }
     }
     let report = report::write(&shared, results, &dir, policy, is_interrupted)?;
-    Ok((report, dir.path().to_owned(), kinds))
+    Ok((report, dir.path().to_owned(), summaries))
 }
 
 #[cfg(test)]

@@ -16,6 +16,15 @@ pub(crate) struct CrashSeries {
     pub(super) symptoms: Mutex<Vec<Symptom>>,
 }
 
+/// What a search needs to know about a finding, besides its part of the report.
+#[cfg_attr(not(feature = "bundled"), expect(dead_code, reason = "only a search reads it"))]
+pub(crate) struct FindingSummary {
+    pub kind: FindingKind,
+    pub loses_unsynced_data: bool,
+    /// True if level `ext4` does not allow its state.
+    pub needs_posix: bool,
+}
+
 /// The way in which a finding of a crash test shows, in the terms of a live run where it has them.
 #[derive(Clone, Debug)]
 #[cfg_attr(not(feature = "bundled"), expect(dead_code, reason = "only a search reads it"))]

@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_world_process::DiskMode;
 
 use super::aimed_trigger;
+use super::load::HeavyLoad;
 use super::requirements::ExercisedFeatureCounts;
 use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
 use crate::backend::Test;
@@ -27,6 +28,9 @@ const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
 /// Length of a crash test of a cluster: one tour, and four times as long for its states.
 const CRASH_TEST_TIME_LIMIT: Duration = Duration::from_secs(90);
 
+/// Length of a test under heavy load. It is short, because it takes CPU time from the tests beside it.
+const HEAVY_LOAD_TIME_LIMIT: Duration = Duration::from_secs(8);
+
 /// Number of operations that must succeed in a test with triggers.
 const TRIGGERED_OK_MIN: u64 = 40;
 
@@ -41,6 +45,9 @@ pub(crate) enum TestFeature {
     Fault(String),
     FinalRestart,
     CrashTest,
+    /// A crash state that level `ext4` does not allow. Only the example of a failure has it.
+    PosixState,
+    HeavyLoad,
     Trigger(String),
     /// A setting of the system, as `NAME=VALUE`.
     Setting(String),
@@ -90,6 +97,7 @@ impl SearchSpace {
             FaultChoice::CrashTest => return self.draw_crash_test(config, round),
             FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
             FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
+            FaultChoice::HeavyLoad(load) => return self.draw_heavy_load(config, *load, rng),
             _ => {}
         }
 
@@ -164,6 +172,20 @@ impl SearchSpace {
         TestSettings { config, options }
     }
 
+    /// Faults and the volatile disk would lower the throughput. The final restart shows what has not reached the files.
+    fn draw_heavy_load(&self, mut config: RunConfig, load: HeavyLoad, rng: &mut ChaCha8Rng) -> TestSettings {
+        load.apply_to(&mut config);
+        config.nemesis = Some("none".to_owned());
+        config.final_restart |= self.survives_restart;
+        config.time_limit.get_or_insert(HEAVY_LOAD_TIME_LIMIT);
+        if self.varies_disk {
+            config.disk = Some(DiskMode::Real.name().to_owned());
+        }
+
+        let options = self.draw_settings(&mut config, 0.3, rng);
+        TestSettings { config, options }
+    }
+
     /// Returns a test with the faults and the workload that a pass still needs. The first one is like a default run.
     pub fn coverage_test_settings(&self, case: usize, seed: u64, exercised: &ExercisedFeatureCounts) -> TestSettings {
         let mut faults = BTreeSet::from_iter(self.usual_faults.iter().filter(|_| exercised.is_empty()));
@@ -221,6 +243,7 @@ impl SearchSpace {
             | FaultChoice::Tour { .. }
             | FaultChoice::CrashTest
             | FaultChoice::SlowLinks
+            | FaultChoice::HeavyLoad(_)
             | FaultChoice::PileUps => {
                 config
                     .trigger
@@ -371,6 +394,16 @@ impl SearchSpace {
         if !settings.options.is_empty() {
             config.system = Some(with_options(config.system(), &settings.options));
         }
+
+        // These timeouts are not among the settings, so that no simplification can remove them and keep the load.
+        let has_heavy_load = match self.strategies[case].faults {
+            FaultChoice::HeavyLoad(load) if load.is_applied_to(&config) => {
+                load.extend_timeouts(&mut config);
+                true
+            }
+            _ => false,
+        };
+
         let test = Test::new(&config, &Registry::default(), &CallerOptions::for_generated_test())?;
         let spec = &test.spec;
         let applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
@@ -400,6 +433,7 @@ impl SearchSpace {
         features.extend(flags.cloned().map(TestFeature::Setting));
         features.extend(config.final_restart.then_some(TestFeature::FinalRestart));
         features.extend(config.crash_test.then_some(TestFeature::CrashTest));
+        features.extend(has_heavy_load.then_some(TestFeature::HeavyLoad));
         if let Some(model) = config.consistency.as_ref().filter(|_| self.base.consistency.is_none()) {
             features.insert(TestFeature::Setting(format!("consistency={model}")));
         }
@@ -455,6 +489,7 @@ impl SearchSpace {
                     .map(|name| TestFeature::Trigger((*name).to_owned())),
             );
             features.extend(matches!(choice, FaultChoice::CrashTest).then_some(TestFeature::CrashTest));
+            features.extend(matches!(choice, FaultChoice::HeavyLoad(_)).then_some(TestFeature::HeavyLoad));
         }
         features.extend(self.etcd_flags.concat().into_iter().map(TestFeature::Setting));
         for (name, values) in &self.table.options {

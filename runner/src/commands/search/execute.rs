@@ -138,6 +138,7 @@ impl Search {
         let mut journal = Journal::open(&dir)?;
         journal.append(JournalEntry::Space(self.space.possible_features()))?;
         journal.append(JournalEntry::Required(self.space.required.clone()))?;
+        journal.append(JournalEntry::LeftOut(self.space.left_out.clone()))?;
 
         let used_before = Duration::from_millis(earlier.iter().map(|test| test.elapsed_ms).max().unwrap_or(0));
         let time_left = self.budget.saturating_sub(used_before);
@@ -376,7 +377,7 @@ impl SearchSource<'_> {
                 }
                 JournalEntry::Smallest(test) => examples.push(test),
                 JournalEntry::CrashStates(tried) => self.series.add_try_counts(&tried),
-                JournalEntry::Space(_) | JournalEntry::Required(_) => {}
+                JournalEntry::Space(_) | JournalEntry::Required(_) | JournalEntry::LeftOut(_) => {}
             }
         }
         self.journaled_states = self.series.try_counts();
@@ -531,6 +532,7 @@ impl SearchSource<'_> {
             failures,
             symptoms,
             obstacle: observed.obstacle,
+            load: observed.load,
             elapsed_ms: self.elapsed().as_millis() as u64,
         };
         self.order.record_result(&entry);
@@ -545,6 +547,10 @@ impl SearchSource<'_> {
         failure: &Failure,
         observed: &TestObservations,
     ) -> SmallestTest {
+        let saved = observed.crash_states.get(&failure.id);
+        let mut features = drawn.features.clone();
+        features.extend(saved.iter().flat_map(|saved| saved.assumptions.clone()));
+
         SmallestTest {
             failure: failure.id.clone(),
             run: FailingRun {
@@ -554,13 +560,13 @@ impl SearchSource<'_> {
                 command: run.command.clone(),
                 dir: run.dir.clone(),
             },
-            features: drawn.features.clone(),
+            features,
             simplifications: 0,
             tries: 0,
             repeats: 0,
             flags: reduce::stored_flags(&drawn.settings),
             options: drawn.settings.options.clone(),
-            crash_state: observed.crash_states.get(&failure.id).copied(),
+            crash_state: saved.map(|saved| saved.number),
         }
     }
 }

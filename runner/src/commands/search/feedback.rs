@@ -145,10 +145,14 @@ impl TestScheduler {
                 let strategy = &space.strategies[*case];
                 let is_early =
                     strategy.faults.relative_test_length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
+
+                // One heavy test finds most of what a heavy load can, so it comes first despite its small share.
+                let can_wait = !matches!(strategy.faults, FaultChoice::HeavyLoad(_)) || self.turns[*case] > 0;
                 let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.relative_test_length());
                 (
                     strategy.time_limit_min > room,
                     is_early,
+                    can_wait,
                     time * 60 / u64::from(strategy.weight),
                 )
             };

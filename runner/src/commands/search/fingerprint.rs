@@ -9,7 +9,7 @@ use tribunal_history::{Fault, FaultKind, PropertyClass, Report, log};
 use super::causes::{ANY_FAULTS, DIVERGENCE, FailureOccurrence, occurrence_id};
 use crate::batch::failure;
 use crate::batch::matching::is_lost_write;
-use crate::commands::crash::FindingKind;
+use crate::commands::crash::{FindingKind, FindingSummary};
 use crate::verdict::BuiltInProperty;
 use crate::verdict::headline::EXIT_SEPARATOR;
 
@@ -91,10 +91,10 @@ fn kind_unless_maintenance(fault: &Fault, maintenance: &[String]) -> Option<Faul
 }
 
 /// Returns a failure for each finding of a crash test, with the ID that a live test would give it.
-pub(super) fn crash_test_failures(report: &Report, kinds: &[FindingKind]) -> Vec<Failure> {
+pub(super) fn crash_test_failures(report: &Report, summaries: &[FindingSummary]) -> Vec<Failure> {
     let after_kill = |symptom: &str| occurrence_id(symptom, [FaultKind::Kill].into_iter(), &report.run.workload);
-    let failures = report.findings.iter().zip(kinds).map(|(finding, kind)| Failure {
-        id: match kind {
+    let failures = report.findings.iter().zip(summaries).map(|(finding, summary)| Failure {
+        id: match &summary.kind {
             FindingKind::History(property) => after_kill(&failure::symptom_id(property, finding)),
             FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_signature(message)),
             FindingKind::Divergence => after_kill(DIVERGENCE),

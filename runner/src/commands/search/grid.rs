@@ -36,7 +36,8 @@ fn row_names(features: &BTreeSet<TestFeature>) -> BTreeSet<&str> {
         TestFeature::Trigger(name) => Some(name),
         TestFeature::FinalRestart => Some("final restart"),
         TestFeature::CrashTest => Some("crash test"),
-        TestFeature::Workload(_) | TestFeature::Setting(_) | TestFeature::Assumes(_) => None,
+        TestFeature::HeavyLoad => Some("heavy load"),
+        TestFeature::Workload(_) | TestFeature::Setting(_) | TestFeature::PosixState | TestFeature::Assumes(_) => None,
     });
     let rows: BTreeSet<&str> = rows.collect();
     if rows.is_empty() { ["no faults"].into() } else { rows }

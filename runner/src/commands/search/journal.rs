@@ -12,6 +12,7 @@ use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
 
 use super::draw::TestFeature;
+use super::load::ReachedLoad;
 use super::requirements::CoverageRequirements;
 use crate::batch::folder::{
     FolderError, LINE_BYTES_MAX, copy_run, io_error, stays_inside_directory, truncate_torn_line,
@@ -25,6 +26,8 @@ pub(crate) enum JournalEntry {
     /// The features that the search can draw.
     Space(BTreeSet<TestFeature>),
     Required(CoverageRequirements),
+    /// The kinds of test that the search cannot draw, each with the reason.
+    LeftOut(Vec<String>),
     Test(TestEntry),
     Smallest(SmallestTest),
     /// The total number of tries of some classes of crash states, including those of the baseline.
@@ -51,6 +54,9 @@ pub(crate) struct TestEntry {
     /// The reason why a crash test could not try any state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,
+    /// `None` for a crash test, and for a test without a verdict.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub load: Option<ReachedLoad>,
 }
 
 impl TestEntry {
@@ -111,7 +117,7 @@ struct JournalLine {
 
 impl Record for JournalLine {
     const FORMAT: &'static str = "tribunal-search-entry";
-    const VERSION: u32 = 3;
+    const VERSION: u32 = 4;
     const VERSION_MIN: u32 = 1;
 }
 

@@ -42,17 +42,20 @@ impl KnownFailures {
     pub fn add(&mut self, test: &TestEntry) {
         let workload = || workload_of(&test.features).to_owned();
         let occurrences = || test.occurrence_ids().map(|id| FailureOccurrence::from_id(id));
+
+        // Reads that are stale under a heavy load may be correct in all other tests.
+        let has_usual_load = !test.features.contains(&TestFeature::HeavyLoad);
         for occurrence in occurrences() {
             if occurrence.symptom == DIVERGENCE {
                 self.diverging.insert(workload());
             } else if !occurrence.symptom.starts_with(BuiltInProperty::NoCrash.id()) {
                 self.anomalous.insert(workload());
             }
-            if occurrence.is_stale_read() && occurrence.needs_no_fault() {
+            if occurrence.is_stale_read() && occurrence.needs_no_fault() && has_usual_load {
                 self.always_stale.insert(workload());
             }
         }
-        if occurrences().any(|occurrence| occurrence.is_stale_read()) {
+        if has_usual_load && occurrences().any(|occurrence| occurrence.is_stale_read()) {
             *self.stale_tests.entry(workload()).or_default() += 1;
         }
 
@@ -143,6 +146,7 @@ mod tests {
                 elapsed_ms: 0,
                 crash_points: BTreeMap::new(),
                 obstacle: None,
+                load: None,
             });
         }
         known.has_recurring_power_failure()

@@ -9,22 +9,25 @@
 //! | Modules | Job |
 //! |---|---|
 //! | `space`, `requirements` | what the system allows, and what a pass needs |
-//! | `draw`, `aimed_trigger` | make a test from a seed |
+//! | `draw`, `aimed_trigger`, `load` | make a test from a seed |
 //! | `feedback`, `known_failures` | choose the next test, and step around known failures |
 //! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
 //! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
-//! | `journal`, `summary`, `grid` | what a campaign's files and pages have no field for |
+//! | `journal`, `summary`, `grid`, `advice`, `feature_names` | what a campaign's files and pages have no field for |
 
+mod advice;
 mod aimed_trigger;
 mod causes;
 mod cutoff;
 mod draw;
 mod execute;
+mod feature_names;
 mod feedback;
 mod fingerprint;
 mod grid;
 pub(crate) mod journal;
 mod known_failures;
+mod load;
 mod observations;
 mod perform;
 mod reduce;

@@ -8,6 +8,7 @@ use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
 use tribunal_nemesis::fault_name;
 
 use super::draw::{DrawnTest, TestFeature};
+use super::load::ReachedLoad;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::search_table::ToleranceAssumption;
 use crate::execution::phases::FINAL_RESTART;
@@ -25,8 +26,16 @@ pub(super) struct TestObservations {
     pub crash_points: BTreeMap<String, bool>,
     /// The reason why a crash test could not try any state.
     pub obstacle: Option<String>,
-    /// For each failure of a crash test, the number of a finding with a saved state.
-    pub crash_states: BTreeMap<String, usize>,
+    /// For each failure of a crash test, a finding with a saved state.
+    pub crash_states: BTreeMap<String, SavedFinding>,
+    pub load: Option<ReachedLoad>,
+}
+
+/// A finding of a crash test whose state can be started again.
+pub(super) struct SavedFinding {
+    pub number: usize,
+    /// What that state assumes about the disk. Other states of the same test assume more or less.
+    pub assumptions: Vec<TestFeature>,
 }
 
 impl TestObservations {
@@ -46,8 +55,15 @@ impl TestObservations {
         if !is_generated || report.verdict.outcome != RunOutcome::Violation {
             scenario.clear();
         }
+
+        let exercised = exercised_features(drawn, report, &record);
+        let has_load = !exercised.is_empty() && !drawn.settings.config.crash_test;
         Self {
-            exercised: exercised_features(drawn, report, &record),
+            exercised,
+            load: has_load.then(|| ReachedLoad {
+                clients: drawn.test.spec.clients.count,
+                ok: report.operations.iter().map(|count| count.ok).sum(),
+            }),
             scenario: scenario.into_iter().map(str::to_owned).collect(),
             crash_points: record
                 .file_points()
@@ -86,7 +102,10 @@ fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord
 
     let took_effect = |feature: &&TestFeature| match feature {
         TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
-        TestFeature::Setting(_) => true,
+        TestFeature::Setting(_) | TestFeature::PosixState => true,
+        TestFeature::HeavyLoad => {
+            report.verdict.outcome == RunOutcome::Violation || holds(BuiltInProperty::EnoughOperations)
+        }
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
         TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
         TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),

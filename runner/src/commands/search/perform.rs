@@ -9,12 +9,13 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::cutoff::TestWatchdog;
-use super::draw::DrawnTest;
+use super::draw::{DrawnTest, TestFeature};
 use super::fingerprint;
-use super::observations::TestObservations;
+use super::observations::{SavedFinding, TestObservations};
 use crate::backend::Test;
 use crate::batch::record::run_record;
-use crate::commands::crash::{self, CrashSeries};
+use crate::commands::crash::{self, CrashSeries, FindingSummary};
+use crate::config::search_table::ToleranceAssumption;
 use crate::execution::Quiet;
 use crate::execution::triggers::CrashPointHistory;
 use crate::support::threads::block_on;
@@ -58,7 +59,7 @@ pub(super) fn run_crash_test(
     cutoff: &Arc<TestWatchdog>,
 ) -> anyhow::Result<TestOutput> {
     let policy = ExitPolicy::default();
-    let (report, dir, kinds) = block_on(crash::run(
+    let (report, dir, findings) = block_on(crash::run(
         &drawn.test,
         Some(Arc::clone(series)),
         &policy,
@@ -67,12 +68,16 @@ pub(super) fn run_crash_test(
     ))?;
 
     let mut observed = TestObservations::read(drawn, &report, &dir);
-    let failures = fingerprint::crash_test_failures(&report, &kinds);
-    for (number, failure) in (1..)
-        .zip(&failures)
+    let failures = fingerprint::crash_test_failures(&report, &findings);
+    for (number, (failure, finding)) in (1..)
+        .zip(failures.iter().zip(&findings))
         .filter(|(number, _)| has_saved_state(&dir, *number))
     {
-        observed.crash_states.entry(failure.id.clone()).or_insert(number);
+        let saved = SavedFinding {
+            number,
+            assumptions: assumptions_of(finding),
+        };
+        observed.crash_states.entry(failure.id.clone()).or_insert(saved);
     }
 
     let mut run = run_record(&drawn.test, report, None);
@@ -102,6 +107,13 @@ pub(super) fn run_crash_test(
         dir: Some(dir),
         cut_off: cutoff.interruption_reason(),
     })
+}
+
+fn assumptions_of(finding: &FindingSummary) -> Vec<TestFeature> {
+    let power_failures = TestFeature::Assumes(ToleranceAssumption::PowerFailures);
+    let mut assumptions = Vec::from_iter(finding.loses_unsynced_data.then_some(power_failures));
+    assumptions.extend(finding.needs_posix.then_some(TestFeature::PosixState));
+    assumptions
 }
 
 fn has_saved_state(dir: &Path, finding: usize) -> bool {

@@ -12,6 +12,7 @@ use tribunal_nemesis::Script;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
+use super::load::HeavyLoad;
 use super::requirements::CoverageRequirements;
 use crate::backend::{Backend, Test};
 use crate::batch::plan::sanitize_name;
@@ -19,6 +20,7 @@ use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{STALL, TOUR};
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
 use crate::config::search_table::{SearchTable, ToleranceAssumption};
+use crate::config::spec::RunSpec;
 use crate::config::variation::{etcd_flag_choices, varied_options};
 use crate::config::{Registry, RunConfig};
 
@@ -57,6 +59,8 @@ pub(super) enum FaultChoice {
     SlowLinks,
     /// Pauses that outlast a failover, with reads waiting at their end.
     PileUps,
+    /// No faults, but many clients at a high rate.
+    HeavyLoad(HeavyLoad),
     /// One drawn trigger, which fires many times.
     OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
@@ -68,7 +72,11 @@ impl FaultChoice {
     /// are too rare to be spread over all workloads.
     pub fn usual_workload_chance(&self) -> f64 {
         match self {
-            Self::Tour { has_stalls: true } | Self::CrashTest | Self::SlowLinks | Self::PileUps => 1.0,
+            Self::Tour { has_stalls: true }
+            | Self::CrashTest
+            | Self::SlowLinks
+            | Self::PileUps
+            | Self::HeavyLoad(_) => 1.0,
             Self::CrashPoints | Self::OneTrigger => 0.4,
             Self::Fixed(list) if list != "none" => 0.4,
             _ => 0.0,
@@ -111,6 +119,8 @@ pub(super) struct SearchSpace {
     pub usual_faults: Vec<String>,
     pub maintenance: Vec<String>,
     pub strategies: Vec<Strategy>,
+    /// The kinds of test that have no strategy, each with the reason.
+    pub left_out: Vec<String>,
     /// The assumptions that no test may make.
     pub forbidden: BTreeSet<ToleranceAssumption>,
     /// True if tests may choose between the real and the volatile disk.
@@ -272,6 +282,7 @@ impl SearchSpace {
             faults: kinds.iter().map(|kind| kind.name().to_owned()).collect(),
             maintenance: Vec::new(),
             strategies: Vec::new(),
+            left_out: Vec::new(),
             varies_disk: base.disk.is_none() && volatile.is_ok(),
             takes_etcd_flags: usual.system.takes_etcd_flags(),
             takes_catchup_entries,
@@ -287,25 +298,38 @@ impl SearchSpace {
         space.faults.extend(widest.nemesis.custom.iter().cloned());
         if let Some(sequence) = named.filter(|_| widest.nemesis.fixed_schedule.is_some()) {
             space.add_strategy(sequence, 1, FaultChoice::Fixed(sequence.clone()));
+            space.leave_out("tours, crash tests and heavy load", "every test follows one sequence");
             return Ok(space);
         }
         let works = |trigger: &str| resolve(&|config| config.trigger = vec![trigger.to_owned()]).is_ok();
         let has_triggers = base.trigger.is_empty() && kinds.contains(&FaultKind::Kill) && works("crash-points");
         space.add_strategies(&kinds, &widest.nemesis.custom, has_triggers);
 
-        // The weights give the tours a quarter of the time, and the crash tests a third.
+        // A crash test records a tour, so it needs all that a tour needs.
         let is_cluster = usual.cluster.nodes > 1;
-        let may_tour = has_triggers
-            && space.survives_restart
-            && (!is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate));
-        if may_tour && is_cluster {
+        let may_isolate = !is_narrowed || !is_cluster || kinds.contains(&FaultKind::Isolate);
+        let tour_obstacle = first_unmet([
+            (space.survives_restart, "the search may not kill all nodes"),
+            (may_isolate, "the listed faults do not include `isolate`"),
+            (base.trigger.is_empty(), "`--trigger` is set"),
+            (
+                has_triggers,
+                "triggers do not work here; `tribunal run --trigger crash-points` says why",
+            ),
+        ]);
+
+        // The weights give the tours a quarter of the time, and the crash tests a third.
+        if let Some(reason) = first_unmet([(is_cluster, "the system has one node")]).or(tour_obstacle) {
+            space.leave_out("tours", reason);
+        } else {
             space.add_strategy("scenarios", 12, FaultChoice::Tour { has_stalls: false });
             if !is_narrowed && works(STALL) {
                 space.add_strategy("stalls", 10, FaultChoice::Tour { has_stalls: true });
             }
         }
-        if may_tour && space.allows_crash_tests(is_cluster) {
-            space.add_strategy("crash-test", 30, FaultChoice::CrashTest);
+        match tour_obstacle.or_else(|| space.crash_test_obstacle(is_cluster)) {
+            Some(reason) => space.leave_out("crash tests", reason),
+            None => space.add_strategy("crash-test", 30, FaultChoice::CrashTest),
         }
 
         if widest.clients.pile_ups.readers > 0 && kinds.contains(&FaultKind::Pause) {
@@ -327,16 +351,61 @@ impl SearchSpace {
         if !is_narrowed || space.strategies.is_empty() {
             space.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
         }
+
+        // A strategy's position selects its random stream, so new ones come last.
+        if let Some(reason) = space.heavy_load_obstacle(&usual, &kinds) {
+            space.leave_out("heavy load", reason);
+        } else {
+            let load = HeavyLoad::new(&usual);
+            space.add_strategy("heavy-load", 1, FaultChoice::HeavyLoad(load));
+            space.leave_out(
+                "faults under heavy load",
+                &format!("to test them, pass `{}`", load.flags()),
+            );
+        }
         Ok(space)
     }
 
-    fn allows_crash_tests(&self, is_cluster: bool) -> bool {
+    fn leave_out(&mut self, tests: &str, reason: &str) {
+        self.left_out.push(format!("{tests}: {reason}"));
+    }
+
+    fn heavy_load_obstacle(&self, usual: &RunSpec, kinds: &BTreeSet<FaultKind>) -> Option<&'static str> {
+        let base = &self.base;
+        first_unmet([
+            (base.concurrency.is_none(), "`--concurrency` is set"),
+            (base.rate.is_none(), "`--rate` is set"),
+            (
+                base.nemesis.as_ref().is_none_or(|list| list == "all"),
+                "`--nemesis` is set",
+            ),
+            (!usual.system.is_embedded, "an embedded engine has one client"),
+            // Such nodes may serve other users too.
+            (
+                kinds.contains(&FaultKind::Kill),
+                "the search overloads only nodes that it may kill",
+            ),
+        ])
+    }
+
+    fn crash_test_obstacle(&self, is_cluster: bool) -> Option<&'static str> {
         // Only the system file can limit a crash test to plain kills, and only that of a cluster.
         let has_fair_crashes = !self.forbidden.contains(&ToleranceAssumption::PowerFailures)
             || self.crash_test.filesystem.is_some()
             || is_cluster && self.table.not_tolerated.contains(&ToleranceAssumption::PowerFailures);
         let has_time = self.base.time_limit.is_none_or(|limit| limit >= CRASH_TEST_TIME_MIN);
-        has_fair_crashes && has_time && single_run_config(&self.crash_test).test(&Registry::default()).is_ok()
+        let obstacle = first_unmet([
+            (
+                has_fair_crashes,
+                "`--disk` or `search.tolerates` rules out power failures",
+            ),
+            (has_time, "`--time-limit` is too short for them"),
+        ]);
+        obstacle.or_else(|| {
+            let test = single_run_config(&self.crash_test).test(&Registry::default());
+            test.is_err()
+                .then_some("they do not work with this system or these flags; `tribunal crash-test` says why")
+        })
     }
 
     /// Adds the strategies for these faults. Those that find the most come first, for short budgets.
@@ -419,6 +488,14 @@ impl SearchSpace {
         let limits = self.strategies.iter().map(|strategy| strategy.time_limit_min);
         limits.min().unwrap_or_default()
     }
+}
+
+/// Returns the reason that belongs to the first condition that is false.
+fn first_unmet<const N: usize>(conditions: [(bool, &'static str); N]) -> Option<&'static str> {
+    conditions
+        .into_iter()
+        .find(|(is_met, _)| !is_met)
+        .map(|(_, reason)| reason)
 }
 
 /// Returns the user's settings as those of a single run.

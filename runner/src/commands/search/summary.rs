@@ -9,14 +9,18 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::campaign::Notes;
 
+use super::advice::{acceptance_note, describe_smallest_test};
 use super::causes::{FailureCauses, FailureOccurrence};
 use super::draw::{TestFeature, workload_of};
+use super::feature_names::{feature_kind_and_name, format_features_by_kind};
 use super::grid;
 use super::journal::{JournalEntry, SmallestTest};
+use super::load::ReachedLoad;
 use super::observations::leaves_workload_untested;
 use super::requirements::{CoverageRequirements, ExercisedFeatureCounts};
 use crate::batch::matching::is_lost_write;
 use crate::batch::results::BatchCoverage;
+use crate::config::nemesis::trigger::TOUR;
 use crate::config::search_table::ToleranceAssumption;
 use crate::support::counted;
 use crate::verdict::outcome::merge_repeated_properties;
@@ -34,6 +38,9 @@ const NAMED_MAX: usize = 5;
 pub(crate) struct SearchSummary {
     possible: BTreeSet<TestFeature>,
     exercised: ExercisedFeatureCounts,
+    /// The kinds of test that the search could not draw, each with the reason.
+    left_out: Vec<String>,
+    largest_load: Option<ReachedLoad>,
     smallest: BTreeMap<String, SmallestTest>,
     causes: FailureCauses,
     /// The lost writes that are listed as failures of their own.
@@ -74,7 +81,9 @@ impl SearchSummary {
             match entry {
                 JournalEntry::Space(features) => summary.possible.extend(features),
                 JournalEntry::Required(required) => summary.required = Some(required),
+                JournalEntry::LeftOut(lines) => summary.left_out = lines,
                 JournalEntry::Test(test) => {
+                    summary.largest_load = summary.largest_load.max(test.load);
                     summary.causes.add_test(test.occurrence_ids());
                     grid::add_test(&mut summary.grid, &test);
                     if test
@@ -163,6 +172,24 @@ impl SearchSummary {
         BuiltInProperty::EnoughTests.property(assessment.fail_if_untested())
     }
 
+    /// Returns a property for each kind of test that finds bugs which no other kind can. A short search may pass without
+    /// them, but its verdict then names them.
+    fn test_kind_properties(&self) -> impl Iterator<Item = Property> {
+        let kinds = [
+            (BuiltInProperty::CrashTests, TestFeature::CrashTest),
+            (BuiltInProperty::Tours, TestFeature::Trigger(TOUR.to_owned())),
+            (BuiltInProperty::HeavyLoad, TestFeature::HeavyLoad),
+        ];
+        let possible = kinds.into_iter().filter(|(_, feature)| self.possible.contains(feature));
+        possible.map(|(built_in, feature)| {
+            built_in.property(Assessment::pass_if_observed(
+                self.exercised.get(&feature).copied().unwrap_or(0),
+                |tests| tests.format_with_noun("test"),
+                "no such test reached a verdict; raise --budget",
+            ))
+        })
+    }
+
     /// Describes the coverage properties that no test has met. Their titles would read as if they held.
     fn coverage_gaps(&self) -> Vec<String> {
         let has_lost_power = self
@@ -177,6 +204,59 @@ impl SearchSummary {
         // What follows a semicolon is a list of details, and advice for a single run.
         gaps.map(|gap| format!("{}: {}", gap.id, gap.detail.split("; ").next().unwrap_or_default()))
             .collect()
+    }
+
+    fn describe_tried(&self) -> Vec<String> {
+        let features = self
+            .exercised
+            .iter()
+            .map(|(feature, tests)| (feature, format!(" ({tests})")));
+        let mut lines = format_features_by_kind(features);
+        lines.extend(self.largest_load.map(|load| format!("largest test: {load}")));
+
+        if let seen @ 1.. = self.crash_points.len() {
+            let count = self.crash_points.values().filter(|is_tried| **is_tried).count();
+            lines.push(format!(
+                "crash points: {count} of {seen} kinds of file operation seen so far"
+            ));
+        }
+
+        if self.undecided > 0 {
+            let undecided = counted(self.undecided, "test");
+            lines.push(format!(
+                "{undecided} of {} ended inconclusive or with too little coverage",
+                self.tests
+            ));
+        }
+        let dirs = self.undecided_dirs.iter().take(NAMED_MAX);
+        lines.extend(dirs.map(|dir| format!("did not finish: {dir}")));
+        lines
+    }
+
+    fn describe_unreached(&self) -> Vec<String> {
+        let features = self
+            .possible
+            .iter()
+            .filter(|feature| !self.exercised.contains_key(feature));
+        let mut lines = format_features_by_kind(features.map(|feature| (feature, String::new())));
+
+        let untried = self.crash_points.iter().filter(|(_, is_tried)| !**is_tried);
+        let untried = untried.map(|(name, _)| format!("`{name:.60}`")).collect_vec();
+        match untried.split_at_checked(NAMED_MAX) {
+            Some((named, more @ [_, ..])) => {
+                lines.push(format!("crash points: {} and {} more", named.join(", "), more.len()));
+            }
+            _ if untried.is_empty() => {}
+            _ => lines.push(format!("crash points: {}", untried.join(", "))),
+        }
+
+        if let Some(reason) = &self.obstacle {
+            lines.push(format!("a crash test could not run: {reason}"));
+        }
+        if self.has_complete_test {
+            lines.extend(self.coverage_gaps());
+        }
+        lines
     }
 
     /// Returns the names of the features of one kind that could have been drawn, and never took effect.
@@ -245,6 +325,7 @@ impl BatchCoverage for SearchSummary {
         properties.extend(required.unused_option_property());
         properties.extend(required.crash_test_coverage_property(&self.exercised, self.obstacle.as_deref()));
         properties.extend_from_slice(&self.properties);
+        properties.extend(self.test_kind_properties());
         allow_coverage_gaps(&required.allowed, &mut properties);
         properties
     }
@@ -275,120 +356,22 @@ impl BatchCoverage for SearchSummary {
                 notes.add_to_failure(&failure.id, note);
             }
         }
-        let tried = self
-            .exercised
-            .iter()
-            .map(|(feature, tests)| (feature, format!(" ({tests})")));
-        let mut tried = format_features_by_kind(tried);
-        let untried = self.crash_points.iter().filter(|(_, is_tried)| !**is_tried);
-        let untried = untried.map(|(name, _)| format!("`{name:.60}`")).collect_vec();
-        if let seen @ 1.. = self.crash_points.len() {
-            let count = seen - untried.len();
-            tried.push(format!("crash points: {count} of {seen} kinds of file operation"));
+
+        // The advice is the same for every failure, so only the first one has it.
+        let mut new_failures = summary.failures.iter().filter(|failure| failure.counts);
+        if let Some(first) = new_failures.find(|failure| self.smallest.contains_key(&failure.id)) {
+            notes.add_to_failure(&first.id, acceptance_note(first));
         }
-        if self.undecided > 0 {
-            let undecided = counted(self.undecided, "test");
-            tried.push(format!(
-                "{undecided} of {} ended inconclusive or with too little coverage",
-                self.tests
-            ));
-        }
-        tried.extend(
-            self.undecided_dirs
-                .iter()
-                .take(NAMED_MAX)
-                .map(|dir| format!("did not finish: {dir}")),
-        );
-        notes.add_section("Tried (number of tests)", tried);
-        let missed = self
-            .possible
-            .iter()
-            .filter(|feature| !self.exercised.contains_key(feature));
-        let mut missed = format_features_by_kind(missed.map(|feature| (feature, String::new())));
-        match untried.split_at_checked(NAMED_MAX) {
-            Some((named, more @ [_, ..])) => {
-                missed.push(format!("crash points: {} and {} more", named.join(", "), more.len()));
-            }
-            _ if untried.is_empty() => {}
-            _ => missed.push(format!("crash points: {}", untried.join(", "))),
-        }
-        missed.extend(
-            self.obstacle
-                .iter()
-                .map(|reason| format!("a crash test could not run: {reason}")),
-        );
-        if self.has_complete_test {
-            missed.extend(self.coverage_gaps());
-        }
-        notes.add_section("Never reached", missed);
+
+        notes.add_section("Tried (number of tests)", self.describe_tried());
+        notes.add_section("Never reached", self.describe_unreached());
+        notes.add_section("Left out", self.left_out.clone());
         notes
     }
 }
 
 fn is_from_final_reads(id: &str) -> bool {
     [BuiltInProperty::Durability.id(), EVENTUAL].contains(&id.split('/').next().unwrap_or_default())
-}
-
-fn describe_smallest_test(smallest: &SmallestTest) -> Vec<String> {
-    if smallest.features.contains(&TestFeature::CrashTest) {
-        return vec![match smallest.crash_state {
-            Some(number) => format!(
-                "found by a crash test; to start that state again, pass findings/{number} in its directory to `tribunal rerun`"
-            ),
-            None => "found during the tour of a crash test".to_owned(),
-        }];
-    }
-
-    let rate = match smallest.tries {
-        0 => "the search ended before it was repeated".to_owned(),
-        tries => format!(
-            "it failed again in {} of {}",
-            smallest.repeats,
-            counted(tries as usize, "repetition")
-        ),
-    };
-    let needed = smallest
-        .features
-        .iter()
-        .filter(|feature| !matches!(feature, TestFeature::Assumes(_)));
-    let needed = format_features_by_kind(needed.map(|feature| (feature, String::new()))).join("; ");
-    let mut notes = vec![format!("smallest test ({needed}): {rate}")];
-    notes.extend(smallest.features.iter().filter_map(|feature| match feature {
-        TestFeature::Assumes(assumption) => {
-            let (key, what) = assumption.key_and_description();
-            Some(format!(
-                "assumes: the store tolerates {what}; if not, set search.tolerates.{key} = false"
-            ))
-        }
-        _ => None,
-    }));
-    if notes.len() == 1 {
-        notes.push("assumes: nothing about disks or clocks".to_owned());
-    }
-    notes
-}
-
-/// Returns the kind of a feature, and its name.
-fn feature_kind_and_name(feature: &TestFeature) -> (&'static str, String) {
-    match feature {
-        TestFeature::Workload(name) => ("workloads", name.clone()),
-        TestFeature::Fault(name) => ("faults", name.clone()),
-        TestFeature::FinalRestart => ("restarts", "at the end".to_owned()),
-        TestFeature::CrashTest => ("restarts", "from the states of a crash test".to_owned()),
-        TestFeature::Trigger(name) => ("triggers", name.clone()),
-        TestFeature::Setting(name) => ("settings", name.clone()),
-        TestFeature::Assumes(assumption) => ("claims", assumption.key_and_description().0.replace('_', " ")),
-    }
-}
-
-/// Returns a line for each kind of feature. The features are sorted, and each has a suffix.
-fn format_features_by_kind<'a>(features: impl Iterator<Item = (&'a TestFeature, String)>) -> Vec<String> {
-    let named = features.map(|(feature, suffix)| (feature_kind_and_name(feature), suffix));
-    let kinds = named.chunk_by(|((kind, _), _)| *kind);
-    let lines = kinds
-        .into_iter()
-        .map(|(kind, names)| format!("{kind}: {}", names.map(|((_, name), suffix)| name + &suffix).join(", ")));
-    lines.collect()
 }
 
 #[cfg(test)]
@@ -399,6 +382,7 @@ mod tests {
     use crate::batch::summary::tests::run;
     use crate::config::resolve::tests::resolved;
     use crate::verdict::outcome::{exit_code, outcome};
+    use crate::verdict::untested::describe_untested;
 
     /// Returns the properties of a search of registers in which these faults took effect. The user's trigger fired in
     /// each test as often as `firings` says.
@@ -429,6 +413,32 @@ mod tests {
             summary.count(&mut test);
         }
         summary.properties()
+    }
+
+    #[test]
+    fn verdict_names_possible_kinds_of_test_that_did_not_run() {
+        let kinds = [
+            TestFeature::CrashTest,
+            TestFeature::Trigger(TOUR.to_owned()),
+            TestFeature::HeavyLoad,
+        ];
+        let gaps = |summary: &SearchSummary| describe_untested(&summary.properties(), "");
+        let mut summary = SearchSummary::new(Vec::new());
+        summary.exercised.insert(TestFeature::Workload("set".to_owned()), 1);
+        assert_eq!(gaps(&summary), "");
+
+        summary.possible.extend(kinds.clone());
+        let untested = summary.test_kind_properties().collect_vec();
+        assert_eq!(gaps(&summary), "; not tested: crash states, tours, heavy load");
+
+        summary.exercised.extend(kinds.map(|kind| (kind, 1)));
+        let tested = summary.test_kind_properties().collect_vec();
+        assert_eq!(gaps(&summary), "");
+
+        let cases = |index: usize| [tested[index].clone(), untested[index].clone()];
+        BuiltInProperty::CrashTests.assert_expected_outcomes(cases(0));
+        BuiltInProperty::Tours.assert_expected_outcomes(cases(1));
+        BuiltInProperty::HeavyLoad.assert_expected_outcomes(cases(2));
     }
 
     #[test]
