@@ -50,9 +50,7 @@ use tribunal_world_process::Harness;
 use self::finding::CrashFinding;
 use self::plan::CrashPlan;
 use self::results::SearchResults;
-#[cfg(feature = "bundled")]
-pub(crate) use self::series::FindingKind;
-pub(crate) use self::series::{CrashSeries, FindingSummary};
+pub(crate) use self::series::{CrashSeries, FindingKind, FindingSummary};
 use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
