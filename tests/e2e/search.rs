@@ -83,7 +83,7 @@ fn slow_store_passes_under_heavy_load() {
         .lines()
         .find(|line| line.starts_with("heavy-load: "))
         .expect(&tests);
-    let (_, flags) = heavy.split_once(" run ").expect(heavy);
+    let (_, flags) = heavy.rsplit_once(" run ").expect(heavy);
     tribunal(dir.path(), 0, &format!("run {flags}"));
 }
 

@@ -45,7 +45,7 @@ fn heavy_load_reveals_evicted_keys() {
 
     // The same test passes without the limit.
     let repeat = out.lines().find(|line| line.starts_with("  repeat: ")).expect(&out);
-    let (_, flags) = repeat.split_once(" run ").expect(repeat);
+    let (_, flags) = repeat.rsplit_once(" run ").expect(repeat);
     let correct = redis_with("").expect("Redis");
     tribunal(correct.path(), 0, &format!("run {flags}"));
 }
