@@ -56,7 +56,10 @@ fn crash_test_failure_names_its_assumption() {
     let Some(dir) = redis_with("") else { return };
     // Redis does not start if a power failure leaves zeros at the end of its log.
     let out = tribunal(dir.path(), 1, "search --system redis.toml --seed 48446 --fail-fast");
-    for wanted in ["found by a crash test", "search.tolerates.power_failures = false"] {
+    for wanted in [
+        "found by a crash test",
+        "`tolerates.power_failures = false` in the `[search]` table",
+    ] {
         assert!(out.contains(wanted), "{wanted}\n{out}");
     }
 }

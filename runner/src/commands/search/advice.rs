@@ -62,7 +62,7 @@ fn describe_assumption(feature: &TestFeature) -> Option<String> {
         TestFeature::Assumes(assumption) => {
             let (key, what) = assumption.key_and_description();
             Some(format!(
-                "assumes: the store tolerates {what}; if not, put `search.tolerates.{key} = false` at the top of its system file"
+                "assumes: the store tolerates {what}; if not, set `tolerates.{key} = false` in the `[search]` table of its system file"
             ))
         }
         TestFeature::PosixState => Some(

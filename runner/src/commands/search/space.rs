@@ -105,7 +105,7 @@ impl FaultChoice {
 
 /// The choices of a search.
 pub(super) struct SearchSpace {
-    /// The user's settings, which no test changes.
+    /// The user's settings, which no test changes, except that a heavy load or slow links extend timeouts.
     pub base: RunConfig,
     /// The settings of a crash test. Only they have the user's `--filesystem` and `--torn-sectors`.
     pub crash_test: RunConfig,
@@ -360,7 +360,10 @@ impl SearchSpace {
             space.add_strategy("heavy-load", 1, FaultChoice::HeavyLoad(load));
             space.leave_out(
                 "faults under heavy load",
-                &format!("to test them, pass `{}`", load.flags()),
+                &format!(
+                    "to test them, pass `{}`; a slow store also needs a longer `--op-timeout` and `--liveness-bound`",
+                    load.flags()
+                ),
             );
         }
         Ok(space)
