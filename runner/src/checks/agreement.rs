@@ -20,7 +20,7 @@ use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 
-use crate::support::nanos;
+use crate::support::{counted, nanos};
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
@@ -389,19 +389,38 @@ impl Difference {
             });
             return format!("the members have applied the same log, but {}", each.join(", "));
         };
-        let progress = |kv: &Option<&KeyValue>| match kv {
-            None => "absent".to_owned(),
-            Some(kv) if is_same_value(&held) => format!("at mod_revision {}", kv.mod_revision),
-            // `--value-bytes` pads values with spaces.
-            Some(kv) => match String::from_utf8_lossy(&kv.value).trim_end() {
-                "" => "empty".to_owned(),
-                value => value.to_owned(),
-            },
-        };
-        format!(
-            "{key} is {}",
-            grouped_by(held.iter().map(|(node, kv)| (*node, progress(kv))))
-        )
+        format!("{key} is {}", describe_differing_field(&held))
+    }
+}
+
+/// Lists the members by the first field in which their entries for a key differ.
+fn describe_differing_field(entries: &BTreeMap<NodeId, Option<&KeyValue>>) -> String {
+    type Describe = fn(&KeyValue) -> String;
+    let fields: [Describe; 7] = [
+        describe_value,
+        // Values that differ only in their padding or in invalid UTF-8 look the same as text.
+        |kv| format!("{} long", counted(kv.value.len(), "byte")),
+        |kv| kv.value.escape_ascii().to_string().trim_end().to_owned(),
+        |kv| format!("at mod_revision {}", kv.mod_revision),
+        |kv| format!("at version {}", kv.version),
+        |kv| format!("at create_revision {}", kv.create_revision),
+        |kv| match kv.lease {
+            0 => "without a lease".to_owned(),
+            lease => format!("attached to lease {lease}"),
+        },
+    ];
+
+    let differs = |field: &Describe| !entries.values().map(|kv| kv.map(field)).all_equal();
+    let field = fields.into_iter().find(differs).unwrap_or(describe_value);
+    let describe = |kv: Option<&KeyValue>| kv.map_or_else(|| "absent".to_owned(), field);
+    grouped_by(entries.iter().map(|(node, kv)| (*node, describe(*kv))))
+}
+
+fn describe_value(kv: &KeyValue) -> String {
+    // `--value-bytes` pads values with spaces.
+    match String::from_utf8_lossy(&kv.value).trim_end() {
+        "" => "empty".to_owned(),
+        value => value.to_owned(),
     }
 }
 
@@ -479,6 +498,42 @@ mod tests {
         let expected = "the members have applied the same log, but n1 has compacted up to revision 4, n2 has compacted up to \
                         revision 6, n3 has compacted up to revision 6";
         assert_eq!(found.sentence(), expected);
+    }
+
+    #[test]
+    fn divergence_names_the_field_that_differs() {
+        let sentence = |change: fn(&mut KeyValue)| {
+            let mut usual = contents(7, &[("k", "")]);
+            usual.kvs[0].value = Bytes::from_static(b"1\xff ");
+            let mut odd = usual.clone();
+            change(&mut odd.kvs[0]);
+            difference([odd, usual.clone(), usual]).sentence()
+        };
+
+        assert_eq!(
+            sentence(|kv| kv.mod_revision = 5),
+            "k is at mod_revision 5 on n1, but at mod_revision 0 on n2 and n3"
+        );
+        assert_eq!(
+            sentence(|kv| kv.version = 5),
+            "k is at version 5 on n1, but at version 0 on n2 and n3"
+        );
+        assert_eq!(
+            sentence(|kv| kv.create_revision = 5),
+            "k is at create_revision 5 on n1, but at create_revision 0 on n2 and n3"
+        );
+        assert_eq!(
+            sentence(|kv| kv.lease = 5),
+            "k is attached to lease 5 on n1, but without a lease on n2 and n3"
+        );
+        assert_eq!(
+            sentence(|kv| kv.value.truncate(2)),
+            "k is 2 bytes long on n1, but 3 bytes long on n2 and n3"
+        );
+        assert_eq!(
+            sentence(|kv| kv.value = Bytes::from_static(b"1\xfe ")),
+            r"k is 1\xfe on n1, but 1\xff on n2 and n3"
+        );
     }
 
     #[test]

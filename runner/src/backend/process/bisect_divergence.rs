@@ -34,7 +34,7 @@ use tribunal_world::NoRecorder;
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, TonicClient, ToolEnv, WorldError};
 
 pub use crate::checks::agreement::MinimalRepro;
-use crate::checks::agreement::{Agreement, Difference, Members, grouped_by};
+use crate::checks::agreement::{Agreement, Difference, Members};
 use crate::support::{counted, nanos};
 
 /// Directory in a run directory for the files of the fresh clusters, which are not needed afterwards.
@@ -377,11 +377,7 @@ impl FreshCluster {
             "and"
         };
         let applied: Vec<String> = applied.iter().map(|(node, _)| node.to_string()).collect();
-        let values = held.iter().map(|(node, kv)| {
-            let value = kv.map(|kv| String::from_utf8_lossy(&kv.value).into_owned());
-            (*node, value.unwrap_or_else(|| "absent".to_owned()))
-        });
-        let now = format!("{key} is {}", grouped_by(values));
+        let now = difference.sentence();
         let sentence = match &request.cause {
             Some(cause) if request.ending == Ending::Fail && !left.is_empty() => format!(
                 "{} rejected {} ({}), {and_yet} {} applied it. Afterward, {now}.",
