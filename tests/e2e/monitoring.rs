@@ -12,6 +12,8 @@ use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
 use serde_json::Value;
+use tempfile::TempDir;
+use tribunal_history::evidence::{self, Evidence};
 
 const BOUND: Duration = Duration::from_secs(60);
 
@@ -43,6 +45,8 @@ struct Member {
     child: Child,
     address: String,
     log: std::path::PathBuf,
+    /// Each start needs a new evidence file.
+    evidence: TempDir,
 }
 
 impl Drop for Member {
@@ -68,10 +72,13 @@ impl Member {
         );
         let mut command = Command::new(env!("CARGO_BIN_EXE_tribunal"));
         command.args(words.split_whitespace()).current_dir(directory);
+        let evidence = tempfile::tempdir().expect("a directory");
+        command.arg("--evidence").arg(evidence.path().join("events"));
         Self {
             child: command.stdin(Stdio::null()).spawn().expect("starts"),
             address: format!("{own}:2379"),
             log: directory.join(format!("n{number}.log")),
+            evidence,
         }
     }
 
@@ -106,6 +113,16 @@ impl Member {
         complete
             .map(|line| serde_json::from_str(line).expect("every line is JSON"))
             .collect()
+    }
+
+    fn has_purged_its_log(&self) -> bool {
+        // A member writes its buffered evidence before it acknowledges a put.
+        self.request("POST", "/v3/kv/put", r#"{"key":"YQ=="}"#);
+        let file = fs::File::open(self.evidence.path().join("events")).expect("opens");
+        let events = evidence::decode(file).expect("decodes");
+        events
+            .iter()
+            .any(|stamped| matches!(stamped.evidence, Evidence::Purge { .. }))
     }
 
     /// Waits for an event after the first `skipped` ones.
@@ -216,6 +233,8 @@ fn both_sides_log_a_snapshot_transfer() {
         ] {
             member.until(path, || member.request("POST", path, body).contains("header"));
         }
+        // A leader postpones the purge while it tries to send those entries.
+        member.until("a purge", || member.has_purged_its_log());
     }
     let third = Member::start(directory.path(), 1, 3);
     third.logs(0, "info", "receiving a snapshot");
