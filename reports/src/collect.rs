@@ -202,6 +202,49 @@ pub fn fault_summaries(events: &[Event], end_ns: u64) -> Vec<FaultSummary> {
     faults
 }
 
+/// Counts the operations that succeed during each fault, for a history that is too long to keep its operations.
+#[derive(Clone, Debug, Default)]
+pub struct FaultSuccesses {
+    total: u64,
+    /// For each step, the total at its start and at its end.
+    steps: BTreeMap<u32, (u64, Option<u64>)>,
+}
+
+impl FaultSuccesses {
+    /// Counts the next event of the history.
+    pub fn add(&mut self, event: &Event) {
+        match event {
+            Event::Ok(_) => self.total += 1,
+            Event::Nemesis(event) => {
+                let (_, at_end) = self.steps.entry(event.step).or_insert((self.total, None));
+                match event.action {
+                    NemesisAction::Stop => *at_end = Some(self.total),
+                    NemesisAction::Error => _ = at_end.get_or_insert(self.total),
+                    NemesisAction::Start | NemesisAction::Effective | NemesisAction::NoEffect => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Counts events as they are read.
+    pub fn observe<E>(
+        &mut self,
+        events: impl Iterator<Item = Result<Event, E>>,
+    ) -> impl Iterator<Item = Result<Event, E>> {
+        events.inspect(|event| event.iter().for_each(|event| self.add(event)))
+    }
+
+    /// Corrects summaries that were made without all operations. Faults that were not counted here stay as they are.
+    pub fn apply_to(&self, faults: &mut [FaultSummary]) {
+        for fault in faults {
+            if let Some((at_start, at_end)) = self.steps.get(&fault.step) {
+                fault.ok_meanwhile = at_end.unwrap_or(self.total) - at_start;
+            }
+        }
+    }
+}
+
 /// Creates the summary of a fault from its first event.
 fn new_fault_summary(event: &NemesisEvent) -> FaultSummary {
     FaultSummary {
@@ -405,6 +448,14 @@ mod tests {
                 (50, Some(50), false, 0, "not injected (not permitted)"),
             ]
         );
+
+        // A history that keeps no operations gets the same summaries.
+        let mut successes = FaultSuccesses::default();
+        events.iter().for_each(|event| successes.add(event));
+        let kept = Vec::from_iter(events.into_iter().filter(|event| !matches!(event, Event::Ok(_))));
+        let mut streamed = fault_summaries(&kept, 100);
+        successes.apply_to(&mut streamed);
+        assert_eq!(streamed, faults);
     }
 
     #[test]

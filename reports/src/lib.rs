@@ -34,7 +34,7 @@ mod write;
 
 use tribunal_drawing::words;
 
-pub use collect::{Counting, fault_summaries, function_counts, leader_spans};
+pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, leader_spans};
 pub use findings::finding_lines;
 #[doc(hidden)]
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};

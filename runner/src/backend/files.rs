@@ -5,22 +5,17 @@ use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tribunal_checker::Judgement;
 use tribunal_history::file::replace;
-use tribunal_history::jsonl::{self, ReadError, Reader};
-use tribunal_history::report::{FunctionCounts, RunOutcome};
-use tribunal_history::{Event, Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_history::jsonl::{self, ReadError};
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Manifest, Phase, Record as _, Report, Schedule};
 use tribunal_world_process::cluster::stack_trace;
 use tribunal_world_process::{own_executable, sha256_file};
 
-use crate::backend::Test;
-use crate::checks::activity::ClientActivity;
+use crate::backend::{Test, recording};
 use crate::checks::observations::Observations;
 use crate::checks::run::{CheckedHistory, FinishedRun};
-use crate::checks::streamed;
-use crate::checks::streamed::{EVENTS_HELD_MAX, StreamingResult};
-use crate::config::spec::CheckSpec;
-use crate::execution::recorder::{ClosedRecording, Recorder};
+use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage, triggers};
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
@@ -121,32 +116,25 @@ pub(crate) fn check_and_report(
     let closed = recorder.close().map_err(RunError::write(&history))?;
     let unreadable = |error| RunError::write(&history)(io::Error::other::<ReadError>(error));
 
-    // A long history takes seconds to compress and to read.
-    let (read, compressed) = std::thread::scope(|scope| {
-        let compressing = scope.spawn(|| jsonl::compress(&history));
-        (load_or_stream_history(&spec.checks, closed), compressing.join())
-    });
-    let (events, streamed) = read.map_err(unreadable)?;
-
-    let mut checked = match streamed {
-        Some((counts, judgement, activity)) => CheckedHistory {
-            events: &events,
-            activity,
-            counts,
-            results: vec![judgement.into()],
-        },
-        None => CheckedHistory::check_in_memory(spec, &events),
+    let mut of_nodes = spec.checks.extensions.inspect_nodes(dir.path());
+    of_nodes.extend(triggers::record::properties(dir.path()).into_iter().map(Into::into));
+    let build_report = |mut checked: CheckedHistory<'_>| {
+        checked.results.extend_from_slice(&of_nodes);
+        test.build_report(dir.path(), finished, checked, policy)
     };
-    checked.results.extend(spec.checks.extensions.inspect_nodes(dir.path()));
-    let of_triggers = triggers::record::properties(dir.path());
-    checked.results.extend(of_triggers.into_iter().map(Into::into));
+
+    // A long history takes seconds to compress and to read.
+    let (evaluated, compressed) = std::thread::scope(|scope| {
+        let compressing = scope.spawn(|| jsonl::compress(&history));
+        (recording::evaluate(spec, closed, build_report), compressing.join())
+    });
+    let (mut report, events) = evaluated.map_err(unreadable)?;
 
     progress.stage(Stage::Report);
     compressed
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    let mut report = test.build_report(dir.path(), finished, checked, policy);
     if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
         remove_node_data(dir);
     }
@@ -157,38 +145,6 @@ pub(crate) fn check_and_report(
     }
     write_report(&mut report, dir, &events, &[])?;
     Ok(report)
-}
-
-/// The counts of operations, the verdict and the activity for a history that was checked while it was read.
-type StreamedCheck = (Vec<FunctionCounts>, Judgement, ClientActivity);
-
-/// Reads the events of a history. If it is long and valid, only the events that are not part of operations are
-/// returned, with the counts and the verdict of the operations.
-fn load_or_stream_history(
-    checks: &CheckSpec,
-    closed: ClosedRecording,
-) -> Result<(Vec<Event>, Option<StreamedCheck>), ReadError> {
-    let (path, count) = match closed {
-        ClosedRecording::Memory(events) => return Ok((events, None)),
-        ClosedRecording::File { path, count } => (path, count),
-    };
-    if let Some(specification) = checks.specification()
-        && checks.history.len() == 1
-        && count > EVENTS_HELD_MAX
-    {
-        let mut reader = Reader::open(&path)?;
-        let mut activity = ClientActivity::default();
-        let events = std::iter::from_fn(|| reader.next_event().transpose());
-        let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
-        let followed = streamed::check(specification, checks.options.consistency, events)?;
-        if let StreamingResult::Holds(streamed) = followed {
-            return Ok((
-                streamed.marks,
-                Some((streamed.counted.functions, streamed.judgement, activity)),
-            ));
-        }
-    }
-    Ok((jsonl::read(&path)?, None))
 }
 
 /// Writes the backtraces of the panics, if there were any.

@@ -7,6 +7,7 @@ pub(crate) mod fingerprint;
 mod maelstrom;
 mod preflight;
 pub(crate) mod process;
+mod recording;
 pub mod run;
 mod servers;
 #[cfg(feature = "bundled")]

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::{Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Seq};
 
 use super::availability::{WriteTimeline, has_written, is_write};
+use super::response_rules::UnmatchedReads;
 
 /// Time by which the record of a kill or a restart may differ from its effect.
 const MARGIN_NS: u64 = 250_000_000;
@@ -13,6 +14,7 @@ const MARGIN_NS: u64 = 250_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct ClientActivity {
     pub outages: WriteTimeline,
+    pub unmatched_reads: UnmatchedReads,
     /// Acknowledged writes that were followed by a kill, and then by a successful read.
     pub writes_read_after_kill: u64,
     /// Acknowledged writes that were followed by a kill.
@@ -25,7 +27,8 @@ pub(crate) struct ClientActivity {
     pub bypassed: BTreeSet<NodeId>,
     /// For each node that is down: since when, and the time of the first operation that it seems to have served.
     down: BTreeMap<NodeId, (u64, Option<u64>)>,
-    writes: u64,
+    /// Acknowledged writes.
+    pub writes: u64,
     /// The number of acknowledged writes at the start of each kill, by its step.
     writes_at_kill: BTreeMap<u32, u64>,
     open: BTreeMap<ProcessId, OpenOperation>,
@@ -57,6 +60,7 @@ impl ClientActivity {
 
     pub fn add(&mut self, event: &Event) {
         self.outages.add(event);
+        self.unmatched_reads.add(event);
         match event {
             Event::Phase(event) => self.phase = Some(event.phase),
             Event::Invoke(invocation) => {

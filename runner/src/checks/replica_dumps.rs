@@ -127,7 +127,8 @@ impl NodeDumps {
             let lacking = added.difference(held).count();
             format!("{} on {node}", grouped(lacking as u64))
         });
-        (!self.held.is_empty()).then(|| {
+        // A long history keeps no operations, which must not read as "nothing is missing".
+        (!self.held.is_empty() && !added.is_empty()).then(|| {
             format!(
                 "; missing acknowledged elements: {}",
                 lacks.collect::<Vec<_>>().join(", ")
@@ -182,6 +183,8 @@ mod tests {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), lines).expect("written");
         let events = tribunal_history::jsonl::read(file.path()).expect("a history");
+        assert_eq!(node_dumps([&["1"], &["1"], &[]]).lacking(&[]), None);
+
         let said = node_dumps([&["1", "2"], &["1"], &[]]).lacking(&events);
         assert_eq!(
             said.as_deref(),

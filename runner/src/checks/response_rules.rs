@@ -31,22 +31,39 @@ const ERROR_WORDS: [&str; 9] = [
 /// A pass may disregard fewer than one read in this many.
 const DISREGARDED_ONE_IN: u64 = 10;
 
-/// Returns `None` if the history has no completed operation, or was too long to keep.
-pub(super) fn property(events: &[Event], counts: &[FunctionCounts]) -> Option<Property> {
-    events
-        .iter()
-        .find(|event| matches!(event, Event::Ok(_) | Event::Fail(_)))?;
+/// The reads whose response matched no rule, and does not look like an error.
+#[derive(Debug, Default)]
+pub(crate) struct UnmatchedReads {
+    count: u64,
+    first_response: Option<String>,
+}
 
-    // Only a read fails with this cause. A write is indeterminate.
-    let responses = events.iter().filter_map(|event| match event {
-        Event::Fail(end) => end.cause.as_ref()?.text.strip_prefix(NO_RULE),
-        _ => None,
-    });
+impl UnmatchedReads {
+    pub fn add(&mut self, event: &Event) {
+        // Only a read fails with this cause. A write is indeterminate.
+        if let Event::Fail(end) = event
+            && let Some(cause) = &end.cause
+            && let Some(response) = cause.text.strip_prefix(NO_RULE)
+        {
+            self.add_response(response);
+        }
+    }
+
+    fn add_response(&mut self, response: &str) {
+        if !is_error(response) {
+            self.count += 1;
+            self.first_response.get_or_insert_with(|| response.to_owned());
+        }
+    }
+}
+
+/// Returns `None` if the history has no read, or no operation with a known outcome.
+pub(super) fn property(unmatched: &UnmatchedReads, counts: &[FunctionCounts]) -> Option<Property> {
+    counts.iter().find(|counts| counts.ok + counts.fail > 0)?;
+
     let reads = counts.iter().filter(|counts| READS.contains(&counts.function.as_str()));
-    Some(assess_unmatched_responses(
-        responses,
-        reads.map(|counts| counts.ok).reduce(|sum, ok| sum + ok)?,
-    ))
+    let understood = reads.map(|counts| counts.ok).reduce(|sum, ok| sum + ok)?;
+    Some(assess_unmatched_responses(unmatched, understood))
 }
 
 /// Makes a failed recovery inconclusive if the store responds, but a function has never matched its rule for success.
@@ -76,16 +93,15 @@ pub(super) fn excuse_wrong_rule(recovery: &mut Property, events: &[Event], count
     }
 }
 
-fn assess_unmatched_responses<'a>(unmatched: impl Iterator<Item = &'a str>, understood: u64) -> Property {
-    let mut suspicious = unmatched.filter(|response| !is_error(response));
-    let Some(example) = suspicious.next() else {
+fn assess_unmatched_responses(unmatched: &UnmatchedReads, understood: u64) -> Property {
+    let Some(example) = &unmatched.first_response else {
         return BuiltInProperty::ResponseRules.property(Assessment::from_observation_count(
             understood,
             format!("{} matched a rule", plural(understood, "read")),
         ));
     };
 
-    let count = 1 + suspicious.count() as u64;
+    let count = unmatched.count;
     let gap = Assessment::untested(format!(
         "{} matched no rule, such as {example:?}; widen `ok` so that the value is checked, or add `absent` or `rejected`",
         plural(count, "read")
@@ -128,8 +144,14 @@ mod tests {
 
     #[test]
     fn values_matching_no_response_rule_prevent_pass() {
-        let errors = assess_unmatched_responses(["503", "ERR no quorum", "(error) LOADING"].into_iter(), 1);
-        let garbage = |understood| assess_unmatched_responses(["200 x7"].into_iter(), understood);
+        let assess = |responses: &[&str], understood| {
+            let mut unmatched = UnmatchedReads::default();
+            responses.iter().for_each(|response| unmatched.add_response(response));
+            assess_unmatched_responses(&unmatched, understood)
+        };
+
+        let errors = assess(&["503", "ERR no quorum", "(error) LOADING"], 1);
+        let garbage = |understood| assess(&["200 x7"], understood);
         assert_eq!(
             [garbage(9).verdict, garbage(10).verdict],
             [Outcome::Fail, Outcome::Vacuous]

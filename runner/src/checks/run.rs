@@ -5,6 +5,7 @@ use tribunal_checker::Consistency;
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome};
 use tribunal_history::{AnomalyClass, Event, FaultKind, Finding, Outcome, Phase, Property, PropertyClass, Schedule};
 use tribunal_nemesis::Coverage;
+use tribunal_reports::FaultSuccesses;
 
 use super::activity::ClientActivity;
 use super::agreement::Difference;
@@ -26,9 +27,12 @@ use crate::verdict::{Assessment, BuiltInProperty, caveat_property, severity, tes
 
 /// A recorded history with its counts and the results of its checks.
 pub(crate) struct CheckedHistory<'a> {
-    /// All events, or those that are not part of operations if the history is too long to hold.
+    /// All events, or those that are not part of operations if the history is too long to hold. A pass must
+    /// therefore not depend on the operations here. Count what it needs in `activity`.
     pub events: &'a [Event],
     pub activity: ClientActivity,
+    /// Empty unless `events` lacks the operations.
+    pub fault_successes: FaultSuccesses,
     /// The counts of operations by function.
     pub counts: Vec<FunctionCounts>,
     /// One result for each check of the test.
@@ -40,11 +44,18 @@ impl<'a> CheckedHistory<'a> {
     pub fn check_in_memory(spec: &RunSpec, events: &'a [Event]) -> Self {
         let history = History::new(events, &spec.checks.options).with_sensitivity(spec.measures_sensitivity());
         let checks = spec.checks.history.iter();
+        let results = checks.map(|each| check::run_check(&**each, &history)).collect();
+        Self::new(events, tribunal_reports::function_counts(history.operations()), results)
+    }
+
+    /// Combines a history that is held in memory with the results of its checks.
+    pub fn new(events: &'a [Event], counts: Vec<FunctionCounts>, results: Vec<CheckResult>) -> Self {
         Self {
             events,
             activity: ClientActivity::from_events(events),
-            results: checks.map(|each| check::run_check(&**each, &history)).collect(),
-            counts: tribunal_reports::function_counts(history.operations()),
+            fault_successes: FaultSuccesses::default(),
+            counts,
+            results,
         }
     }
 }
@@ -131,7 +142,10 @@ impl FinishedRun<'_> {
             spec.supported_functions(),
         ));
         if spec.system.has_declared_client {
-            properties.extend(super::response_rules::property(checked.events, &checked.counts));
+            properties.extend(super::response_rules::property(
+                &checked.activity.unmatched_reads,
+                &checked.counts,
+            ));
         }
         if self.seen.started {
             properties.extend(account.properties());

@@ -10,9 +10,10 @@ use std::collections::BTreeSet;
 use tribunal_checker::revisions::LongHistory;
 use tribunal_checker::{Consistency, Judgement, Options, online, transactions};
 use tribunal_history::report::FunctionCounts;
-use tribunal_history::{Event, Outcome, ProcessId, Value};
+use tribunal_history::{Event, Outcome, Phase, ProcessId, Value};
 use tribunal_reports::Counting;
 
+use super::activity::ClientActivity;
 use crate::support::{counted, grouped};
 
 /// Largest number of events of a history that is held.
@@ -132,10 +133,23 @@ pub fn check<E>(
     let mut marks = Vec::new();
     let mut counting = Counting::default();
     let mut end_ns = 0;
+    let mut until_first_write = ClientActivity::default();
+    let mut has_phases = false;
     for event in events {
         let event = event?;
         end_ns = event.time_ns();
         counting.event(&event);
+
+        // A linearizable history has lost no write. But if no write came before the heal, durability was not tested,
+        // and only the check of the whole history reports that.
+        has_phases |= matches!(event, Event::Phase(_));
+        if has_phases && until_first_write.writes == 0 {
+            until_first_write.add(&event);
+            if matches!(&event, Event::Phase(event) if event.phase >= Phase::Heal) {
+                return Ok(StreamingResult::Open);
+            }
+        }
+
         match follow.event(&event) {
             Ok(None) => {}
             Ok(Some(violation)) => return Ok(StreamingResult::Violated(violation.key)),
@@ -302,6 +316,17 @@ mod tests {
             judgement.indeterminate,
         );
         assert_eq!((judgement.outcome, numbers), (Outcome::Pass, (1, 3, 1, 1)));
+    }
+
+    #[test]
+    fn history_without_a_write_before_the_heal_falls_back_to_full_check() {
+        let is_decided = |steps| {
+            let events = crate::checks::tests::history(steps).into_iter().map(Ok::<_, ()>);
+            matches!(check("register", None, events), Ok(StreamingResult::Holds(_)))
+        };
+
+        assert!(is_decided("write 1, heal, final, read 1"));
+        assert!(!is_decided("read 0, heal, write 1, final, read 1"));
     }
 
     #[test]

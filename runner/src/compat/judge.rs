@@ -8,7 +8,6 @@ use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
 use crate::backend::Test;
-use crate::checks::activity::ClientActivity;
 use crate::checks::load::MachineLoad;
 use crate::checks::observations::Measurements;
 use crate::checks::run::{CheckedHistory, FinishedRun};
@@ -66,12 +65,7 @@ pub fn report(
         sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
         ..CheckResult::from_checker_result(model, recorded.judgement)
     };
-    let checked = CheckedHistory {
-        events,
-        activity: ClientActivity::from_events(events),
-        counts: recorded.counts,
-        results: vec![result],
-    };
+    let checked = CheckedHistory::new(events, recorded.counts, vec![result]);
     let finished = FinishedRun {
         spec: &test.spec,
         schedule,

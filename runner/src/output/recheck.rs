@@ -8,7 +8,7 @@ use tribunal_checker::{Judgement, durability, locks, watches};
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Outcome, Property, Record as _, Report, Value};
-use tribunal_reports::{plural, shell_word};
+use tribunal_reports::{FaultSuccesses, plural, shell_word};
 
 use crate::checks::exercised;
 use crate::checks::streamed::HistoryCounts;
@@ -109,6 +109,8 @@ pub struct ReportExtras<'a> {
     must_be_exercised: bool,
     /// The gaps that a pass may have.
     coverage: Option<&'a CoverageFlags>,
+    /// Empty unless the events of the report lack operations.
+    fault_successes: FaultSuccesses,
 }
 
 impl<'a> ReportExtras<'a> {
@@ -124,6 +126,11 @@ impl<'a> ReportExtras<'a> {
     /// Sets whether a property that was not exercised counts as insufficient coverage, whatever the specification.
     pub fn require_exercise(&mut self, is_required: bool) {
         self.must_be_exercised = is_required;
+    }
+
+    /// Sets the numbers of successes during faults, for a history whose operations were not all kept.
+    pub fn set_fault_successes(&mut self, successes: FaultSuccesses) {
+        self.fault_successes = successes;
     }
 }
 
@@ -226,6 +233,7 @@ pub fn write_with(
     // The run that recorded the history has put the same finding first.
     crate::verdict::headline::sort_causes_first(&mut findings);
     let mut draft = ReportDraft::new(run, events, counts.end_ns);
+    extras.fault_successes.apply_to(&mut draft.faults);
     draft.properties = properties;
     draft.findings = findings;
     draft.operations = counts.functions;

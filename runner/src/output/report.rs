@@ -118,7 +118,9 @@ pub(crate) fn build_run_report(
         disk: Some(spec.disk_model().description().to_owned()),
     };
 
-    let draft = ReportDraft::new(run, checked.events, end_ns);
+    let mut draft = ReportDraft::new(run, checked.events, end_ns);
+    checked.fault_successes.apply_to(&mut draft.faults);
+
     let results = finished.evaluate_properties(&checked, &draft.faults, &draft.leaders);
     let draft = ReportDraft {
         properties: results.properties,

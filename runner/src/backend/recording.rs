@@ -1,0 +1,155 @@
+//! Turns the recording of a run into its report, without loading a long history unless the report needs it.
+
+use std::path::Path;
+
+use tribunal_history::jsonl::{self, ReadError, Reader};
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Event, Report};
+use tribunal_reports::FaultSuccesses;
+
+use crate::checks::activity::ClientActivity;
+use crate::checks::run::CheckedHistory;
+use crate::checks::streamed::{self, EVENTS_HELD_MAX, StreamingResult};
+use crate::config::CheckResult;
+use crate::config::spec::RunSpec;
+use crate::execution::recorder::ClosedRecording;
+
+/// Checks a recording, and returns its report with the events to show. A long history may keep no operations.
+pub(super) fn evaluate(
+    spec: &RunSpec,
+    recording: ClosedRecording,
+    build_report: impl Fn(CheckedHistory<'_>) -> Report,
+) -> Result<(Report, Vec<Event>), ReadError> {
+    let events = match recording {
+        ClosedRecording::Memory(events) => events,
+        ClosedRecording::File { path, count } => {
+            if count > EVENTS_HELD_MAX
+                && let Some(evaluated) = evaluate_as_stream(spec, &path, &build_report)?
+            {
+                return Ok(evaluated);
+            }
+            jsonl::read(&path)?
+        }
+    };
+
+    let report = build_report(CheckedHistory::check_in_memory(spec, &events));
+    Ok((report, events))
+}
+
+/// Returns `None` unless a single pass over the file proves that the history is valid.
+fn evaluate_as_stream(
+    spec: &RunSpec,
+    path: &Path,
+    build_report: impl Fn(CheckedHistory<'_>) -> Report,
+) -> Result<Option<(Report, Vec<Event>)>, ReadError> {
+    let checks = &spec.checks;
+    let Some(specification) = checks.specification().filter(|_| checks.history.len() == 1) else {
+        return Ok(None);
+    };
+
+    let mut reader = Reader::open(path)?;
+    let mut activity = ClientActivity::default();
+    let mut fault_successes = FaultSuccesses::default();
+    let events = std::iter::from_fn(|| reader.next_event().transpose());
+    let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
+    let events = fault_successes.observe(events);
+    let StreamingResult::Holds(streamed) = streamed::check(specification, checks.options.consistency, events)? else {
+        return Ok(None);
+    };
+
+    let counts = streamed.counted.functions;
+    let results = vec![CheckResult::from(streamed.judgement)];
+    let report = build_report(CheckedHistory {
+        events: &streamed.marks,
+        activity,
+        fault_successes,
+        counts: counts.clone(),
+        results: results.clone(),
+    });
+    if !matches!(report.verdict.outcome, RunOutcome::Violation | RunOutcome::Inconclusive) {
+        return Ok(Some((report, streamed.marks)));
+    }
+
+    // A run with a valid history can still fail, as in an outage. Only the operations can explain that.
+    let events = jsonl::read(path)?;
+    let report = build_report(CheckedHistory::new(&events, counts, results));
+    Ok(Some((report, events)))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::{Outcome, Schedule};
+
+    use super::*;
+    use crate::checks::load::MachineLoad;
+    use crate::checks::observations::{Measurements, Observations};
+    use crate::checks::run::FinishedRun;
+    use crate::config::resolve::tests::resolved;
+    use crate::output::report::build_run_report;
+    use crate::verdict::outcome::ExitPolicy;
+
+    /// A write, and then two reads during a pause, of which one matches no rule.
+    const HISTORY: &str = r#"{"format":"tribunal-history","version":4}
+{"type":"phase","seq":0,"time_ns":0,"phase":"safety"}
+{"type":"invoke","seq":1,"time_ns":1,"process":0,"node":"n1","function":"write","input":{"key":"k","value":1}}
+{"type":"ok","seq":2,"time_ns":2,"process":0}
+{"type":"nemesis","seq":3,"time_ns":3,"step":0,"action":"start","kind":"pause","fault":{"kind":"pause","select":{"who":"nodes","nodes":["n2"]}},"nodes":["n2"],"detail":""}
+{"type":"invoke","seq":4,"time_ns":4,"process":0,"node":"n1","function":"read","input":{"key":"k"}}
+{"type":"ok","seq":5,"time_ns":5,"process":0,"output":1}
+{"type":"invoke","seq":6,"time_ns":6,"process":0,"node":"n1","function":"read","input":{"key":"k"}}
+{"type":"fail","seq":7,"time_ns":7,"process":0,"cause":{"code":"unknown","text":"no rule matches: x7"}}
+"#;
+
+    /// Evaluates [`HISTORY`] as the recording of a declared client that has `count` events.
+    fn evaluate_with_length(count: u64, seen: &Observations) -> (Report, Vec<Event>) {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), HISTORY).expect("written");
+        let path = file.path().to_owned();
+
+        let spec = resolved(&["--min-ok=1", "--no-sensitivity"], |machine| {
+            machine.system.has_declared_client = true;
+        });
+        let spec = &spec.expect("valid flags");
+        let finished = FinishedRun {
+            spec,
+            schedule: &Schedule::default(),
+            seen,
+            measured: &Measurements::default(),
+            load: &MachineLoad::default(),
+        };
+        let evaluated = evaluate(spec, ClosedRecording::File { path, count }, |checked| {
+            build_run_report(finished, checked, String::new(), Vec::new(), &ExitPolicy::default())
+        });
+        evaluated.expect("a history")
+    }
+
+    #[test]
+    fn long_run_counts_unmatched_reads_and_successes_like_a_short_one() {
+        let seen = Observations {
+            started: true,
+            ..Observations::default()
+        };
+
+        for (count, events_kept) in [(8, 8), (EVENTS_HELD_MAX + 1, 2)] {
+            let (report, events) = evaluate_with_length(count, &seen);
+            let rules = report.properties.iter().find(|one| one.id == "response-rules");
+
+            assert_eq!(events.len(), events_kept);
+            assert_eq!(rules.map(|rules| rules.verdict), Some(Outcome::Fail));
+            assert_eq!(report.faults[0].ok_meanwhile, 1);
+        }
+    }
+
+    #[test]
+    fn failed_long_run_keeps_the_operations_of_its_valid_history() {
+        let seen = Observations {
+            started: true,
+            unexpected_exits: vec!["n1 exited".to_owned()],
+            ..Observations::default()
+        };
+
+        let (report, events) = evaluate_with_length(EVENTS_HELD_MAX + 1, &seen);
+        assert_eq!(report.verdict.outcome, RunOutcome::Violation);
+        assert_eq!(events.len(), 8);
+    }
+}
