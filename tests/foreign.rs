@@ -194,6 +194,88 @@ fn long_history() -> String {
     rows.collect::<String>() + reads
 }
 
+#[test]
+fn streamed_history_counts_successes_during_faults() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let history = "{:process :nemesis, :type :info, :f :start}\n".repeat(2) + &long_history();
+    let (code, output) = check(folder.path(), &["--json"], &history);
+    assert_eq!(code, 0, "{}", String::from_utf8_lossy(&output.stderr));
+
+    let json = String::from_utf8_lossy(&output.stdout);
+    assert!(json.contains("checked as a stream"), "{json}");
+    let report = Report::from_json(&json).expect("a report");
+    assert_eq!(report.faults[0].ok_meanwhile, 50_001);
+}
+
+#[test]
+fn long_history_of_one_client_among_several_files_suggests_a_merge() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let other = folder.path().join("other");
+    std::fs::write(&other, STALE).expect("writes");
+    let history = long_history().replace(":process 1", ":process 0");
+
+    let (_, output) = check(
+        folder.path(),
+        &["--no-sensitivity", &other.display().to_string()],
+        &history,
+    );
+    let errors = String::from_utf8_lossy(&output.stderr);
+    assert!(errors.contains("add --merge"), "{errors}");
+}
+
+/// Returns a run that is too long to hold. Each append has its own process and key, and a final read gets `list`.
+fn long_append_history(list: &str) -> String {
+    let transaction = |process: u32, input: String, output: String| {
+        [
+            format!(r#""type":"invoke","process":{process},"node":"n1","function":"txn","input":[{input}]"#),
+            format!(r#""type":"ok","process":{process},"output":[{output}]"#),
+        ]
+    };
+    let append = |key| format!(r#"["append",{key},1]"#);
+
+    let mut events = Vec::from_iter((0..50_001).flat_map(|key| transaction(key, append(key), append(key))));
+    events.push(r#""type":"phase","phase":"final-reads""#.to_owned());
+    events.extend(transaction(
+        50_001,
+        r#"["r",0,null]"#.to_owned(),
+        format!(r#"["r",0,{list}]"#),
+    ));
+
+    let mut text = r#"{"format":"tribunal-history","version":4}"#.to_owned();
+    text.extend(
+        (0..)
+            .zip(events)
+            .map(|(seq, event)| format!("\n{{{event},\"seq\":{seq},\"time_ns\":{seq}}}")),
+    );
+    text
+}
+
+#[test]
+fn long_history_is_checked_for_lost_appends() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let (code, output) = check(
+        folder.path(),
+        &["--consistency=serializable", "--no-sensitivity"],
+        &long_append_history("[]"),
+    );
+
+    let text = String::from_utf8_lossy(&output.stdout);
+    assert!(code == 1 && text.contains("lost write"), "{output:?}");
+}
+
+#[test]
+fn long_history_with_one_client_per_operation_tests_no_session() {
+    let folder = tempfile::tempdir().expect("a folder");
+    let history = long_append_history("[1]").replace("final-reads", "safety");
+    let (code, output) = check(
+        folder.path(),
+        &["--consistency=strong-session-serializable", "--no-sensitivity"],
+        &history,
+    );
+
+    assert_eq!(code, 3, "{output:?}");
+}
+
 /// A time limit that is exceeded after the first row ends the command, however far it is then.
 #[test]
 fn check_time_limit_includes_reading() {

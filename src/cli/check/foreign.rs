@@ -183,6 +183,13 @@ impl<'a> HistorySource<'a> {
             .collect()
     }
 
+    /// Returns true if the verdict on a history that begins with `first` depends on the clients of all its operations.
+    pub fn needs_all_clients(&self, specification: &str, model: Option<ConsistencyModel>, first: &[Event]) -> bool {
+        let may_lack_sessions = model.is_some_and(is_session_order_model) && has_one_client_per_operation(first);
+        let has_renumbered_owners = specification == "reentrant-mutex" && !self.clients.is_empty();
+        has_renumbered_owners || (may_lack_sessions && !self.lacks_clients)
+    }
+
     /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
     /// its model untested.
     pub fn limit_verdict_to_known_sessions(

@@ -17,7 +17,7 @@ use tribunal_history::import::{self, Format, Interpretation, ReadOptions, Stream
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Manifest, Outcome, Value};
-use tribunal_reports::shell_word;
+use tribunal_reports::{FaultSuccesses, shell_word};
 use tribunal_runner::again::{self, ReportExtras, Source};
 use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
 use tribunal_runner::program::program;
@@ -114,7 +114,7 @@ pub struct CheckArgs {
     /// Print each report as one JSON object
     #[arg(long)]
     json: bool,
-    /// Check one history while it is being written, and print each violation as soon as it is certain; writes no report
+    /// Check one history until its input ends, and print each violation as soon as it is certain; writes no report
     #[arg(long, conflicts_with = "export")]
     follow: bool,
     #[command(flatten)]
@@ -379,8 +379,10 @@ fn check_history_file(
     let is_loaded = matches!(read, HistoryReadResult::Loaded(..));
     let mut sample = None;
     let mut inserted = 0;
+    let mut extras = args.report_extras();
     let (events, counted, mut judgement) = match read {
-        HistoryReadResult::Checked(streamed, first) => {
+        HistoryReadResult::Checked(streamed, successes, first) => {
+            extras.set_fault_successes(successes);
             sample = first;
             (streamed.marks, streamed.counted, streamed.judgement)
         }
@@ -402,7 +404,8 @@ fn check_history_file(
             }
             let counted = match of {
                 None => Counted::of(&events),
-                Some((key, counted)) => {
+                Some((key, counted, successes)) => {
+                    extras.set_fault_successes(successes);
                     judgement.detail.push_str(&format!(
                         "; only the operations on {key} were checked, because the history has more than {} operations",
                         grouped(WHOLE_OPERATIONS_MAX)
@@ -431,7 +434,7 @@ fn check_history_file(
     }
     let lacks_sessions = origin.limit_verdict_to_known_sessions(&mut judgement, &events, is_loaded);
     let is_one_of_several = manifest.is_none() && args.files.len() > 1;
-    let is_single_client = is_one_of_several && foreign::has_single_client(sample.as_deref().unwrap_or(&events));
+    let is_single_client = is_one_of_several && foreign::has_single_client(&events);
     if is_single_client && judgement.outcome == Outcome::Pass {
         judgement.add_gap("conflicts with the clients in the other files");
     }
@@ -458,7 +461,6 @@ fn check_history_file(
         stamp: &stamp,
     };
     let checked: Vec<_> = std::iter::once(judgement).chain(others).collect();
-    let mut extras = args.report_extras();
     extras.sample = sample.as_deref();
     extras.require_exercise(lacks_sessions);
     let (report, dir) = again::write_with(&args.runs_dir, &source, (&events, counted), checked, extras, policy)?;
@@ -531,10 +533,10 @@ fn check_watches(args: &CheckArgs, history: &Path, limits: &Limits) -> Result<Op
 /// A history that was read.
 enum HistoryReadResult {
     /// A long history that was checked while it was read, and its first events if errors can be injected into them.
-    Checked(Box<Streamed>, Option<Vec<Event>>),
+    Checked(Box<Streamed>, FaultSuccesses, Option<Vec<Event>>),
     /// A history that is still to be checked: the whole, or, if it is very long
     /// and invalid, the operations on one key, with the counts of the whole.
-    Loaded(Vec<Event>, Option<(String, Counted)>),
+    Loaded(Vec<Event>, Option<(String, Counted, FaultSuccesses)>),
 }
 
 /// What a history is checked against.
@@ -682,20 +684,28 @@ fn load_or_stream_history<'a>(
             };
             let specification = named.clone().or_else(|| certain().map(str::to_owned));
             let Some(specification) = specification else { continue };
+
+            // Only the whole history can confirm what its beginning suggests about the clients.
+            let may_be_one_part = args.files.len() > 1 && foreign::has_single_client(&events);
+            if may_be_one_part || origin.needs_all_clients(&specification, model, &events) {
+                continue;
+            }
+
             if let Some(mut long) = LongHistory::new(&specification, model) {
                 long.reserve(stream.length().unwrap_or(0) as usize);
                 let options = args.checker_options(limits, model);
-                if let Some(streamed) =
-                    transactions::check_streaming(long, &events, &mut stream, &options)?.map(Box::new)
+                if let Some((streamed, successes)) =
+                    transactions::check_streaming(long, &events, &mut stream, &options)?
+                    && !transactions::needs_lost_write_check(&specification, &streamed)
                 {
                     warn_if_truncated(&stream, history);
                     return Ok((
-                        HistoryReadResult::Checked(streamed, Some(events)),
+                        HistoryReadResult::Checked(Box::new(streamed), successes, Some(events)),
                         target(specification),
                         watched,
                     ));
                 }
-                // It needs a search, or its events are out of order or malformed: the whole history is loaded.
+                // It needs a search or another check, or its events are out of order or malformed, so it is loaded.
                 stream = again(&stream)?;
                 events = Vec::new();
                 can_stream = false;
@@ -707,24 +717,27 @@ fn load_or_stream_history<'a>(
                 continue;
             }
             let mut whole = again(&stream)?;
+            let mut successes = FaultSuccesses::default();
+            let observed = successes.observe(&mut whole);
             let followed = match is_etcd(&specification) {
-                true => streamed::judge_etcd(&mut whole, &args.checker_options(limits, None))?,
-                false => streamed::judge(&specification, model.map(ConsistencyModel::nearest), &mut whole)?,
+                true => streamed::judge_etcd(observed, &args.checker_options(limits, None))?,
+                false => streamed::judge(&specification, model.map(ConsistencyModel::nearest), observed)?,
             };
             match followed {
                 Followed::Holds(streamed) => {
                     warn_if_truncated(&whole, history);
                     return Ok((
-                        HistoryReadResult::Checked(streamed, None),
+                        HistoryReadResult::Checked(streamed, successes, None),
                         target(specification),
                         watched,
                     ));
                 }
                 Followed::Violated(Some(key)) if !fits_in_memory => {
-                    let (on_key, counted) = streamed::on_key(again(&stream)?, &key)?;
+                    let mut successes = FaultSuccesses::default();
+                    let (on_key, counted) = streamed::on_key(successes.observe(again(&stream)?), &key)?;
                     if counted.operations() > WHOLE_OPERATIONS_MAX {
                         return Ok((
-                            HistoryReadResult::Loaded(on_key, Some((key, counted))),
+                            HistoryReadResult::Loaded(on_key, Some((key, counted, successes))),
                             target(specification),
                             watched,
                         ));

@@ -2,10 +2,10 @@
 
 use tribunal_checker::Options;
 use tribunal_checker::transactions::LongHistory;
-use tribunal_history::Event;
 use tribunal_history::import::{ImportError, Stream};
 use tribunal_history::view::ValueView;
-use tribunal_reports::Counting;
+use tribunal_history::{Event, Phase};
+use tribunal_reports::{Counting, FaultSuccesses};
 use tribunal_runner::streamed::{HistoryCounts, StreamedHistory};
 
 /// Checks the events `first`, and then the rest of `stream`. Returns `None` if the whole history must be loaded after
@@ -15,16 +15,23 @@ pub fn check_streaming(
     first: &[Event],
     stream: &mut Stream,
     options: &Options,
-) -> Result<Option<StreamedHistory>, ImportError> {
+) -> Result<Option<(StreamedHistory, FaultSuccesses)>, ImportError> {
     let mut feed = TransactionFeed {
         long,
         marks: Vec::new(),
         counting: Counting::default(),
+        successes: FaultSuccesses::default(),
         end_ns: 0,
     };
     let is_accepted = first.iter().all(|event| feed.add(event, None))
         && stream.all_transactions(&mut |event, steps| feed.add(event, steps))?;
     Ok(is_accepted.then(|| feed.finish(options)).flatten())
+}
+
+/// Returns true if a run's final reads must be compared with its appends. A weak model does not notice their loss.
+pub(super) fn needs_lost_write_check(specification: &str, history: &StreamedHistory) -> bool {
+    let is_final = |event: &Event| matches!(event, Event::Phase(event) if event.phase == Phase::FinalReads);
+    specification == "list-append" && history.marks.iter().any(is_final)
 }
 
 /// A history that is being read, with what its report needs.
@@ -33,6 +40,7 @@ struct TransactionFeed {
     /// The events that are not part of operations.
     marks: Vec<Event>,
     counting: Counting,
+    successes: FaultSuccesses,
     end_ns: u64,
 }
 
@@ -41,6 +49,7 @@ impl TransactionFeed {
     fn add(&mut self, event: &Event, steps: Option<ValueView<'_>>) -> bool {
         self.end_ns = event.time_ns();
         self.counting.event(event);
+        self.successes.add(event);
         if !matches!(event, Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_)) {
             self.marks.push(event.clone());
         }
@@ -50,8 +59,8 @@ impl TransactionFeed {
         }
     }
 
-    fn finish(self, options: &Options) -> Option<StreamedHistory> {
-        Some(StreamedHistory {
+    fn finish(self, options: &Options) -> Option<(StreamedHistory, FaultSuccesses)> {
+        let streamed = StreamedHistory {
             judgement: self.long.finish(&self.marks, options).ok()??,
             marks: self.marks,
             counted: HistoryCounts {
@@ -60,6 +69,7 @@ impl TransactionFeed {
                 functions: self.counting.finish(),
                 end_ns: self.end_ns,
             },
-        })
+        };
+        Some((streamed, self.successes))
     }
 }

@@ -230,7 +230,7 @@ pub const EXIT_CODES: [(u8, &str); 7] = [
 /// The environment variables that Tribunal reads.
 pub const ENVIRONMENT: [(&str, &str); 13] = [
     ("BROWSER", "The command that --open runs. The default is xdg-open."),
-    ("NO_COLOR", "Turns color off, unless you pass --color always."),
+    ("NO_COLOR", "Turns color off, unless --color turns it on."),
     (
         "CI",
         "If set, other users can read run directories as far as the umask allows, so a CI job can upload them.",
