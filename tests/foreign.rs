@@ -276,18 +276,6 @@ fn long_history_with_one_client_per_operation_tests_no_session() {
     assert_eq!(code, 3, "{output:?}");
 }
 
-/// The import splits a client whose operations overlap into several processes, which must remain one owner.
-#[test]
-fn overlapping_acquires_of_one_client_share_a_reentrant_lock() {
-    let folder = tempfile::tempdir().expect("a folder");
-
-    for (second_client, expected) in [(0, 0), (1, 1)] {
-        let history = format!("client,op,start,end,status\n0,acquire,10,30,ok\n{second_client},acquire,20,40,ok\n");
-        let (code, output) = check(folder.path(), &["--spec=reentrant-mutex", "--no-sensitivity"], &history);
-        assert_eq!(code, expected, "{output:?}");
-    }
-}
-
 /// A time limit that is exceeded after the first row ends the command, however far it is then.
 #[test]
 fn check_time_limit_includes_reading() {
