@@ -11,6 +11,8 @@ use tribunal_reports::{grouped, plural};
 pub(crate) struct ObservationCount(NonZeroU64);
 
 impl ObservationCount {
+    const ONE: Self = Self(NonZeroU64::MIN);
+
     /// Formats the count with its noun, as in `3 kills`.
     pub fn format_with_noun(self, noun: &str) -> String {
         plural(self.0.get(), noun)
@@ -27,6 +29,7 @@ impl fmt::Display for ObservationCount {
 #[derive(Clone, Debug)]
 pub(crate) struct Assessment {
     verdict: Outcome,
+    witnesses: Option<ObservationCount>,
     detail: String,
     is_required: bool,
 }
@@ -40,7 +43,7 @@ impl Assessment {
         reason: impl Into<String>,
     ) -> Self {
         match observations.try_into().ok().and_then(NonZeroU64::new) {
-            Some(count) => Self::new(Outcome::Pass, sentence(ObservationCount(count))),
+            Some(count) => Self::held(ObservationCount(count), sentence(ObservationCount(count))),
             None => Self::untested(reason),
         }
     }
@@ -60,7 +63,7 @@ impl Assessment {
 
     /// A user's own check has passed. It counts as witnessed, since only its author knows what could have refuted it.
     pub fn user_check_passed(sentence: impl Into<String>) -> Self {
-        Self::new(Outcome::Pass, sentence.into())
+        Self::held(ObservationCount::ONE, sentence.into())
     }
 
     pub fn violated(sentence: impl Into<String>) -> Self {
@@ -91,8 +94,15 @@ impl Assessment {
         Self { is_required, ..self }
     }
 
+    /// Returns the number of observations that could have refuted a property that holds, and otherwise 0.
+    pub fn witnesses(&self) -> u64 {
+        self.witnesses.map_or(0, |count| count.0.get())
+    }
+
     /// Returns the row of the report. Built-in properties go through [`super::BuiltIn::property`].
     pub fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Property {
+        assert_eq!(self.verdict == Outcome::Pass, self.witnesses() > 0, "{id}: {self:?}");
+
         // In any other class, a failure would accuse the store.
         let is_missing = self.is_required && class == PropertyClass::Coverage && self.verdict == Outcome::Vacuous;
         Property {
@@ -104,9 +114,17 @@ impl Assessment {
         }
     }
 
+    fn held(witnesses: ObservationCount, detail: String) -> Self {
+        Self {
+            witnesses: Some(witnesses),
+            ..Self::new(Outcome::Pass, detail)
+        }
+    }
+
     fn new(verdict: Outcome, detail: String) -> Self {
         Self {
             verdict,
+            witnesses: None,
             detail,
             is_required: false,
         }
@@ -115,7 +133,7 @@ impl Assessment {
 
 /// Returns a row that reports a measurement. It claims nothing about the store, and cannot earn a pass.
 pub(crate) fn measurement_property(id: &str, title: &str, detail: String) -> Property {
-    Assessment::new(Outcome::Pass, detail).into_property(id, title, PropertyClass::Coverage)
+    Assessment::held(ObservationCount::ONE, detail).into_property(id, title, PropertyClass::Coverage)
 }
 
 /// Returns a row that points out a limit of the result, without changing the outcome.
@@ -125,6 +143,9 @@ pub(crate) fn caveat_property(id: &str, title: &str, detail: String) -> Property
 
 /// Returns a row about Tribunal itself: what it has observed, or its problem. It cannot earn a pass.
 pub(crate) fn harness_status(id: &str, title: &str, status: Result<String, Assessment>) -> Property {
-    let assessment = status.map_or_else(|problem| problem, |detail| Assessment::new(Outcome::Pass, detail));
+    let assessment = status.map_or_else(
+        |problem| problem,
+        |detail| Assessment::held(ObservationCount::ONE, detail),
+    );
     assessment.into_property(id, title, PropertyClass::Harness)
 }
