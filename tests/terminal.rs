@@ -222,11 +222,18 @@ fn rerun_starts_a_recorded_program_only_with_trust() {
 }
 
 #[test]
-fn passing_check_mentions_that_original_run_failed() {
+fn check_keeps_a_violation_that_the_history_does_not_show() {
     let project = Project::new();
     let run = project.run("run --world simulation --seed 1 --defect ack-before-quorum --duration 5");
     assert_eq!(run.code, 1, "{}", run.out);
     let check = project.run("check runs/run/latest");
+    assert!(
+        check.code == 1 && check.out.contains("from the run's report"),
+        "{}",
+        check.out
+    );
+
+    let check = project.run("check runs/run/latest --consistency sequential");
     let verdict = check.last_line();
     assert!(
         verdict.starts_with("PASS  ") && verdict.contains("the run itself failed"),

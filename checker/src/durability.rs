@@ -8,6 +8,7 @@
 //! |---|---|
 //! | `set`, `list-append` | no final read has its element |
 //! | `register` | every final read is empty, or returns a value that a client had seen and then overwritten |
+//! | `rw-register` | every final read is empty, or returns a value that a transaction had read and then overwritten |
 //! | `counter` | every final read is less than the acknowledged additions allow |
 //! | `bank` | no final read is within what the acknowledged and the indeterminate transfers allow |
 //!
@@ -57,7 +58,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
                 "the final reads reflect every acknowledged write ({due}){limit}",
                 due = grouped(due),
                 limit = match specification {
-                    "register" => ", if real-time order between clients is ignored",
+                    "register" | "rw-register" => ", if real-time order between clients is ignored",
                     _ => "",
                 }
             ),
@@ -117,6 +118,7 @@ fn loss_finder_for(specification: &str) -> Option<LossFinder> {
         "counter" => find_lost_additions,
         "list-append" | "set" => find_lost_elements,
         "register" => find_lost_register_writes,
+        "rw-register" => find_lost_transactional_writes,
         _ => return None,
     })
 }
@@ -272,21 +274,66 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         let Some((write, read)) = stale.into_iter().flatten().max() else {
             continue;
         };
-        let held = match &operations[read].output {
-            Value::Null => "had no value".to_owned(),
-            value => format!("held the older value {value}"),
-        };
-        let sentence = format!(
-            "The value {} was written to {key} by {}, but at the end of the run {key} {held}, and no node \
-             returned a newer one. This is a lost write.",
-            operations[write].input.get("value").unwrap_or(&Value::Null),
-            describe_acknowledgement(&operations[write])
-        );
+        let written = operations[write].input.get("value").unwrap_or(&Value::Null);
+        let sentence = describe_lost_value(key, written, &operations[write], &operations[read].output);
         losses.lost += 1;
         let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
         losses.shown.push(anomaly.with_key(Some(key)));
     }
     (!by_key.is_empty()).then_some(losses)
+}
+
+/// Checks the registers of transactions. Most isolation levels do not even order the transactions of one client, so a
+/// write counts as newer only than what its own transaction had seen.
+fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
+    let mut final_values: BTreeMap<&Value, Vec<(usize, &Value)>> = BTreeMap::new();
+    for (index, read) in phases.final_reads(operations) {
+        for (key, value) in element_accesses(read, false) {
+            final_values.entry(key).or_default().push((index, value));
+        }
+    }
+
+    let mut losses = LostWrites::default();
+    let mut overwritten_by = HashMap::new();
+    let transactions = operations.iter().enumerate();
+    for (index, txn) in transactions.filter(|(_, txn)| phases.must_be_in_final_reads(txn)) {
+        let mut last_seen = HashMap::new();
+        let steps = fields::transaction_steps(&txn.output).unwrap_or_default();
+        for (function, key, value) in steps.iter().filter_map(fields::split_step) {
+            let before = last_seen.insert(key, value);
+            if function != "r" && final_values.contains_key(key) {
+                losses.due += 1;
+                let older = before.into_iter().chain([&Value::Null]).filter(|older| *older != value);
+                overwritten_by.extend(older.map(|older| ((key, older), (index, value))));
+            }
+        }
+    }
+
+    for (&key, reads) in &final_values {
+        let stale = reads
+            .iter()
+            .map(|&(read, held)| Some((*overwritten_by.get(&(key, held))?, read, held)));
+        let stale: Option<Vec<_>> = stale.collect();
+        if let Some(((write, written), read, held)) = stale.into_iter().flatten().max() {
+            let sentence = describe_lost_value(&key.to_string(), written, &operations[write], held);
+            losses.lost += 1;
+            let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
+            losses.shown.push(anomaly.with_key(Some(key)));
+        }
+    }
+    (!final_values.is_empty()).then_some(losses)
+}
+
+fn describe_lost_value(key: &str, written: &Value, write: &Operation, held: &Value) -> String {
+    let held = match held {
+        Value::Null => "had no value".to_owned(),
+        value => format!("held the older value {value}"),
+    };
+    format!(
+        "The value {written} was written to {key} by {}, but at the end of the run {key} {held}, and no node \
+         returned a newer one. This is a lost write.",
+        describe_acknowledgement(write)
+    )
 }
 
 /// Checks a counter.

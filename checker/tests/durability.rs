@@ -204,3 +204,25 @@ fn detects_injected_errors_in_banks_queues_and_ids() {
         assert_eq!(detected, expected, "{lines}");
     }
 }
+
+#[test]
+fn transactional_register_must_not_end_empty_or_with_an_overwritten_value() {
+    let writes = r#"0 txn [["w","x",1]] [["w","x",1]]
+        1 txn [["r","x",null],["w","x",2]] [["r","x",1],["w","x",2]]
+        1 txn [["w","x",3]] [["w","x",3]]
+        2 txn [["r","x",null],["w","x",4]] info"#;
+    let read = |value: &str| format!("3 txn [[\"r\",\"x\",null]] [[\"r\",\"x\",{value}]]\n");
+    let lost = Some(AnomalyClass::LostWrite);
+    assert_findings(
+        "rw-register",
+        writes,
+        &[
+            (&read("null"), lost),
+            (&read("1"), lost),
+            (&read("2"), None),
+            (&read("3"), None),
+            (&read("4"), None),
+            (&(read("null") + &read("3")), None),
+        ],
+    );
+}

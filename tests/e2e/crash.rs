@@ -2,6 +2,7 @@
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 mod cluster;
+mod matrix;
 
 use std::fs;
 use std::path::Path;

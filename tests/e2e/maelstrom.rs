@@ -160,10 +160,10 @@ fn a_killed_node_is_initialized_again_and_loses_its_memory() {
 
 #[test]
 fn recheck_uses_consistency_models_of_original_run() {
-    // The buggy node loses updates, which read committed allows.
+    // The buggy node loses updates, which read committed allows. With several keys, it would also lose whole writes.
     let (code, report) = example(
         "txn-rw-register",
-        "--consistency-models read-uncommitted,read-committed",
+        "--consistency-models read-uncommitted,read-committed --key-count 1 --max-writes-per-key 10000",
         true,
     );
     assert_eq!(detail(&report, "read-uncommitted").0, Outcome::Pass);

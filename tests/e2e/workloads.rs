@@ -192,11 +192,11 @@ fn store_rejecting_all_writes_fails_coverage() {
     let Some(toy) = Toy::new("bank", "read-only", None) else {
         return;
     };
-    // The run also sees that the store makes no progress, which a history alone does not show.
+    // The run also sees that the store makes no progress, and a check of its directory keeps that.
     let flags = "-w bank --nemesis none --time-limit 2s --liveness-bound 5s";
     let run = toy.tribunal(1, &format!("run --system store.toml {flags}"));
     assert_eq!(verdict(&run, "progress-after-heal"), Some(Outcome::Fail));
-    for report in [run, toy.tribunal(3, "check runs/run/latest")] {
+    for report in [run, toy.tribunal(1, "check runs/run/latest")] {
         assert_eq!(verdict(&report, "exercised"), Some(Outcome::Fail));
     }
 }

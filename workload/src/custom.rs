@@ -10,6 +10,7 @@ use crate::client::{Call, Response};
 use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
 use crate::recorder::Completion;
+use crate::roles::FunctionRoles;
 use crate::rpc;
 
 /// A workload that sends JSON requests to the system's client. Every such type is a [`Workload`].
@@ -105,7 +106,8 @@ impl Request {
         self.function
     }
 
-    fn into_op(self) -> Op {
+    fn into_op(self, roles: &FunctionRoles) -> Op {
+        roles.declare(self.function, self.access);
         Op {
             function: self.function,
             input: payload_fields(&self.body).unwrap_or_else(|error| panic!("request {}: {error}", self.function)),
@@ -145,6 +147,7 @@ impl<W: MessageWorkload> Workload for W {
             workload: self.clone(),
             values: UniqueValues::new(context.lane),
             finals: self.final_reads(),
+            roles: context.roles.clone(),
         })
     }
 }
@@ -154,16 +157,18 @@ struct MessageGenerator<W> {
     values: UniqueValues,
     /// The final requests. The driver reads every key at the end, so each of them has its index as a key.
     finals: Vec<Request>,
+    roles: FunctionRoles,
 }
 
 impl<W: MessageWorkload> Generator for MessageGenerator<W> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
         let values = &mut self.values;
-        self.workload.next(&mut Draw { rng, values }).into_op()
+        self.workload.next(&mut Draw { rng, values }).into_op(&self.roles)
     }
 
     fn setup(&self) -> Vec<Op> {
-        self.workload.setup().into_iter().map(Request::into_op).collect()
+        let requests = self.workload.setup().into_iter();
+        requests.map(|request| request.into_op(&self.roles)).collect()
     }
 
     fn is_exhausted(&self) -> bool {
@@ -172,7 +177,7 @@ impl<W: MessageWorkload> Generator for MessageGenerator<W> {
 
     fn read(&self, key: &str) -> Op {
         let index: usize = key.parse().expect("a key is an index");
-        self.finals[index].clone().into_op()
+        self.finals[index].clone().into_op(&self.roles)
     }
 
     fn write(&mut self, key: &str) -> Op {

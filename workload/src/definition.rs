@@ -108,6 +108,9 @@ pub struct GeneratorContext {
     /// The keys of transactions, if all clients of the run move to new ones together.
     #[doc(hidden)]
     pub key_rotation: Option<crate::KeyRotation>,
+    /// Receives the roles of the functions of a user's workload.
+    #[doc(hidden)]
+    pub roles: crate::FunctionRoles,
 }
 
 impl GeneratorContext {
@@ -123,6 +126,7 @@ impl GeneratorContext {
             allows_stale_reads: false,
             read_share: None,
             key_rotation: None,
+            roles: crate::FunctionRoles::default(),
         }
     }
 }

@@ -41,6 +41,7 @@ pub mod recorder;
 pub mod register;
 #[doc(hidden)]
 pub mod requests;
+mod roles;
 mod rotation;
 mod rpc;
 mod rw_register;
@@ -74,6 +75,8 @@ pub use recorder::{Completion, Recorder, Reply};
 pub use register::{Mix, Register, RegisterSettings};
 #[doc(hidden)]
 pub use requests::Requests;
+#[doc(hidden)]
+pub use roles::{FunctionRoles, Role};
 #[doc(hidden)]
 pub use rotation::KeyRotation;
 #[doc(hidden)]

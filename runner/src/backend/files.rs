@@ -13,10 +13,11 @@ use tribunal_world_process::cluster::stack_trace;
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
+use crate::checks::history::CheckedHistory;
 use crate::checks::observations::Observations;
-use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::checks::run::FinishedRun;
 use crate::execution::recorder::Recorder;
-use crate::execution::{Progress, Stage, triggers};
+use crate::execution::{Progress, Stage};
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::verdict::outcome::ExitPolicy;
@@ -116,12 +117,7 @@ pub(crate) fn check_and_report(
     let closed = recorder.close().map_err(RunError::write(&history))?;
     let unreadable = |error| RunError::write(&history)(io::Error::other::<ReadError>(error));
 
-    let mut of_nodes = spec.checks.extensions.inspect_nodes(dir.path());
-    of_nodes.extend(triggers::record::properties(dir.path()).into_iter().map(Into::into));
-    let build_report = |mut checked: CheckedHistory<'_>| {
-        checked.results.extend_from_slice(&of_nodes);
-        test.build_report(dir.path(), finished, checked, policy)
-    };
+    let build_report = |checked: CheckedHistory<'_>| test.build_report(dir.path(), finished, checked, policy);
 
     // A long history takes seconds to compress and to read.
     let (evaluated, compressed) = std::thread::scope(|scope| {

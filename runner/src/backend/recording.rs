@@ -8,7 +8,7 @@ use tribunal_history::{Event, Report};
 use tribunal_reports::FaultSuccesses;
 
 use crate::checks::activity::ClientActivity;
-use crate::checks::run::CheckedHistory;
+use crate::checks::history::{CheckedHistory, sole_specification};
 use crate::checks::streamed::{self, EVENTS_HELD_MAX, StreamingResult};
 use crate::config::CheckResult;
 use crate::config::spec::RunSpec;
@@ -43,12 +43,12 @@ fn evaluate_as_stream(
     build_report: impl Fn(CheckedHistory<'_>) -> Report,
 ) -> Result<Option<(Report, Vec<Event>)>, ReadError> {
     let checks = &spec.checks;
-    let Some(specification) = checks.specification().filter(|_| checks.history.len() == 1) else {
+    let Some(specification) = sole_specification(spec) else {
         return Ok(None);
     };
 
     let mut reader = Reader::open(path)?;
-    let mut activity = ClientActivity::default();
+    let mut activity = ClientActivity::new(&spec.clients.roles);
     let mut fault_successes = FaultSuccesses::default();
     let events = std::iter::from_fn(|| reader.next_event().transpose());
     let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
@@ -72,7 +72,7 @@ fn evaluate_as_stream(
 
     // A run with a valid history can still fail, as in an outage. Only the operations can explain that.
     let events = jsonl::read(path)?;
-    let report = build_report(CheckedHistory::new(&events, counts, results));
+    let report = build_report(CheckedHistory::new(spec, &events, counts, results));
     Ok(Some((report, events)))
 }
 
@@ -97,7 +97,7 @@ mod tests {
 {"type":"invoke","seq":4,"time_ns":4,"process":0,"node":"n1","function":"read","input":{"key":"k"}}
 {"type":"ok","seq":5,"time_ns":5,"process":0,"output":1}
 {"type":"invoke","seq":6,"time_ns":6,"process":0,"node":"n1","function":"read","input":{"key":"k"}}
-{"type":"fail","seq":7,"time_ns":7,"process":0,"cause":{"code":"unknown","text":"no rule matches: x7"}}
+{"type":"fail","seq":7,"time_ns":7,"process":0,"cause":{"code":"bad-reply","text":"no rule matches: x7"}}
 "#;
 
     /// Evaluates [`HISTORY`] as the recording of a declared client that has `count` events.

@@ -10,7 +10,7 @@
 //!   | backend::files       creates the run directory and saves the fault schedule
 //!   | Driver::run_cluster  starts the nodes and runs execution::phases on them
 //! history and Observations
-//!   | checks::run          evaluates each property
+//!   | checks::evaluate     decides each property
 //! properties
 //!   | verdict::outcome     takes the worst result
 //! outcome and exit code
@@ -40,7 +40,7 @@ use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::execution::built_in_client::ActiveClient;
 use crate::execution::fail_fast::PeriodicCheck;
 use crate::execution::recorder::Recorder;
-use crate::execution::{ActiveRun, Progress};
+use crate::execution::{ActiveRun, Progress, triggers};
 use crate::output::RunError;
 use crate::support::waiting::{unless_stopped, with_timeout};
 use crate::verdict::outcome::ExitPolicy;
@@ -107,6 +107,8 @@ pub(crate) async fn run_test(
     let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
 
+    measured.output = spec.checks.extensions.read_node_output(dir.path());
+    measured.properties.extend(triggers::record::properties(dir.path()));
     if let Some(client) = &built_in {
         measured.properties.extend(client.finish(&mut seen).await);
         measured.overlapping_transactions = client.client.overlapping_transactions();

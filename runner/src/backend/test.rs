@@ -9,7 +9,8 @@ use tribunal_history::{Report, Schedule};
 use tribunal_world_process::NetworkMode;
 
 use crate::backend::Backend;
-use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::checks::history::CheckedHistory;
+use crate::checks::run::FinishedRun;
 use crate::config::nemesis::tables::SequenceFile;
 use crate::config::resolve::{CallerOptions, RunRequest, crash_test, resolve};
 use crate::config::settings::draw_seed;

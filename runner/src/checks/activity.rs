@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::{Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Seq};
+use tribunal_workload::FunctionRoles;
 
-use super::availability::{WriteTimeline, has_written, is_write};
-use super::response_rules::UnmatchedReads;
+use super::availability::{WriteTimeline, has_written};
+use super::responses::ResponseCounter;
 
 /// Time by which the record of a kill or a restart may differ from its effect.
 const MARGIN_NS: u64 = 250_000_000;
@@ -14,7 +15,7 @@ const MARGIN_NS: u64 = 250_000_000;
 #[derive(Debug, Default)]
 pub(crate) struct ClientActivity {
     pub outages: WriteTimeline,
-    pub unmatched_reads: UnmatchedReads,
+    pub responses: ResponseCounter,
     /// Acknowledged writes that were followed by a kill, and then by a successful read.
     pub writes_read_after_kill: u64,
     /// Acknowledged writes that were followed by a kill.
@@ -23,6 +24,8 @@ pub(crate) struct ClientActivity {
     pub overlapping: u64,
     /// The nodes that served an operation in each phase.
     served: BTreeMap<Phase, BTreeSet<NodeId>>,
+    /// The functions with which the nodes were asked to show that they have recovered.
+    pub liveness_functions: BTreeSet<String>,
     /// The nodes whose clients were served while the node was down, and so talk to another one.
     pub bypassed: BTreeSet<NodeId>,
     /// For each node that is down: since when, and the time of the first operation that it seems to have served.
@@ -34,6 +37,7 @@ pub(crate) struct ClientActivity {
     open: BTreeMap<ProcessId, OpenOperation>,
     last_success: Option<Seq>,
     phase: Option<Phase>,
+    roles: FunctionRoles,
 }
 
 #[derive(Debug)]
@@ -46,8 +50,15 @@ struct OpenOperation {
 }
 
 impl ClientActivity {
-    pub fn from_events(events: &[Event]) -> Self {
-        let mut activity = Self::default();
+    pub fn new(roles: &FunctionRoles) -> Self {
+        Self {
+            roles: roles.clone(),
+            ..Self::default()
+        }
+    }
+
+    pub fn from_events(events: &[Event], roles: &FunctionRoles) -> Self {
+        let mut activity = Self::new(roles);
         events.iter().for_each(|event| activity.add(event));
         activity
     }
@@ -59,16 +70,19 @@ impl ClientActivity {
     }
 
     pub fn add(&mut self, event: &Event) {
-        self.outages.add(event);
-        self.unmatched_reads.add(event);
+        self.outages.add(event, &self.roles);
+        self.responses.add(event, &self.roles);
         match event {
             Event::Phase(event) => self.phase = Some(event.phase),
             Event::Invoke(invocation) => {
+                if self.phase == Some(Phase::Liveness) {
+                    self.liveness_functions.insert(invocation.function.clone());
+                }
                 let operation = OpenOperation {
                     invoked: invocation.seq,
                     invoked_ns: invocation.time_ns,
                     node: invocation.node,
-                    is_write: is_write(&invocation.function, &invocation.input),
+                    is_write: self.roles.of(&invocation.function, &invocation.input).is_write(),
                     writes_before_kill: self.writes_before_kill,
                 };
                 self.open.insert(invocation.process, operation);
@@ -90,7 +104,7 @@ impl ClientActivity {
                 let overlaps = self.last_success.replace(end.seq) > Some(operation.invoked);
                 self.overlapping += u64::from(overlaps && phase == Phase::Safety);
 
-                // The functions of a user's workload are unknown, so any that returns something may have read.
+                // A write that returns something, such as a transaction, may have read too.
                 if !operation.is_write || !end.output.is_null() {
                     self.writes_read_after_kill = self.writes_read_after_kill.max(operation.writes_before_kill);
                 }

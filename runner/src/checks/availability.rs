@@ -13,6 +13,7 @@ use tribunal_history::time::moment;
 use tribunal_history::{
     Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Property, Value,
 };
+use tribunal_workload::{FunctionRoles, Role};
 
 use crate::checks::coverage::fault_name;
 use crate::checks::liveness::{describe_stall, make_inconclusive};
@@ -25,25 +26,6 @@ const OUTAGE_MIN: Duration = Duration::from_millis(100);
 
 /// Time after the last acknowledged write within which a fault that starts can be the cause of an outage.
 const ONSET: Duration = Duration::from_secs(1);
-
-/// The functions of the built-in workloads that store no new data. Any other function counts as a write.
-const READS: [&str; 12] = [
-    "read",
-    "get",
-    "range",
-    "look",
-    "list",
-    "poll",
-    "watch",
-    "dequeue",
-    "receive",
-    "ack",
-    "drain",
-    "defragment",
-];
-
-/// The reads that wait for data by design, so that a slow one shows no outage.
-const BLOCKING_READS: [&str; 5] = ["poll", "watch", "dequeue", "receive", "drain"];
 
 /// The times at which writes were acknowledged, reduced to the first one and the outages. It is fed one event at a time,
 /// because a long history is not held in memory.
@@ -65,7 +47,7 @@ struct Outage {
 }
 
 impl WriteTimeline {
-    pub fn add(&mut self, event: &Event) {
+    pub fn add(&mut self, event: &Event, roles: &FunctionRoles) {
         let now = event.time_ns();
         match event {
             Event::Phase(event) => {
@@ -73,11 +55,9 @@ impl WriteTimeline {
                 self.current = (event.phase == Phase::Safety).then(|| Outage::starting_at(now));
             }
             Event::Invoke(invocation) => {
-                if !BLOCKING_READS.contains(&invocation.function.as_str()) {
-                    self.open.insert(
-                        invocation.process,
-                        (now, is_write(&invocation.function, &invocation.input)),
-                    );
+                let role = roles.of(&invocation.function, &invocation.input);
+                if role != Role::WaitingRead {
+                    self.open.insert(invocation.process, (now, role.is_write()));
                 }
                 self.extend_outage(now, false);
             }
@@ -144,16 +124,6 @@ impl Outage {
 /// Returns false for a write that has succeeded without changing anything.
 pub(super) fn has_written(end: &Completion) -> bool {
     end.output.get("swapped").and_then(Value::as_bool) != Some(false)
-}
-
-pub(crate) fn is_write(function: &str, input: &Value) -> bool {
-    match (function, input) {
-        ("txn", Value::List(steps)) => steps.iter().any(|step| {
-            let function = step.as_elements().and_then(<[Value]>::first);
-            function.and_then(Value::as_text) != Some("r")
-        }),
-        (function, _) => !READS.contains(&function),
-    }
 }
 
 fn span_duration(span_ns: &Range<u64>) -> Duration {
@@ -411,7 +381,7 @@ mod tests {
             faults: &tribunal_reports::fault_summaries(events, 30 * SECOND),
             load,
         };
-        check.properties(&ClientActivity::from_events(events).outages)
+        check.properties(&ClientActivity::from_events(events, &FunctionRoles::default()).outages)
     }
 
     #[test]
@@ -426,7 +396,7 @@ mod tests {
                     faults: &tribunal_reports::fault_summaries(&events, 30 * SECOND),
                     load: &MachineLoad::default(),
                 };
-                check.slow_links_property(&ClientActivity::from_events(&events).outages)
+                check.slow_links_property(&ClientActivity::from_events(&events, &FunctionRoles::default()).outages)
             },
         ));
     }
@@ -462,7 +432,7 @@ mod tests {
         let longest = |outage| {
             let events = history(outage, &[(2..4, 2), (6..9, 1)]);
             let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
-            ClientActivity::from_events(&events)
+            ClientActivity::from_events(&events, &FunctionRoles::default())
                 .outages
                 .longest_outage(&faults)
                 .map(|property| property.detail)

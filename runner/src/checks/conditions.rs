@@ -63,7 +63,11 @@ fn written_value(write: Option<&Operation>) -> &Value {
 }
 
 fn is_rejected_by_condition(operation: &Operation) -> bool {
-    let codes = [ErrorCode::PRECONDITION_FAILED, ErrorCode::KEY_DOES_NOT_EXIST];
+    let codes = [
+        ErrorCode::PRECONDITION_FAILED,
+        ErrorCode::KEY_DOES_NOT_EXIST,
+        ErrorCode::KEY_ALREADY_EXISTS,
+    ];
     let text = operation.cause.as_ref().map_or("", |cause| &cause.text);
     operation.ending == Ending::Fail && codes.iter().any(|code| text.starts_with(&format!("error {code}:")))
 }
@@ -199,6 +203,7 @@ mod tests {
             &[WRITE_2, "1 fail 11", SWAP, "2 fail 22"],
             &[SWAP, "2 fail 22", WRITE_2, "1 ok null"],
             &[REMOVE[0], REMOVE[1], CREATE, "2 fail 22"],
+            &[REMOVE[0], REMOVE[1], CREATE, "2 fail 21"],
             &[WRITE_2, "1 ok null", REMOVE_IF, "2 ok null"],
         ] {
             assert_eq!(outcome_after_write(lines), Outcome::Fail, "{lines:?}");

@@ -3,26 +3,24 @@
 use std::collections::{BTreeSet, HashSet};
 
 use tribunal_checker::durability;
-use tribunal_history::report::FunctionCounts;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, PropertyClass, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, Value};
 
-use crate::config::spec::RunSpec;
-use crate::support::{counted, grouped};
+use crate::support::counted;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
-pub(super) const ATTEMPTS_MIN: u64 = 20;
+pub(crate) const ATTEMPTS_MIN: u64 = 20;
 
 /// Adds the check that acknowledged writes are present at the end, if it applies. A lost write becomes the first finding
-/// unless another check has already called it that.
-pub(crate) fn add_durability_check(
+/// unless another check has already called it that. Returns false if there is no rule, or no final read for it.
+pub(super) fn add_durability_check(
     specification: &str,
     events: &[Event],
     properties: &mut Vec<Property>,
     findings: &mut Vec<Finding>,
-) {
+) -> bool {
     let Some(checked) = durability::check(specification, events) else {
-        return;
+        return false;
     };
     // This check accepts more than the model's own, so its pass would contradict a violation that the other one found.
     if findings.is_empty() || checked.property.verdict != Outcome::Pass {
@@ -32,44 +30,12 @@ pub(crate) fn add_durability_check(
     if findings.is_empty() || is_lost(&checked.findings) && !is_lost(findings) {
         findings.splice(..0, checked.findings);
     }
-}
-
-/// Returns a failed coverage property if one of the `checked` properties had nothing to apply to, or if one of the
-/// `functions` that the client claims to support never succeeded.
-pub(crate) fn unexercised_property(
-    checked: &[Property],
-    counts: &[FunctionCounts],
-    functions: Option<&BTreeSet<String>>,
-) -> Option<Property> {
-    let is_claimed = |count: &&FunctionCounts| functions.is_some_and(|functions| functions.contains(&count.function));
-    let mut claimed = counts.iter().filter(is_claimed);
-    let detail = match claimed.find(|count| count.ok == 0 && count.total() >= ATTEMPTS_MIN) {
-        Some(count) => format!(
-            "{} never succeeded in {} attempts",
-            count.function,
-            grouped(count.total())
-        ),
-        None => {
-            let mut safety = checked
-                .iter()
-                .filter(|property| property.class == PropertyClass::Safety);
-            let vacuous = safety.find(|property| property.verdict == Outcome::Vacuous)?;
-            vacuous.detail.clone()
-        }
-    };
-    Some(BuiltInProperty::Exercised.property(Assessment::untested(detail).fail_if_untested()))
-}
-
-/// Returns a failed coverage property if the system file has a check that no run can apply.
-pub(crate) fn unreachable_check_property(spec: &RunSpec) -> Option<Property> {
-    let name = spec.checks.extensions.unreachable_check()?;
-    let reason = format!("the check {name} never runs, because the client supports none of its `workloads`");
-    Some(BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested()))
+    true
 }
 
 /// Points out a client of registers without `cas`, the only function that tests atomicity. A run of the other functions
 /// is still linearizable, so the verdict would not show the difference.
-pub(crate) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
+pub(super) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
     let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`, or declare `register.cas`";
     (workload == "register" && !functions?.contains("cas"))
         .then(|| BuiltInProperty::CompareAndSet.property(Assessment::untested(reason)))
@@ -77,7 +43,7 @@ pub(crate) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<S
 
 /// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
 /// values, as long as indeterminate dequeues can have taken them.
-pub(crate) fn hidden_queue_loss_property(specification: &str, events: &[Event]) -> Option<Property> {
+pub(super) fn hidden_queue_loss_property(specification: &str, events: &[Event]) -> Option<Property> {
     if !durability::is_part_of(specification) {
         return None;
     }
@@ -110,8 +76,6 @@ pub(crate) fn hidden_queue_loss_property(specification: &str, events: &[Event]) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::verdict::outcome::{exit_code, outcome};
-    use crate::verdict::safety;
 
     fn events(lines: &[String]) -> Vec<Event> {
         let numbered = lines.iter().enumerate();
@@ -158,29 +122,6 @@ mod tests {
             let mut properties = Vec::new();
             add_durability_check("register", &events(&lines.concat()), &mut properties, &mut findings);
             assert_eq!(properties.len(), count, "{properties:?}");
-        }
-    }
-
-    #[test]
-    fn a_vacuous_check_or_a_function_that_never_succeeds_exits_3() {
-        let functions = BTreeSet::from(["cas".to_owned()]);
-        for (verdict, ok, fail, expected) in [
-            (Outcome::Pass, 1, 99, 0),
-            (Outcome::Pass, 0, 3, 0),
-            (Outcome::Pass, 0, 100, 3),
-            (Outcome::Vacuous, 100, 0, 3),
-            (Outcome::Fail, 0, 100, 1),
-        ] {
-            let mut properties = vec![safety("main", "Main", verdict, String::new())];
-            let counts = FunctionCounts {
-                function: "cas".to_owned(),
-                ok,
-                fail,
-                info: 0,
-                latency_us: None,
-            };
-            properties.extend(unexercised_property(&properties, &[counts], Some(&functions)));
-            assert_eq!(exit_code(outcome(&properties, false)), expected, "{properties:?}");
         }
     }
 

@@ -1,17 +1,20 @@
-//! Turns a history and the runner's own observations into properties.
+//! Turns a history and the runner's own observations into properties. Every command does that through
+//! `evaluate`.
 
 pub(crate) mod activity;
 pub mod agreement;
 pub(crate) mod availability;
 mod conditions;
 pub(crate) mod coverage;
+pub(crate) mod evaluate;
 pub mod evidence;
 pub(crate) mod exercised;
+pub(crate) mod history;
 pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod observations;
 pub mod replica_dumps;
-mod response_rules;
+pub(crate) mod responses;
 pub(crate) mod run;
 pub(crate) mod servers;
 pub mod streamed;

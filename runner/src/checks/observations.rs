@@ -22,6 +22,7 @@ use crate::checks::agreement::{Agreement, MinimalRepro};
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::replica_dumps::NodeDumps;
+use crate::config::extensions::NodeOutput;
 use crate::support::counted;
 use crate::verdict::headline::EXIT_SEPARATOR;
 use crate::verdict::{Assessment, BuiltInProperty, harness_status};
@@ -95,8 +96,9 @@ impl Observations {
 /// Further observations, for which the released [`Observations`] has no fields.
 #[derive(Debug, Default)]
 pub(crate) struct Measurements {
-    /// The properties that a backend or a built-in client has decided itself.
+    /// The properties that a backend, a built-in client or the triggers have decided themselves.
     pub properties: Vec<Property>,
+    pub output: NodeOutput,
     /// Present if clients are routed to the leader, and some nodes served none of them after the heal.
     pub followers: Option<FollowerProbeResult>,
     /// The nodes that have created no file in their data directories.

@@ -138,12 +138,12 @@ impl NodeDumps {
 }
 
 #[cfg(test)]
-mod tests {
+pub(crate) mod tests {
     use tribunal_history::Outcome;
 
     use super::*;
 
-    fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
+    pub fn node_dumps(held: [&[&str]; 3]) -> NodeDumps {
         let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
         NodeDumps {
             held: (1..).map(NodeId).zip(lines).collect(),

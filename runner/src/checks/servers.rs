@@ -187,16 +187,21 @@ impl Check for ReplicaLagCheck {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+pub(crate) mod tests {
     use tribunal_history::Outcome;
 
     use super::*;
 
-    /// Parses lines of `PROCESS NODE FUNCTION INPUT`, `PROCESS ok OUTPUT`, `PROCESS fail CODE`, `PROCESS info` and `final`.
+    /// Parses lines of `PROCESS NODE FUNCTION INPUT`, `PROCESS ok OUTPUT`, `PROCESS fail CODE`, `PROCESS info`,
+    /// `PROCESS garbage`, `final` and the names of other phases.
     pub fn events(lines: &[&str]) -> Vec<Event> {
         let event = |(seq, line): (usize, &&str)| {
             let fields = match line.splitn(4, ' ').collect::<Vec<_>>()[..] {
                 ["final"] => r#""type":"phase","phase":"final-reads""#.to_owned(),
+                [phase] => format!(r#""type":"phase","phase":"{phase}""#),
+                [process, "garbage"] => {
+                    format!(r#""type":"fail","process":{process},"cause":{{"code":"bad-reply","text":"x7"}}"#)
+                }
                 [process, "ok", output] => format!(r#""type":"ok","process":{process},"output":{output}"#),
                 [process, "info"] => format!(r#""type":"info","process":{process}"#),
                 [process, "fail", code] => {

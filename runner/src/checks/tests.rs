@@ -9,10 +9,11 @@ use tribunal_history::{
 use tribunal_workload::{Counts, NodeProgress, NodeReads};
 
 use super::evidence::Snapshots;
+use super::history::CheckedHistory;
 use super::load::MachineLoad;
 use super::load::tests::SECOND;
 use super::observations::{FaultyCode, FollowerProbeResult, Measurements, Observations};
-use super::run::{CheckedHistory, FinishedRun};
+use super::run::FinishedRun;
 use crate::config::capabilities::LazyCapabilityProbe;
 use crate::config::resolve::tests::resolved;
 use crate::output::report;
@@ -92,7 +93,7 @@ pub(crate) fn history(steps: &str) -> Vec<Event> {
             "finish" => add(&|seq, time_ns| Event::Ok(Completion::new(seq, time_ns, ProcessId(number.into())))),
             _ => {
                 let (function, input, output) = match verb {
-                    "read" => ("read", Value::map([("key", "k".into())]), value),
+                    "read" | "garbage" => ("read", Value::map([("key", "k".into())]), value),
                     _ => (
                         "write",
                         Value::map([("key", "k".into()), ("value", value)]),
@@ -111,6 +112,14 @@ pub(crate) fn history(steps: &str) -> Vec<Event> {
                 });
                 match verb {
                     "begin" => {}
+                    "garbage" => add(&|seq, time_ns| {
+                        let code = tribunal_history::CauseCode::BadReply;
+                        let text = "x7".to_owned();
+                        Event::Fail(Completion {
+                            cause: Some(tribunal_history::Cause { code, text }),
+                            ..Completion::new(seq, time_ns, process)
+                        })
+                    }),
                     "timeout" => add(&|seq, time_ns| Event::Info(Completion::new(seq, time_ns, process))),
                     _ => add(&|seq, time_ns| {
                         Event::Ok(Completion {
@@ -293,7 +302,7 @@ fn file_outside_data_directory_is_reported_without_failing_run() {
 #[test]
 fn response_from_down_node_marks_it_as_bypassed() {
     let bypassed = |steps| {
-        super::activity::ClientActivity::from_events(&history(steps))
+        super::activity::ClientActivity::from_events(&history(steps), &Default::default())
             .bypassed
             .len()
     };

@@ -8,9 +8,10 @@ use tribunal_history::{Event, Report, Schedule};
 
 use super::plan::Plan;
 use crate::backend::Test;
+use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
 use crate::checks::observations::Measurements;
-use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::checks::run::FinishedRun;
 use crate::config::CheckResult;
 use crate::verdict::outcome::ExitPolicy;
 pub use crate::verdict::*;
@@ -65,7 +66,7 @@ pub fn report(
         sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
         ..CheckResult::from_checker_result(model, recorded.judgement)
     };
-    let checked = CheckedHistory::new(events, recorded.counts, vec![result]);
+    let checked = CheckedHistory::new(&test.spec, events, recorded.counts, vec![result]);
     let finished = FinishedRun {
         spec: &test.spec,
         schedule,

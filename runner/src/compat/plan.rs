@@ -135,6 +135,7 @@ impl From<&Plan> for Test {
             time_limit: plan.time_limit,
             cluster: ClusterSpec {
                 nodes: plan.nodes,
+                usual_nodes: plan.nodes,
                 heartbeat: plan.heartbeat,
                 election_timeout: plan.election,
                 has_volatile_disks: plan.own_disks,
@@ -142,6 +143,7 @@ impl From<&Plan> for Test {
                 upgrade_to: plan.upgrade_to.clone(),
             },
             clients: ClientSpec {
+                roles: tribunal_workload::FunctionRoles::default(),
                 pile_ups: PileUpSpec::default(),
                 workload: Arc::new(plan.workload),
                 factory: Arc::new(SystemClient(system.protocol)),

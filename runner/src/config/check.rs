@@ -171,7 +171,7 @@ impl CheckResult {
         self.property.verdict
     }
 
-    fn new(assessment: Assessment) -> Self {
+    pub(crate) fn new(assessment: Assessment) -> Self {
         Self {
             property: assessment.into_property("", "", PropertyClass::Safety),
             findings: Vec::new(),

@@ -10,7 +10,7 @@ use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::{GeneratorContext, Protocol, Workload};
-use tribunal_workload::{ClientIndex, Generator, Mix, RegisterSettings};
+use tribunal_workload::{ClientIndex, FunctionRoles, Generator, Mix, RegisterSettings};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::capabilities::{DiskModel, SystemTraits};
@@ -42,6 +42,8 @@ pub(crate) struct RunSpec {
 pub(crate) struct ClusterSpec {
     /// Number of members at the start.
     pub nodes: u16,
+    /// The number that a run of this system has by default.
+    pub usual_nodes: u16,
     pub heartbeat: Duration,
     pub election_timeout: Duration,
     /// True if the nodes' data is on Tribunal's file system, which loses unsynced writes and can fail.
@@ -56,6 +58,8 @@ pub(crate) struct ClusterSpec {
 #[derive(Clone)]
 pub(crate) struct ClientSpec {
     pub workload: Arc<dyn Workload>,
+    /// Tells the workload's reads from its writes.
+    pub roles: FunctionRoles,
     pub factory: Arc<dyn ClientFactory>,
     /// Number of clients during the faults.
     pub count: u32,
@@ -271,6 +275,7 @@ impl RunSpec {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
+        context.roles = self.clients.roles.clone();
         context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;
         context.allows_stale_reads =

@@ -17,10 +17,12 @@ mod restart;
 use std::collections::BTreeSet;
 use std::future::Future;
 use std::num::NonZeroU32;
+use std::pin::pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use tribunal_checker::convergence;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
@@ -112,12 +114,27 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         self.begin_phase(Phase::Liveness);
         let bound = self.spec.checks.liveness_bound;
         let is_routed = self.spec.system.routes_to_leader;
-        let ended = self.run_on_each_node(self.spec.clients.count, seen, move |mut state| async move {
-            let (worker, generator) = state.worker_and_generator();
-            let progress = tribunal_workload::liveness(worker, generator, bound).await;
-            (progress, is_routed.then_some(state))
+        let gives_up = self.cluster.map_or_else(|| Arc::clone(self.stop), |_| Arc::default());
+        let ended = self.run_on_each_node(self.spec.clients.count, seen, |mut state| {
+            let gives_up = Arc::clone(&gives_up);
+            async move {
+                let (worker, generator) = state.worker_and_generator();
+                let worker = Worker {
+                    stop: &gives_up,
+                    ..worker
+                };
+                let progress = tribunal_workload::liveness(worker, generator, bound).await;
+                (progress, is_routed.then_some(state))
+            }
         });
-        let (progress, routed_clients): (Vec<_>, Vec<_>) = ended.await.into_iter().unzip();
+        let ended = match select(pin!(ended), pin!(self.wait_until_hopeless())).await {
+            Either::Left((ended, _)) => ended,
+            Either::Right(((), ended)) => {
+                gives_up.store(true, Ordering::SeqCst);
+                ended.await
+            }
+        };
+        let (mut progress, routed_clients): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
         if self.is_stopped() {
             return None;
         }
@@ -125,6 +142,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         // Clients that are routed to the leader say nothing about the followers. Those get a separate test, but only
         // if the cluster has recovered.
         let has_recovered = progress.iter().all(|node| node.read_after.is_some());
+        if gives_up.load(Ordering::SeqCst) && !is_routed {
+            // The nodes that still run did not get their whole time.
+            progress.retain(|node| node.read_after.is_some() || self.recorder.has_exited(node.node));
+        }
         seen.progress = Some(progress);
         let routed_clients = routed_clients.into_iter().flatten().filter(|_| has_recovered);
         self.probe_followers(routed_clients.collect())
@@ -133,6 +154,31 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                 seen.harness_errors.push(format!("cannot test the followers: {error}"));
                 None
             })
+    }
+
+    /// Completes when a run of processes is stopped, or soon after it has lost its quorum. Nothing restarts a node once the
+    /// faults have ended.
+    async fn wait_until_hopeless(&self) {
+        if self.cluster.is_none() {
+            return std::future::pending().await;
+        }
+
+        // A store that needs no quorum gets the time for a write and a read.
+        let mut grace = self.spec.config.op_timeout() * 2;
+        while !self.is_stopped() && !grace.is_zero() {
+            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            if self.has_lost_quorum() {
+                grace = grace.saturating_sub(POLL_INTERVAL);
+            }
+        }
+    }
+
+    /// Returns true if so many processes have exited that the others are no majority.
+    fn has_lost_quorum(&self) -> bool {
+        self.cluster.is_some() && {
+            let nodes = self.world.nodes();
+            nodes.iter().filter(|node| self.recorder.has_exited(**node)).count() * 2 >= nodes.len().max(1)
+        }
     }
 
     /// Reads each key through each node, and compares the replicas.
@@ -525,9 +571,9 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Returns true if a test of a search has already waited the whole liveness bound for a node. Each later stage
-    /// would wait as long again.
+    /// would wait as long again, as it would in any run without a quorum.
     fn has_given_up(&self, seen: &Observations) -> bool {
-        self.spec.config.is_part_of_search && seen.has_unrecovered_node()
+        self.spec.config.is_part_of_search && seen.has_unrecovered_node() || self.has_lost_quorum()
     }
 
     fn has_workload_ended(&self) -> bool {

@@ -63,6 +63,8 @@ struct RecordingState {
     acknowledged: BTreeMap<NodeId, Duration>,
     /// The nodes that have been started and are not ready yet.
     starting: BTreeSet<NodeId>,
+    /// The nodes that have exited by themselves, and were not started again.
+    exited: BTreeSet<NodeId>,
     first_start: Option<Duration>,
     acknowledged_writes: u64,
     /// The kind of each active fault, by its step.
@@ -133,6 +135,11 @@ impl Recorder {
         let path = folder.join("history.jsonl");
         let writer = Writer::new(BufWriter::new(tribunal_history::file::create(&path)?))?;
         Ok(Self::new(path, Some(writer), clock, processes))
+    }
+
+    /// Returns true if a node has exited by itself, and is still down.
+    pub(crate) fn has_exited(&self, node: NodeId) -> bool {
+        self.lock().exited.contains(&node)
     }
 
     /// Creates a recorder that keeps the history in memory only.
@@ -416,6 +423,10 @@ impl ClusterRecorder for Recorder {
             match state {
                 NodeState::Started => recording.starting.insert(node),
                 _ => recording.starting.remove(&node),
+            };
+            match state {
+                NodeState::Exited => recording.exited.insert(node),
+                _ => recording.exited.remove(&node),
             };
         }
         self.record_event(|seq, time_ns, _| {

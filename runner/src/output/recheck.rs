@@ -7,11 +7,12 @@ use anyhow::Context as _;
 use tribunal_checker::{Judgement, durability, locks, watches};
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::time::is_time;
-use tribunal_history::{Event, Manifest, Outcome, Property, Record as _, Report, Value};
+use tribunal_history::{Event, Manifest, Property, Record as _, Report, Value};
 use tribunal_reports::{FaultSuccesses, plural, shell_word};
 
-use crate::checks::exercised;
+use crate::checks::evaluate::{Evaluation, ObservedTest, StoredHistory};
 use crate::checks::streamed::HistoryCounts;
+use crate::config::CheckResult;
 use crate::config::model::ModelResult;
 use crate::config::settings::CoverageFlags;
 use crate::output::report::ReportDraft;
@@ -19,8 +20,8 @@ use crate::output::run_dir::RunDir;
 use crate::support::program::program;
 use crate::support::{counted, grouped};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
-use crate::verdict::{caveat_property, consistent, sensitivity, tested, unseen};
+use crate::verdict::untested::CoverageGap;
+use crate::verdict::{caveat_property, sensitivity, tested, unseen};
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
 const SHORT_HISTORY: u64 = 20;
@@ -149,7 +150,6 @@ pub fn write_with(
     let seed = source.manifest.map(|manifest| manifest.seed);
     let dir = RunDir::create(runs_dir, "check", source.stamp, seed.unwrap_or(0))?;
     let partitions = judgement.partitions;
-    let mut findings = Vec::new();
     let model = judgement.model();
     let is_requested = !tribunal_checker::specifications()
         .iter()
@@ -163,8 +163,11 @@ pub fn write_with(
         .gap()
         .map(|gap| format!("; not checked: {gap}"))
         .unwrap_or_default();
-    let mut properties = vec![consistent(model.nearest(), Ok(judgement), &mut findings)];
-    exercised::add_durability_check(source.specification, events, &mut properties, &mut findings);
+    let result = CheckResult {
+        sensitivity: seen,
+        ..CheckResult::from_checker_result(model.nearest(), Ok(judgement))
+    };
+
     // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
     // has no watch or lock that worked.
     let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
@@ -172,26 +175,32 @@ pub fn write_with(
     let is_required =
         source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
     let is_required = is_required || extras.must_be_exercised || counts.operations() >= SHORT_HISTORY;
-    let mut not_exercised = exercised::unexercised_property(&properties, &[], None);
-    let allowed = extras.coverage.map_or(&[][..], |flags| &flags.allow_untested);
-    allow_coverage_gaps(
-        if is_required {
-            allowed
-        } else {
-            &[CoverageGap::Exercised]
-        },
-        not_exercised.as_mut_slice(),
-    );
+    let allowed = match is_required {
+        true => extras.coverage.map_or(&[][..], |flags| &flags.allow_untested),
+        false => &[CoverageGap::Exercised],
+    };
 
-    properties.extend(judged.map(|other| consistent(other.consistency, Ok(other), &mut findings)));
+    let mut other_results = Vec::from_iter(judged.map(CheckResult::from));
     // Warn about few successful operations only if there were none.
-    properties.extend(
-        Some(tested(ok, 1))
-            .filter(|tested| tested.verdict != Outcome::Pass)
-            .or(not_exercised),
-    );
-    properties.extend(seen);
-    let failed_otherwise = source.manifest.and_then(|_| original_run_failure_note(source.history));
+    other_results.extend((ok == 0).then(|| tested(ok, 1).into()));
+
+    // A run that was killed has no report, and its history can still be checked.
+    let directory = source.manifest.and(source.history.parent());
+    let original = directory.and_then(|directory| Report::load_within(directory, "report.json").ok());
+    let stored = StoredHistory {
+        events,
+        specification: source.specification,
+        result: &result,
+        other_results: &other_results,
+        original: original.as_ref(),
+    };
+    let Evaluation {
+        mut properties,
+        findings,
+        ..
+    } = ObservedTest::of_stored_history(stored, allowed).evaluate();
+
+    let failed_otherwise = original.as_ref().and_then(original_run_failure_note);
     let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
     let caveat = match failed_otherwise {
         Some(_) => "; the run itself failed, but not in a way that this check covers",
@@ -230,8 +239,6 @@ pub fn write_with(
         duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
         disk: None,
     };
-    // The run that recorded the history has put the same finding first.
-    crate::verdict::headline::sort_causes_first(&mut findings);
     let mut draft = ReportDraft::new(run, events, counts.end_ns);
     extras.fault_successes.apply_to(&mut draft.faults);
     draft.properties = properties;
@@ -259,10 +266,8 @@ pub fn write_with(
     Ok((report, dir.path().to_owned()))
 }
 
-/// Returns a note if the run that recorded `history` failed. A run also checks its nodes, which the history does not
-/// cover, so a pass of the history alone must not suggest that the run was fine.
-fn original_run_failure_note(history: &Path) -> Option<Property> {
-    let verdict = Report::load_within(history.parent()?, "report.json").ok()?.verdict;
+/// Returns a note if a run has failed. Its history may pass another model, which must not suggest that the run was fine.
+fn original_run_failure_note(Report { verdict, .. }: &Report) -> Option<Property> {
     let detail = format!(
         "the run failed with \"{}\"; use `{} rerun` to repeat all of its checks",
         verdict.headline,

@@ -7,14 +7,16 @@ use jiff::Timestamp;
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
 use tribunal_history::{Event, FaultKind, Finding, Outcome, Property, Report, Sequence};
 
-use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::checks::evaluate::ObservedTest;
+use crate::checks::history::CheckedHistory;
+use crate::checks::run::{FinishedRun, LiveRun};
 use crate::config::settings::CoverageFlags;
 use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::{STAMP, nanos};
 use crate::verdict::outcome::{ExitPolicy, outcome};
 use crate::verdict::untested::allow_coverage_gaps;
-use crate::verdict::{Assessment, BuiltInProperty};
+use crate::verdict::{Assessment, BuiltInProperty, severity};
 
 mod annotations;
 
@@ -121,12 +123,17 @@ pub(crate) fn build_run_report(
     let mut draft = ReportDraft::new(run, checked.events, end_ns);
     checked.fault_successes.apply_to(&mut draft.faults);
 
-    let results = finished.evaluate_properties(&checked, &draft.faults, &draft.leaders);
+    let live = LiveRun::new(finished, &checked, &draft.faults, &draft.leaders);
+    let mut results = ObservedTest::of_live_run(&live).evaluate();
+    results.properties.sort_by_key(|property| severity(property.verdict));
+    let summary = live.summary(&results.properties);
+    let not_tried = live.faults_not_tried();
+
     let draft = ReportDraft {
         properties: results.properties,
         findings: results.findings,
         operations: checked.counts,
-        not_tried: results.not_tried,
+        not_tried,
         commands,
         interrupted: seen.interrupted,
         ..draft
@@ -136,7 +143,7 @@ pub(crate) fn build_run_report(
     let verdict = draft.outcome();
     let is_incomplete =
         verdict == RunOutcome::InsufficientCoverage || verdict == RunOutcome::HarnessError && seen.started;
-    let mut headline = draft.headline(|| results.summary);
+    let mut headline = draft.headline(|| summary);
     if let Some(overload) = load.describe_overload().filter(|_| is_incomplete) {
         headline += &format!(" · {overload}");
     }
@@ -185,6 +192,7 @@ impl ReportWithoutHistory {
         let mut exercised = [BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested())];
         allow_coverage_gaps(&flags.allow_untested, &mut exercised);
 
+        self.properties.retain(|one| !BuiltInProperty::Exercised.matches(one));
         for gap in self.properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
             gap.verdict = exercised[0].verdict;
         }

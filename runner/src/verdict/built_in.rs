@@ -13,6 +13,9 @@ macro_rules! built_in {
         }
 
         impl BuiltInProperty {
+            #[cfg(test)]
+            pub const ALL: &[(Self, PropertyClass)] = &[$((Self::$name, PropertyClass::$class)),*];
+
             const fn class_id_and_title(self) -> (PropertyClass, &'static str, &'static str) {
                 match self {
                     $(Self::$name => (PropertyClass::$class, $id, $title)),*
@@ -67,6 +70,7 @@ built_in! {
     CrashSituation: Coverage, "", "";
     TourStep: Coverage, "", "";
     BareQuorum: Coverage, "bare-quorum", "A bare quorum recovered alone";
+    WholeCluster: Coverage, "whole-cluster", "The whole cluster was tested";
     Recordings: Coverage, "recordings", "Recordings were complete";
 
     // Campaigns and searches
@@ -125,7 +129,7 @@ impl BuiltInProperty {
         ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
-            (_, [Vacuous]) => matches!(self, Self::PrivateNetwork | Self::CompareAndSet),
+            (_, [Vacuous]) => matches!(self, Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
             (_, outcomes) => outcomes == [Pass, Fail, Vacuous],
         };

@@ -31,7 +31,7 @@ pub fn check_streaming(
 /// Returns true if a run's final reads must be compared with its appends. A weak model does not notice their loss.
 pub(super) fn needs_lost_write_check(specification: &str, history: &StreamedHistory) -> bool {
     let is_final = |event: &Event| matches!(event, Event::Phase(event) if event.phase == Phase::FinalReads);
-    specification == "list-append" && history.marks.iter().any(is_final)
+    matches!(specification, "list-append" | "rw-register") && history.marks.iter().any(is_final)
 }
 
 /// A history that is being read, with what its report needs.

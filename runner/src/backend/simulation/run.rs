@@ -16,9 +16,10 @@ use tribunal_world_simulation::{Heard, SimulatedCluster, SimulationWorld};
 
 use super::record;
 use crate::backend::{Backend, Test, files};
+use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
 use crate::checks::observations::{FaultyCode, Measurements, Observations};
-use crate::checks::run::{CheckedHistory, FinishedRun};
+use crate::checks::run::FinishedRun;
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
 use crate::execution::phases::PhaseRunner;

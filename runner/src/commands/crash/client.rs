@@ -8,7 +8,10 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 use tribunal_history::{NodeId, ProcessId, Value};
 use tribunal_workload::drive::perform_once;
-use tribunal_workload::{Client as _, ClientIndex, Completion, Generator, Op, RegisterSettings, Worker};
+use tribunal_workload::{
+    Client as _, ClientIndex, Completion, FunctionRoles, Generator, NodeProgress, Op, RegisterSettings, Worker,
+};
+use tribunal_world_process::ToolEnv;
 use tribunal_world_process::disk::monotonic_ns;
 
 use super::execute::{ClusterSession, DEPTH_MAX};
@@ -25,8 +28,7 @@ pub(super) fn generator_count(spec: &RunSpec) -> u32 {
 
 pub(super) struct CrashClient<'a> {
     session: &'a ClusterSession<'a>,
-    /// Its identity in the history.
-    number: u32,
+    recorder: StepRecorder,
     pub connection: BoxClient,
     pub generator: Box<dyn Generator>,
 }
@@ -59,7 +61,11 @@ impl<'a> CrashClient<'a> {
         let count = generator_count(spec);
         Self {
             session,
-            number,
+            recorder: StepRecorder {
+                steps: Arc::clone(&session.steps),
+                client: number,
+                roles: spec.clients.roles.clone(),
+            },
             connection: executor
                 .kept_client
                 .take()
@@ -84,10 +90,10 @@ impl<'a> CrashClient<'a> {
     /// Like [`CrashClient::write`], but an indeterminate attempt does not retire the client's own process. Its reads before
     /// and after the write then count as those of one reader.
     pub async fn write_as_other_process(&mut self, key: &str) -> Result<(), Symptom> {
-        let own = self.number;
-        self.number += generator_count(&self.session.executor.spec);
+        let own = self.recorder.client;
+        self.recorder.client += generator_count(&self.session.executor.spec);
         let written = self.write(key).await;
-        self.number = own;
+        self.recorder.client = own;
         written
     }
 
@@ -125,16 +131,28 @@ impl<'a> CrashClient<'a> {
         }
     }
 
-    async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), OperationError> {
-        let session = self.session;
-        let connected = self.connection.connect(timeout).await;
-        connected.map_err(OperationError::Connect)?;
+    /// Performs the liveness check of a run through the client's node.
+    pub async fn check_liveness(&mut self) -> NodeProgress {
+        let bound = self.session.patience;
 
+        // The start of a client process must not count against the node. The check itself retries after a failure.
+        let _ = self.connection.connect(bound).await;
+
+        // Recording disks are slow, so one request may take a good part of the time.
+        let (worker, generator) = self.worker_and_generator(self.timeout().max(bound / 4));
+        tribunal_workload::liveness(worker, generator, bound).await
+    }
+
+    fn worker_and_generator(
+        &mut self,
+        timeout: Duration,
+    ) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
+        let session = self.session;
         let worker = Worker {
             env: &session.executor.env,
             client: &mut self.connection,
-            recorder: &session.steps,
-            process: ProcessId(self.number),
+            recorder: &self.recorder,
+            process: ProcessId(self.recorder.client),
             lane: ClientIndex { index: 0, count: 1 },
             settings: tribunal_workload::Settings {
                 gap_mean: Duration::ZERO,
@@ -144,12 +162,21 @@ impl<'a> CrashClient<'a> {
             stop: &session.executor.shared.stop,
             kept: None,
         };
-        perform_once(worker, &mut *self.generator, op).await;
+        (worker, &mut *self.generator)
+    }
 
-        let steps = lock(&session.steps.0);
+    async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), OperationError> {
+        let session = self.session;
+        let connected = self.connection.connect(timeout).await;
+        connected.map_err(OperationError::Connect)?;
+
+        let (worker, generator) = self.worker_and_generator(timeout);
+        perform_once(worker, generator, op).await;
+
+        let steps = lock(&session.steps);
         let error = steps
             .iter()
-            .rfind(|step| step.client == self.number)
+            .rfind(|step| step.client == self.recorder.client)
             .and_then(ClientOperation::error);
         error.map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error.to_owned())))
     }
@@ -164,18 +191,24 @@ pub(super) enum OperationError {
     Unsuccessful(String),
 }
 
-/// Records the operations of all clients, in the order of their invocations. A process ID is the number of a client.
-#[derive(Clone, Default)]
-pub(super) struct StepRecorder(pub Arc<Mutex<Vec<ClientOperation>>>);
+/// Adds the operations of one client to those of all. A process ID is the number of a client.
+#[derive(Clone)]
+struct StepRecorder {
+    steps: Arc<Mutex<Vec<ClientOperation>>>,
+    /// The client's identity in the history.
+    client: u32,
+    roles: FunctionRoles,
+}
 
 impl tribunal_workload::Recorder for StepRecorder {
     fn invoked(&self, client: ProcessId, node: NodeId, function: &str, input: &Value) {
         let now_ns = monotonic_ns();
-        lock(&self.0).push(ClientOperation {
+        lock(&self.steps).push(ClientOperation {
             client: client.0,
             node,
             function: function.to_owned(),
             input: input.clone(),
+            role: self.roles.of(function, input),
             completion: None,
             invoked_ns: now_ns,
             completed_ns: now_ns,
@@ -186,7 +219,7 @@ impl tribunal_workload::Recorder for StepRecorder {
     }
 
     fn completed(&self, client: ProcessId, completion: &Completion) {
-        if let Some(step) = lock(&self.0).iter_mut().rfind(|step| step.client == client.0) {
+        if let Some(step) = lock(&self.steps).iter_mut().rfind(|step| step.client == client.0) {
             step.completed_ns = monotonic_ns();
             step.binding_ns = step.completed_ns;
             step.completion = Some(completion.clone());
@@ -195,6 +228,6 @@ impl tribunal_workload::Recorder for StepRecorder {
 
     /// Processes are numbered when a history is assembled.
     fn new_process(&self) -> ProcessId {
-        ProcessId(0)
+        ProcessId(self.client)
     }
 }

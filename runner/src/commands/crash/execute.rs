@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::bail;
@@ -11,12 +11,12 @@ use tokio::time::sleep;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Target as _;
+use tribunal_workload::NodeProgress;
 use tribunal_world_process::cluster::{RecordedCluster, StartOptions};
 use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 use tribunal_world_process::{ProcessWorld, ToolEnv, log_tail};
 
 use super::SharedSearchState;
-use super::client::StepRecorder;
 use super::history::ClientOperation;
 use super::nodes::{ClusterFiles, DiskActivity, Nodes};
 use super::plan::NodeRoles;
@@ -47,6 +47,7 @@ pub(super) struct ExecutionRecord {
     /// The end of the workload's setup operations, before which nothing is promised.
     pub setup_end_ns: u64,
     pub end_ns: u64,
+    /// True for a workload whose nodes have started.
     pub was_ready: bool,
     /// The time from the start of the nodes to the first operation that succeeded.
     pub first_success_after: Option<Duration>,
@@ -56,6 +57,11 @@ pub(super) struct ExecutionRecord {
     pub is_witness: bool,
     /// The evidence that the nodes keep their state outside their data directories.
     pub outside_state: Option<String>,
+    /// The start of the liveness check that ends a workload, and its result for each node.
+    pub liveness_ns: Option<u64>,
+    pub progress: Option<Vec<NodeProgress>>,
+    /// The load of the machine, since the start of the liveness check if there was one.
+    pub load: MachineLoad,
     pub symptom: Option<Symptom>,
 }
 
@@ -97,7 +103,8 @@ pub(super) struct ClusterSession<'a> {
     pub nodes: Nodes<'a>,
     /// The time that each stage may take.
     pub patience: Duration,
-    pub steps: StepRecorder,
+    /// The operations of all clients, in the order of their invocations.
+    pub steps: Arc<Mutex<Vec<ClientOperation>>>,
     /// The faults of the tour that have not been undone.
     pub faults: RefCell<Vec<(Fault, Vec<NodeId>)>>,
     pub execution: RefCell<ExecutionRecord>,
@@ -175,17 +182,16 @@ impl<'a> ClusterExecutor<'a> {
             executor: self,
             nodes: Nodes::new(&self.cluster, files, settings),
             patience,
-            steps: StepRecorder::default(),
+            steps: Arc::default(),
             faults: RefCell::default(),
             execution: RefCell::default(),
         };
         let nodes = &session.nodes;
 
         let began_ns = monotonic_ns();
-        let load = MachineLoad::default();
         let ended = tokio::select! {
             biased;
-            ended = self.watch_for_node_failure(nodes, &load) => ended,
+            ended = self.watch_for_node_failure(&session) => ended,
             ended = script(&session) => ended,
         };
         let mut execution = session.execution.take();
@@ -199,7 +205,7 @@ impl<'a> ClusterExecutor<'a> {
             Err(AbortReason::Store(mut symptom)) => {
                 if symptom.is_timeout {
                     let wait_ns = execution.end_ns.saturating_sub(nanos(patience))..execution.end_ns;
-                    symptom.starvation = load.describe_cpu_starvation(&wait_ns);
+                    symptom.starvation = execution.load.describe_cpu_starvation(&wait_ns);
                 }
                 Some(symptom)
             }
@@ -215,20 +221,23 @@ impl<'a> ClusterExecutor<'a> {
             bail!(error);
         }
 
-        execution.steps = std::mem::take(&mut lock(&session.steps.0));
+        execution.steps = std::mem::take(&mut lock(&session.steps));
         let first_success = execution.steps.iter().find(|step| step.is_ok());
         execution.first_success_after = first_success.map(|step| Duration::from_nanos(step.completed_ns - began_ns));
         Ok((!self.shared.is_stopped()).then_some(execution))
     }
 
     /// Completes when a node misbehaves, or without a symptom when the test is stopped.
-    async fn watch_for_node_failure(&self, nodes: &Nodes<'_>, load: &MachineLoad) -> Result<(), AbortReason> {
+    async fn watch_for_node_failure(&self, session: &ClusterSession<'_>) -> Result<(), AbortReason> {
+        let nodes = &session.nodes;
+
         // Most recoveries end before the first sample, and so pay nothing for it.
         let mut sampled = Instant::now();
         while !self.shared.is_stopped() {
             sleep(WATCH_INTERVAL).await;
             if sampled.elapsed() >= SAMPLE_INTERVAL {
                 sampled = Instant::now();
+                let load = &session.execution.borrow().load;
                 load.sample(monotonic_ns(), self.cluster.cluster().cpu_waits());
             }
 

@@ -42,7 +42,7 @@ pub(super) enum FailureCondition {
     NoResponse,
     /// No acknowledged write is lost, only data that a read returned after a plain kill.
     ReadAfterKill,
-    /// The tour itself has failed, before any crash of all nodes.
+    /// The tour or the workload itself has failed, before any crash of all nodes.
     DuringTour,
 }
 
@@ -155,7 +155,7 @@ impl CrashFinding {
         }
     }
 
-    pub fn from_tour_failure(
+    pub fn from_workload_failure(
         symptom: Symptom,
         execution: &ExecutionRecord,
         history: Vec<Event>,
@@ -167,14 +167,23 @@ impl CrashFinding {
             .finding
             .as_ref()
             .map_or(execution.end_ns, |finding| first_ns + finding.time_ns);
-        let (cause, explanation) = explain::describe_tour_until(&execution.tour, time_ns);
+        let (when, (cause, explanation)) = match execution.tour.visits.is_empty() {
+            true => (
+                "during the workload",
+                (symptom.detail.clone(), "This needed no fault.".to_owned()),
+            ),
+            false => (
+                "during the tour",
+                explain::describe_tour_until(&execution.tour, time_ns),
+            ),
+        };
         Self {
             conditions: [FailureCondition::DuringTour].into(),
             states: 0,
             logs: executor.log_tails(),
             ..Self::new(
                 symptom,
-                "during the tour",
+                when,
                 &cause,
                 &(explanation + &executor.variation.describe()),
                 history,

@@ -1,13 +1,11 @@
 //! The operations of the clients, and the history that spans a crash.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use itertools::Itertools as _;
 use tribunal_history::{Cause, CauseCode, Event, Invocation, NodeId, Phase, PhaseEvent, ProcessId, Seq, Value};
-use tribunal_workload::Completion;
-
-use crate::checks::availability::is_write;
+use tribunal_workload::{Completion, Role};
 
 /// The time that a history shows between a crash and the recovery, which really runs much later.
 pub(super) const DOWNTIME_NS: u64 = 100_000_000;
@@ -19,6 +17,7 @@ pub(super) struct ClientOperation {
     pub node: NodeId,
     pub function: String,
     pub input: Value,
+    pub role: Role,
     /// The result; none if the nodes went down first.
     pub completion: Option<Completion>,
     pub invoked_ns: u64,
@@ -39,7 +38,16 @@ impl ClientOperation {
     }
 
     pub fn is_acknowledged_write(&self) -> bool {
-        self.is_ok() && is_write(&self.function, &self.input)
+        self.is_ok() && self.role.is_write()
+    }
+
+    /// Returns the operation as it stands if the nodes go down at this time, before its result counts.
+    pub fn interrupted_at(&self, time_ns: u64) -> Self {
+        Self {
+            completion: None,
+            completed_ns: self.completed_ns.min(time_ns),
+            ..self.clone()
+        }
     }
 
     /// Returns the reason if it has ended without success.
@@ -64,9 +72,38 @@ pub(super) fn build_history(before: &[Arc<ClientOperation>], after: &[ClientOper
     builder.add_operations(before.iter().map(|step| &**step), 0);
 
     let (provisional, last) = after.split_at(after.partition_point(|step| step.is_provisional));
-    builder.add_phase(Phase::Heal, provisional);
-    builder.add_phase(Phase::FinalReads, last);
+    for (phase, steps) in [(Phase::Heal, provisional), (Phase::FinalReads, last)] {
+        if !steps.is_empty() {
+            builder.add_phase(phase, steps);
+        }
+    }
     builder.events
+}
+
+/// Returns the history of a workload, and of the liveness check after it.
+pub(super) fn build_workload_history(workload: &[ClientOperation], liveness: Option<&[ClientOperation]>) -> Vec<Event> {
+    let mut builder = HistoryBuilder::default();
+    builder.add_operations(workload.iter(), 0);
+    if let Some(steps) = liveness {
+        builder.add_phase(Phase::Liveness, steps);
+    }
+    builder.events
+}
+
+/// Returns the acknowledged removals of keys that had a value. Only these leave something for a crash to bring back.
+pub(super) fn effective_removals<'a>(
+    steps: impl Iterator<Item = &'a ClientOperation>,
+) -> impl Iterator<Item = &'a ClientOperation> {
+    let mut present = BTreeSet::new();
+    steps.filter(|step| step.is_acknowledged_write()).filter(move |step| {
+        // The elements of a collection have no key.
+        let key = step.input.get("key").or(step.input.get("value"));
+        if step.role == Role::Removal {
+            return present.remove(&key);
+        }
+        present.insert(key);
+        false
+    })
 }
 
 #[derive(Default)]
@@ -82,11 +119,7 @@ impl HistoryBuilder {
         Seq(self.events.len() as u64)
     }
 
-    /// Adds a phase of a recovery, unless it is empty.
     fn add_phase(&mut self, phase: Phase, steps: &[ClientOperation]) {
-        if steps.is_empty() {
-            return;
-        }
         let time_ns = self.events.last().map_or(0, Event::time_ns) + DOWNTIME_NS;
         let seq = self.next_seq();
         self.events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
@@ -159,6 +192,7 @@ mod tests {
             node: NodeId(1),
             function: "write".to_owned(),
             input: Value::Null,
+            role: Role::Write,
             completion: is_done.then(|| Completion::Ok(Default::default())),
             invoked_ns,
             completed_ns,
@@ -189,6 +223,7 @@ mod tests {
                 node: NodeId(node),
                 function: function.to_owned(),
                 input: serde_json::from_value(input).expect("a value"),
+                role: if is_read { Role::Read } else { Role::Write },
                 completion: Some(Completion::Ok(tribunal_workload::Reply {
                     output: if is_read { value.into() } else { Value::Null },
                     ..Default::default()

@@ -9,6 +9,7 @@
 //! | `plan` | what the system's settings and promises allow |
 //! | `execute`, `nodes`, `client` | one run of the nodes, on recording disks |
 //! | `workload`, `tour`, `recover` | what happens in such a run |
+//! | `evaluate` | passes what it has shown to the evaluator |
 //! | `recording`, `history` | turn a run into crash states and their histories |
 //! | `queue`, `series` | decide which state comes next, within a test and across tests |
 //! | `search` | the loop of a worker, which also reduces the states that fail |
@@ -17,6 +18,7 @@
 #![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
 
 mod client;
+mod evaluate;
 mod execute;
 mod explain;
 mod finding;
@@ -34,6 +36,8 @@ mod saved;
 mod search;
 mod series;
 mod symptom;
+#[cfg(test)]
+mod tests;
 mod tour;
 mod workload;
 
@@ -55,7 +59,7 @@ use crate::backend::{Test, files};
 use crate::execution::{Progress, Stage};
 use crate::output::RunError;
 use crate::support::job_limit::JobLimit;
-use crate::support::threads::{block_on, cores, lock, on_threads, run_blocking};
+use crate::support::threads::{block_on, cores, lock, on_threads, run_blocking, run_on_new_thread};
 use crate::verdict::outcome::ExitPolicy;
 
 /// The directory in a run directory with the nodes of the workers.
@@ -209,7 +213,8 @@ pub(crate) async fn run(
     });
     let mut workers = std::pin::pin!(run_blocking({
         let shared = Arc::clone(&shared);
-        move || shared.run_workers()
+        // The first worker runs on the calling thread, and needs as much stack as the others.
+        move || run_on_new_thread(|| shared.run_workers())
     }));
 
     let mut limit = JobLimit::new();
@@ -232,7 +237,7 @@ pub(crate) async fn run(
             .map_or(Duration::ZERO, |left| test.spec.time_limit.saturating_sub(left));
         progress.crash_states(elapsed, results.tried.values().sum(), results.failed);
     };
-    if let Err(error) = ended {
+    if let Err(error) = ended.map_err(std::io::Error::other).flatten() {
         shared
             .harness
             .report(format_args!("a worker of the crash test failed: {error}"));
@@ -245,7 +250,7 @@ pub(crate) async fn run(
     lock(&shared.series.symptoms).extend(results.findings.iter().map(|finding| finding.symptom.clone()));
 
     // The logs explain a node that did not start or has exited.
-    if !shared.harness.has_failed() && results.unprovoked_exit.is_none() {
+    if !shared.harness.has_failed() && results.totals.unprovoked_exit.is_none() {
         let workers = dir.path().join(WORKERS_DIR);
         if workers.exists()
             && let Err(error) = std::fs::remove_dir_all(&workers)
@@ -256,16 +261,4 @@ pub(crate) async fn run(
     }
     let report = report::write(&shared, results, &dir, policy, is_interrupted)?;
     Ok((report, dir.path().to_owned(), summaries))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn worker_admission_time_exceeds_tour_duration() {
-        let slow_tour = Duration::from_secs(280);
-        assert!(time_needed_by_new_worker(slow_tour) > slow_tour);
-        assert_eq!(time_needed_by_new_worker(Duration::from_secs(5)), ADMISSION_TIME_MIN);
-    }
 }

@@ -199,17 +199,15 @@ impl<'a> Nodes<'a> {
 
     pub fn detect_node_exit(&self) -> Option<Symptom> {
         let exit = |node| Some(self.prefix_with_node_name(node, &self.cluster.exit(node)?));
-        Some(Symptom::with_message(
-            EXITS,
-            &self.running().into_iter().find_map(exit)?,
-        ))
+        let exit = self.running().into_iter().find_map(exit)?;
+        Some(Symptom::with_message(EXITS, &exit).into_outage())
     }
 
     /// Returns the first protocol error of a client in this run. Corrupt data can cause one.
     pub fn protocol_error(&self) -> Option<Symptom> {
         let mut errors = self.cluster.cluster().troubles().all().into_iter();
         let (error, _) = errors.find(|(error, count)| self.known_errors.get(error) != Some(count))?;
-        Some(Symptom::new(BREAKS_PROTOCOL, &error))
+        Some(Symptom::new(BREAKS_PROTOCOL, &error).into_outage())
     }
 
     pub fn detect_excessive_output(&self) -> Option<Symptom> {
@@ -230,9 +228,7 @@ impl<'a> Nodes<'a> {
             ]
         });
         let (node, kind, _, limit) = sizes.find(|(.., size, limit)| size > limit)?;
-        Some(Symptom::new(
-            kind,
-            &self.prefix_with_node_name(node, &format!("more than {} MiB", limit >> 20)),
-        ))
+        let detail = self.prefix_with_node_name(node, &format!("more than {} MiB", limit >> 20));
+        Some(Symptom::new(kind, &detail).into_outage())
     }
 }

@@ -1,4 +1,4 @@
-//! The properties of a crash test.
+//! The properties of crash states, which the evaluator adds to those of every test.
 
 use std::time::Duration;
 
@@ -10,10 +10,9 @@ use tribunal_reports::{grouped, plural};
 use super::plan::CrashPlan;
 use super::recording::CrashKind;
 use super::results::{FileOperationCoverage, SearchResults};
-use crate::checks::exercised;
+use crate::checks::evaluate::ObservedTest;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
-use crate::verdict::untested::allow_coverage_gaps;
 use crate::verdict::{Assessment, BuiltInProperty, harness_status};
 
 /// Number of kinds of file that a property lists.
@@ -39,35 +38,34 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
         .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
     let mut properties = vec![recovery_property(results, spec)];
 
-    // More time would not help in these cases, so no property should suggest it.
+    // More time would not help in the other cases, so no property should suggest it.
+    let has_searched = results.obstacle.is_none() && spec.config.crash_state.is_none() && errors.is_empty();
     if let Some(obstacle) = &results.obstacle {
         properties.push(BuiltInProperty::PowerFailure.property(Assessment::untested(obstacle).fail_if_untested()));
-    } else if spec.config.crash_state.is_none() && errors.is_empty() {
+    } else if has_searched {
         add_coverage(results, spec, &mut properties);
     }
     properties.push(harness_status("harness", "Test machine", status));
-    properties
+
+    // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
+    let mut kinds = results.coverage.iter();
+    let has_crashed = kinds.any(|(name, kind)| name != "start" && kind.points_tried > 0) && !results.tried.is_empty();
+    let allowed = (has_searched && has_crashed).then_some(&spec.config.allow_untested[..]);
+
+    let totals = has_searched.then_some(&results.totals);
+    let observations = ObservedTest::of_crash_test(spec, totals, &properties, allowed);
+    observations.evaluate().properties
 }
 
 fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Property>) {
     let plan = CrashPlan::from_spec(spec);
-    if let Some(exit) = &results.unprovoked_exit {
-        properties.push(BuiltInProperty::NoCrash.property(Assessment::violated(format!("without any fault, {exit}"))));
-    }
     properties.extend([
         crash_points_property(results, &plan, spec.time_limit),
         recordings_property(results, &plan),
     ]);
-    properties.extend(
-        exercised::unexercised_property(properties, &[], None).or_else(|| exercised::unreachable_check_property(spec)),
-    );
 
-    // A test without a crash after any file operation has shown nothing, so no flag lets it pass.
-    let mut kinds = results.coverage.iter();
-    if kinds.any(|(name, kind)| name != "start" && kind.points_tried > 0) && !results.tried.is_empty() {
-        allow_coverage_gaps(&spec.config.allow_untested, properties);
-    }
-
+    properties.extend(results.unexercised_checks.values().flatten().cloned());
+    properties.extend(single_node_property(spec));
     properties.extend(untested_workloads_property(spec));
     if !plan.fails_power {
         let reason = "the system file does not claim to tolerate them; to test them anyway, use --filesystem ext4";
@@ -160,6 +158,13 @@ pub(super) fn describe_limits(results: &SearchResults, spec: &RunSpec) -> String
     parts.join(", ")
 }
 
+/// Points out that only one node of a cluster was tested. A store may sync less once it has peers.
+fn single_node_property(spec: &RunSpec) -> Option<Property> {
+    let usual = spec.cluster.usual_nodes;
+    let reason = format!("only one node was started; to test the cluster, use --nodes {usual}");
+    (spec.cluster.nodes == 1 && usual > 1).then(|| BuiltInProperty::WholeCluster.property(Assessment::untested(reason)))
+}
+
 /// Names the workloads of the system that this test leaves out. Only some of them check that a transaction is atomic.
 fn untested_workloads_property(spec: &RunSpec) -> Option<Property> {
     let tested = spec.clients.workload.name();
@@ -192,7 +197,7 @@ fn recovery_property(results: &SearchResults, spec: &RunSpec) -> Property {
         ),
         ([], (count, reason)) => Assessment::undecided(format!("{count} of {tried} were not decided: {reason}")),
         _ if results.failed == 0 => {
-            Assessment::violated("the store failed during the tour; its logs are in findings/1")
+            Assessment::violated("the store failed before any crash of all nodes; its logs are in findings/1")
         }
         (findings, _) => Assessment::violated(format!(
             "{} of {tried} failed, with {}; the files of the first are in findings/1{}",
@@ -344,7 +349,7 @@ fn format_possible_states(kind: &FileOperationCoverage) -> String {
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
     use crate::commands::crash::finding::CrashFinding;
     use crate::commands::crash::symptom::Symptom;
@@ -354,8 +359,7 @@ mod tests {
 
     const CLUSTER: &[&str] = &["--nodes=3"];
 
-    /// Returns the exit code and one property of a sufficient test, after a change to its results.
-    fn verdict_after_change(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
+    pub fn sufficient_results() -> SearchResults {
         let mut results = SearchResults {
             tried: [(CrashKind::Workload, 90), (CrashKind::FailedSync, 5)].into(),
             waiting: [CrashKind::FailedSync].into(),
@@ -368,6 +372,12 @@ mod tests {
             kind.is_required = true;
             kind.points_tried = 1;
         }
+        results
+    }
+
+    /// Returns the exit code and one property of a sufficient test, after a change to its results.
+    fn verdict_after_change(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
+        let mut results = sufficient_results();
         change(&mut results);
 
         let mut flags = flags.to_vec();
@@ -397,6 +407,29 @@ mod tests {
                 .push(CrashFinding::new(Symptom::new("", ""), "later", "", "", Vec::new()))
         });
         BuiltInProperty::CrashRecovery.assert_expected_outcomes([held, failed, untested]);
+    }
+
+    #[test]
+    fn single_node_of_a_cluster_is_named() {
+        let with = |flag, usual| {
+            let spec = resolved(&[flag], |machine| machine.defaults.nodes = usual);
+            single_node_property(&spec.expect("valid flags"))
+        };
+        assert_eq!([with("--nodes=1", 1), with("--nodes=3", 5)], [None, None]);
+        BuiltInProperty::WholeCluster.assert_expected_outcomes([with("--nodes=1", 3).expect("a gap")]);
+    }
+
+    #[test]
+    fn further_check_needs_a_witness_in_one_history() {
+        for (witnesses, expected) in [([0, 0, 0], 3), ([0, 1, 0], 0)] {
+            let (code, _) = verdict_after_change("harness", &[], |results| {
+                for count in witnesses {
+                    let assessment = Assessment::from_observation_count(count, String::new());
+                    results.add_check_result(&BuiltInProperty::Consistency.property(assessment));
+                }
+            });
+            assert_eq!(code, expected);
+        }
     }
 
     #[test]

@@ -26,6 +26,7 @@ use tribunal_history::NodeId;
 use tribunal_world_process::disk::model::{DiskModel, Fate, LossPattern};
 
 use super::SharedSearchState;
+use super::history::effective_removals;
 use super::plan::{CrashPlan, NodeRoles};
 use super::recording::{CrashKind, Recording};
 use super::recover::RestartOrder;
@@ -140,6 +141,8 @@ struct CrashContext {
     /// In a tour, the rarest kind among its neighbors, and how often that occurs.
     rarest: String,
     rarity: u64,
+    /// True if the removal of a key has just been acknowledged.
+    follows_removal: bool,
 }
 
 /// The states that wait for one kind of crash.
@@ -167,15 +170,20 @@ impl StateQueue {
         recording.for_each_position(|position, node, model| {
             let Some(around) = positions.get(&position) else { return };
             let patterns = loss_patterns(model, &shared.plan, roles.killable.contains(&node), rng);
+            let removal = if around.follows_removal { " removal" } else { "" };
             let orders = roles.restart_orders(node).into_iter().enumerate();
             for ((pattern, name), (quorum, order)) in patterns.into_iter().cartesian_product(orders) {
                 let key = format!(
-                    "{context} {} {} {} {} {name} {quorum}",
+                    "{context} {} {} {} {}{removal} {name} {quorum}",
                     around.step, around.is_bystander, around.pair, around.rarest
                 );
                 let class = self.classes.entry(key).or_insert_with_key(|key| StateClass {
                     tries: counter(key),
-                    kind_tries: counter(&recording.operation_kind_before(node, position)),
+                    // Stores have other code for removals, even if that performs the same file operations.
+                    kind_tries: counter(&match around.follows_removal && complexity(&pattern) == 0 {
+                        true => format!("removal {name}"),
+                        false => recording.operation_kind_before(node, position),
+                    }),
                     pair_tries: counter(&around.pair),
                     step_tries: counter(&around.step),
                     rarity: around.rarity,
@@ -310,6 +318,8 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
     let frequencies = kinds.iter().counts();
     let fair = valid_crash_positions(recording, plan);
     let is_tour = !recording.tour.visits.is_empty();
+    let removals = effective_removals(recording.steps.iter().map(|step| &**step));
+    let after_removals = BTreeSet::from_iter(removals.map(|step| recording.position_at(step.binding_ns)));
 
     let mut alike: BTreeMap<CrashContext, Vec<usize>> = BTreeMap::new();
     for position in (0..=kinds.len()).filter(|position| fair.as_ref().is_none_or(|fair| fair.contains(position))) {
@@ -335,6 +345,8 @@ fn sample_positions(recording: &Recording, plan: &CrashPlan, rng: &mut ChaCha8Rn
             is_bystander: is_tour && visit.is_none_or(|visit| visit.node != Some(node)),
             rarest: rarest.cloned().unwrap_or_default(),
             rarity: rarest.map_or(1, |kind| frequencies[kind] as u64),
+            // A tour has too many classes already to split each of them.
+            follows_removal: !is_tour && after_removals.contains(&position),
         };
         alike.entry(around).or_default().push(position);
     }

@@ -363,11 +363,7 @@ impl CrashState {
         for step in recording.steps.iter().take_while(|step| step.invoked_ns <= now_ns) {
             let is_doubted = !trusts_reads && step.is_read_back && recording.kind == CrashKind::AfterKill;
             steps.push(match step.binding_ns > now_ns || is_doubted {
-                true => Arc::new(ClientOperation {
-                    completion: None,
-                    completed_ns: step.completed_ns.min(now_ns),
-                    ..ClientOperation::clone(step)
-                }),
+                true => Arc::new(step.interrupted_at(now_ns)),
                 false => Arc::clone(step),
             });
         }

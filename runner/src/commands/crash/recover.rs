@@ -7,26 +7,23 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use anyhow::bail;
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribunal_checker::{convergence, durability};
 use tribunal_history::text::listed;
-use tribunal_history::{Event, NodeId, Outcome, PropertyClass};
+use tribunal_history::{NodeId, Outcome, Property};
 use tribunal_world_process::disk::RecordingSettings;
 
 use super::client::{CrashClient, generator_count};
+use super::evaluate::HistoryChecks;
 use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
 use super::history::{ClientOperation, build_history};
 use super::nodes::ClusterFiles;
-use super::report::UNDECIDED_FILE;
 use super::symptom::{DIVERGES, Symptom};
 use crate::checks::agreement::{Agreement, Members};
-use crate::checks::exercised;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
-use crate::config::{History, check};
 use crate::support::threads::lock;
 
 /// Time for replicas that may return stale data to show a write, as in an ordinary run.
@@ -75,13 +72,6 @@ pub(super) struct RecoveryInput {
     pub depth: u32,
 }
 
-/// The result of checking one history.
-pub(super) enum HistoryCheckResult {
-    Held,
-    Violated(Symptom),
-    NoVerdict,
-}
-
 impl ClusterExecutor<'_> {
     /// Starts the nodes on a crash state, and checks what they do. Returns `None` if the test was stopped.
     pub async fn recover(
@@ -97,37 +87,35 @@ impl ClusterExecutor<'_> {
             return Ok(None);
         };
 
-        // Wrong data is closer to the cause than a node that fails to join afterward.
-        if execution.symptom.is_none() || execution.quorum_served == Some(true) {
-            match self.check_history(&build_history(&recovery.before, &execution.steps))? {
-                HistoryCheckResult::Violated(symptom) => execution.symptom = Some(symptom),
-                HistoryCheckResult::Held => {
-                    execution.is_witness = recovery.before.iter().any(|step| step.is_acknowledged_write())
-                }
-                HistoryCheckResult::NoVerdict => {}
-            }
-        }
-        if execution.symptom.is_none() && !self.spec.checks.allows_stale_reads() {
-            execution.symptom = revision_regression(&recovery.before, &execution.steps);
+        // What was read before an outage counts too, unless the store was entitled to more time or to further reads.
+        let may_be_stale = self.spec.checks.allows_stale_reads();
+        let checks = if execution.symptom.is_none() || execution.quorum_served == Some(true) {
+            HistoryChecks::All
+        } else if may_be_stale
+            || LOG_WORKLOADS.contains(&self.spec.clients.workload.name())
+            || !execution.steps.iter().any(ClientOperation::is_ok)
+        {
+            HistoryChecks::None
+        } else {
+            HistoryChecks::BuiltIn
+        };
+        let verdict = self.evaluate(&execution, &build_history(&recovery.before, &execution.steps), checks)?;
+        let had_write = recovery.before.iter().any(|step| step.is_acknowledged_write());
+        execution.is_witness = checks == HistoryChecks::All && verdict.has_held && had_write;
+        execution.symptom = verdict.symptom;
+
+        if execution.symptom.as_ref().is_none_or(|symptom| symptom.is_outage) && !may_be_stale {
+            execution.symptom = revision_regression(&recovery.before, &execution.steps).or(execution.symptom);
         }
         if execution.symptom.is_none() {
-            execution.symptom = self.inspect_nodes().await;
+            execution.symptom = self.check_integrity().await;
         }
         Ok(Some(execution))
     }
 
-    /// Applies the system file's log patterns, assertions and `integrity` command.
-    async fn inspect_nodes(&self) -> Option<Symptom> {
+    /// Runs the system file's `integrity` command.
+    async fn check_integrity(&self) -> Option<Symptom> {
         let checks = &self.spec.checks;
-        let mut results = checks.extensions.inspect_nodes(&self.dir).into_iter();
-        let failed = results.find(|one| one.outcome() == Outcome::Fail && one.property.class == PropertyClass::Safety);
-        if let Some(failed) = failed {
-            return Some(Symptom::with_message(
-                "the node reports a problem",
-                &failed.property.detail,
-            ));
-        }
-
         let cluster = self.cluster.cluster();
         for node in cluster.hosts().into_iter().filter(|node| cluster.serves_clients(*node)) {
             if let Some(error) = self.cluster.check_integrity(node, checks.liveness_bound).await {
@@ -135,43 +123,6 @@ impl ClusterExecutor<'_> {
             }
         }
         None
-    }
-
-    /// Applies the checks of the test to a history.
-    pub fn check_history(&self, events: &[Event]) -> anyhow::Result<HistoryCheckResult> {
-        let checks = &self.spec.checks;
-        let history = History::new(events, &checks.options);
-        let mut findings = Vec::new();
-        let mut properties = Vec::new();
-        for each in &checks.history {
-            let result = check::run_check(&**each, &history);
-            properties.push(result.property);
-            findings.extend(result.findings);
-        }
-        if let Some(specification) = checks.specification() {
-            exercised::add_durability_check(specification, events, &mut properties, &mut findings);
-        }
-        if let Some(finding) = findings.into_iter().next() {
-            return Ok(HistoryCheckResult::Violated(Symptom::from_finding(finding)));
-        }
-
-        let with = |verdict| properties.iter().find(|property| property.verdict == verdict);
-        if let Some(property) = with(Outcome::Error) {
-            bail!("{}", property.detail);
-        }
-        if let Some(property) = with(Outcome::Unknown) {
-            let mut results = lock(&self.shared.results);
-            results
-                .undecided
-                .add(&format!("{} (see {UNDECIDED_FILE})", property.detail));
-            results.undecided_history = events.to_vec();
-        }
-        let failed = with(Outcome::Fail).filter(|property| property.class == PropertyClass::Safety);
-        Ok(match failed {
-            Some(property) => HistoryCheckResult::Violated(Symptom::with_message("a check fails", &property.detail)),
-            None if properties.first().is_some_and(|main| main.verdict == Outcome::Pass) => HistoryCheckResult::Held,
-            None => HistoryCheckResult::NoVerdict,
-        })
     }
 }
 
@@ -248,7 +199,7 @@ async fn read_and_write(
 ) -> Result<(), Symptom> {
     session.nodes.wait_until_ready(started, session.patience).await?;
     read_all(session, client, keys).await?;
-    for step in lock(&session.steps.0).iter_mut() {
+    for step in lock(&session.steps).iter_mut() {
         step.is_read_back = true;
     }
 
@@ -326,13 +277,18 @@ pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<boo
         agreement.property(nodes.len())
     };
 
+    replica_comparison_result(&property, began.elapsed() >= session.patience)
+}
+
+pub(super) fn replica_comparison_result(property: &Property, is_timeout: bool) -> Result<bool, Symptom> {
     let kind = match property.verdict {
         Outcome::Fail => DIVERGES,
         Outcome::Unknown => "a replica does not catch up",
         verdict => return Ok(verdict == Outcome::Pass),
     };
     Err(Symptom {
-        is_timeout: began.elapsed() >= session.patience,
+        is_outage: kind != DIVERGES,
+        is_timeout,
         ..Symptom::new(kind, &property.detail)
     })
 }
@@ -351,7 +307,7 @@ async fn await_convergence(
     };
     let is_eventual = convergence::is_eventual(specification);
     let is_behind = || {
-        let events = build_history(&recovery.before, &lock(&session.steps.0));
+        let events = build_history(&recovery.before, &lock(&session.steps));
         match is_eventual {
             true => convergence::missing(specification, &events) > 0,
             false => durability::check(specification, &events).is_some_and(|result| !result.findings.is_empty()),
@@ -368,7 +324,7 @@ async fn await_convergence(
     };
     let began = Instant::now();
     loop {
-        for step in lock(&session.steps.0).iter_mut() {
+        for step in lock(&session.steps).iter_mut() {
             step.is_provisional = is_eventual;
         }
         for client in &mut *clients {

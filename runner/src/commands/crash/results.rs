@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tribunal_history::{Event, NodeId};
+use tribunal_history::{Event, NodeId, Outcome, Property};
 
 use super::finding::CrashFinding;
 use super::history::build_history;
@@ -11,6 +11,7 @@ use super::plan::CrashPlan;
 use super::queue::valid_crash_positions;
 use super::recording::{CrashKind, Recording};
 use super::tour::{StepCoverage, StepRecord, TourLog};
+use crate::checks::evaluate::CrashTestTotals;
 use crate::execution::tour::NoEffectReason;
 
 #[derive(Default)]
@@ -50,8 +51,9 @@ pub(super) struct SearchResults {
     pub news: Vec<String>,
     /// The history of the first recording.
     pub history: Vec<Event>,
-    /// The exit of the node during a workload without any fault.
-    pub unprovoked_exit: Option<String>,
+    /// For each check beside the workload's own, its row as long as no history has exercised it.
+    pub unexercised_checks: BTreeMap<String, Option<Property>>,
+    pub totals: CrashTestTotals,
     /// The reason why Tribunal cannot build or judge this system's crash states, with the remedy.
     pub obstacle: Option<String>,
     /// The calls that the disk rejects, and without which the store has kept working.
@@ -103,6 +105,15 @@ pub(super) struct FileOperationCoverage {
 }
 
 impl SearchResults {
+    /// Notes whether one history has exercised a check.
+    pub fn add_check_result(&mut self, property: &Property) {
+        let row = self
+            .unexercised_checks
+            .entry(property.id.clone())
+            .or_insert_with(|| Some(property.clone()));
+        row.take_if(|_| property.verdict != Outcome::Vacuous);
+    }
+
     /// Counts the crash points of a recording of the workload.
     pub fn add_recording(&mut self, recording: &Recording, plan: &CrashPlan, is_required: bool) {
         let fair = valid_crash_positions(recording, plan);

@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use tribunal_history::file::{replace, within};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, NodeId, Operation, Record, jsonl};
-use tribunal_workload::{Completion, Reply};
+use tribunal_workload::{Completion, FunctionRoles, Reply};
 use tribunal_world_process::NetworkMode;
 use tribunal_world_process::disk::model::FileTree;
 
@@ -179,6 +179,7 @@ fn to_client_operation(operation: Operation) -> ClientOperation {
         // The clients of the recovery have the low numbers.
         client: u32::MAX - operation.process.0,
         node: operation.node,
+        role: FunctionRoles::default().of(&operation.function, &operation.input),
         function: operation.function,
         input: operation.input,
         completion: match operation.ending {

@@ -1,5 +1,6 @@
 //! The loop of a worker: record a run, try its crash states, and start over with other settings.
 
+mod failures;
 mod record;
 mod reduce;
 

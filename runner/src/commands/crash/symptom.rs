@@ -24,6 +24,8 @@ pub(super) struct Symptom {
     pub detail: String,
     /// The stable part of the store's or a check's own message, if there is one.
     pub signature: String,
+    /// True if the nodes have only failed to serve. Nothing else can be excused by the absence of their peers.
+    pub is_outage: bool,
     /// True if the nodes may only have been slow.
     pub is_timeout: bool,
     /// The overload of the machine that can explain such a timeout.
@@ -38,6 +40,7 @@ impl Symptom {
             kind: kind.to_owned(),
             detail: detail.to_owned(),
             signature: String::new(),
+            is_outage: false,
             is_timeout: false,
             starvation: None,
             finding: None,
@@ -60,8 +63,16 @@ impl Symptom {
     pub fn timeout(kind: &str, patience: Duration, last_error: &str) -> Self {
         let detail = format!("waited {:.0} s; {last_error}", patience.as_secs_f64());
         Self {
+            is_outage: true,
             is_timeout: true,
             ..Self::new(kind, &detail)
+        }
+    }
+
+    pub fn into_outage(self) -> Self {
+        Self {
+            is_outage: true,
+            ..self
         }
     }
 

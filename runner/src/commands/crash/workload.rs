@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use futures_util::future::join_all;
+use itertools::Itertools as _;
 use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
@@ -10,11 +12,18 @@ use tribunal_world_process::disk::{RecordingSettings, monotonic_ns};
 
 use super::client::CrashClient;
 use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
+use super::history::{ClientOperation, effective_removals};
 use super::nodes::ClusterFiles;
 use super::tour;
+use crate::checks::exercised::ATTEMPTS_MIN;
+use crate::checks::load::MachineLoad;
+use crate::support::threads::lock;
 
 /// Number of failed operations in a row that end a sequence.
 const FAILURES_MAX: u32 = 4;
+
+/// Number of operations up to which a sequence goes on while it [lacks a witness](lacks_witness).
+const EXTENDED_OPERATIONS_MAX: usize = 600;
 
 #[derive(Clone, Debug)]
 pub(super) struct WorkloadScript {
@@ -73,14 +82,62 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
     }
 
     match script.shape {
-        WorkloadShape::Sequence(operations) => run_sequence(session, client, script, operations).await,
-        WorkloadShape::Tour => tour::run(session, client, script.seed, script.time, started_ns).await,
+        WorkloadShape::Sequence(operations) => {
+            run_sequence(session, &mut client, script, operations).await?;
+
+            // After a failed sync, a program may refuse to go on.
+            if script.failing_sync.is_none() {
+                check_liveness(session, [client]).await;
+            }
+        }
+        WorkloadShape::Tour => {
+            tour::run(session, client, script.seed, script.time, started_ns).await?;
+
+            // No crash state includes these operations, so they can use the values of a recovery.
+            let serving = nodes.client_facing_nodes(&all).into_iter();
+            check_liveness(session, serving.map(|node| CrashClient::for_recovery(session, 1, node))).await;
+        }
     }
+    Ok(())
+}
+
+/// Asks each client's node for a write and a read, as a run does after its faults.
+async fn check_liveness<'a>(session: &ClusterSession<'_>, clients: impl IntoIterator<Item = CrashClient<'a>>) {
+    let executor = session.executor;
+    let has_served = lock(&session.steps).iter().any(ClientOperation::is_ok);
+    let is_cut_short = executor.shared.is_over() || session.nodes.is_recording_full();
+    if !executor.spec.clients.workload.profile().checks_liveness || !has_served || is_cut_short {
+        return;
+    }
+
+    session.execution.borrow_mut().liveness_ns = Some(monotonic_ns());
+    session.execution.borrow_mut().load = MachineLoad::default();
+    let checks = clients
+        .into_iter()
+        .map(|mut client| async move { client.check_liveness().await });
+    let progress = join_all(checks).await;
+    session.execution.borrow_mut().progress = Some(progress);
+}
+
+/// Returns true if more operations could show what a short sequence may miss: whether a function ever succeeds, and the
+/// removal of a key that exists.
+fn lacks_witness(session: &ClusterSession<'_>) -> bool {
+    let Some(functions) = session.executor.spec.supported_functions() else {
+        return false;
+    };
+    let steps = lock(&session.steps);
+
+    let is_undecided = |function: &String| {
+        let attempts = steps.iter().filter(|step| step.function == *function).collect_vec();
+        (1..ATTEMPTS_MIN).contains(&(attempts.len() as u64)) && !attempts.iter().any(|step| step.is_ok())
+    };
+    functions.iter().any(is_undecided)
+        || functions.contains("remove") && effective_removals(steps.iter()).next().is_none()
 }
 
 async fn run_sequence(
     session: &ClusterSession<'_>,
-    mut client: CrashClient<'_>,
+    client: &mut CrashClient<'_>,
     script: &WorkloadScript,
     operations: usize,
 ) -> Result<(), AbortReason> {
@@ -90,7 +147,9 @@ async fn run_sequence(
     let mut failures = 0;
     let mut has_mappings = false;
 
-    for number in 0..operations {
+    let is_extended =
+        |number| script.failing_sync.is_none() && number < EXTENDED_OPERATIONS_MAX && lacks_witness(session);
+    for number in (0..).take_while(|number| *number < operations || is_extended(*number)) {
         let is_late = began.is_some_and(|began| began.elapsed() > script.time);
         if client.generator.is_exhausted() || failures == FAILURES_MAX || is_late || session.nodes.is_recording_full() {
             break;

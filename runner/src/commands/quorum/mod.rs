@@ -26,10 +26,13 @@ use tribunal_workload::{Call, Client as _};
 use tribunal_world::{NoRecorder, World as _};
 use tribunal_world_process::{Cluster, ClusterConfig, ProcessWorld, System, ToolEnv, ToolRuntime};
 
+use crate::checks::evaluate::ObservedTest;
+use crate::checks::observations::Observations;
 use crate::output::report::ReportWithoutHistory;
 use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
+use crate::verdict::headline::describe_violation;
 use crate::verdict::outcome::outcome;
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -78,20 +81,29 @@ impl Quorum {
     pub fn run(&self, interrupted: &AtomicBool, on_result: &dyn Fn(&Property)) -> anyhow::Result<ReportWithoutHistory> {
         let started = jiff::Timestamp::now();
         let began = Instant::now();
-        let mut properties = Vec::new();
+        let mut probes = Vec::new();
+        let mut seen = Observations::default();
+        let mut writes = 0;
         let ended = block_on_until(interrupted, async {
             for nodes in self.sizes.clone() {
-                let property = measure_quorum(self, nodes, &started).await?;
-                on_result(&property);
-                properties.push(property);
+                let probe = measure_quorum(self, nodes, &started, &mut seen).await?;
+                on_result(&probe.property);
+                probes.push(probe.property);
+                writes += probe.acknowledged_writes as u64;
             }
             Ok(())
         })?;
+        let nodes = usize::from(*self.sizes.end());
+        let properties = ObservedTest::of_quorum_probes(&probes, &seen, nodes, writes)
+            .evaluate()
+            .properties;
+
         let sizes = match self.sizes.clone().into_inner() {
             (first, last) if first == last => plural(last.into(), "node"),
             (first, last) => format!("{first} to {last} nodes"),
         };
         let headline = match outcome(&properties, ended.is_none()) {
+            _ if !seen.unexpected_exits.is_empty() => describe_violation(&properties, &[]),
             RunOutcome::Pass if self.recall => format!("with {sizes}, every majority has all acknowledged writes"),
             RunOutcome::Interrupted => "no violation was found so far".to_owned(),
             _ if self.recall => "some majorities could not be shown to have all acknowledged writes".to_owned(),
@@ -102,7 +114,7 @@ impl Quorum {
             name: "quorum",
             workload: "single writes".to_owned(),
             system: self.system.to_string(),
-            nodes: usize::from(*self.sizes.end()),
+            nodes,
             defect: match &self.system {
                 System::Builtin(store) => store.defects.first().cloned(),
                 _ => None,
@@ -118,8 +130,19 @@ impl Quorum {
     }
 }
 
+/// The result for a cluster of one size.
+struct ProbeResult {
+    property: Property,
+    acknowledged_writes: usize,
+}
+
 /// Counts how many nodes a write needs in a cluster of this size.
-async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) -> anyhow::Result<Property> {
+async fn measure_quorum(
+    quorum: &Quorum,
+    nodes: u16,
+    started: &jiff::Timestamp,
+    seen: &mut Observations,
+) -> anyhow::Result<ProbeResult> {
     let stamp = started.strftime(STAMP).to_string();
     let dir = RunDir::create(&quorum.runs_dir, "quorum-nodes", &stamp, u64::from(nodes))?;
     let config = ClusterConfig {
@@ -127,11 +150,12 @@ async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) 
         ..ClusterConfig::new(quorum.system.clone(), nodes, dir.path())
     };
     let cluster = Cluster::start(config, Arc::new(NoRecorder)).await?;
+    seen.started = true;
     if quorum.recall {
-        let property =
+        let result =
             recall::check_majorities_keep_writes(&cluster, dir.path(), quorum.system.writes_evidence()).await?;
-        shut_down(cluster).await?;
-        return Ok(property);
+        shut_down(cluster, seen).await?;
+        return Ok(result);
     }
     let world = ProcessWorld::new(ToolEnv::new(0), &cluster);
     let mut target = world.target();
@@ -160,8 +184,11 @@ async fn measure_quorum(quorum: &Quorum, nodes: u16, started: &jiff::Timestamp) 
         living.retain(|node| *node != next);
     }
     target.heal().await?;
-    shut_down(cluster).await?;
-    Ok(quorum_size_property(nodes.into(), living.len(), quorum.silence))
+    shut_down(cluster, seen).await?;
+    Ok(ProbeResult {
+        property: quorum_size_property(nodes.into(), living.len(), quorum.silence),
+        acknowledged_writes: usize::from(nodes) - living.len(),
+    })
 }
 
 /// Returns the property for a cluster that stopped acknowledging writes once only `too_few` nodes were running.
@@ -187,7 +214,10 @@ fn quorum_size_property(nodes: usize, too_few: usize, silence: Duration) -> Prop
 }
 
 /// Stops a cluster. A failure of Tribunal's own parts is an error, because it would explain a missing quorum.
-async fn shut_down(cluster: Cluster) -> anyhow::Result<()> {
+async fn shut_down(cluster: Cluster, seen: &mut Observations) -> anyhow::Result<()> {
+    let exits = cluster.unexpected_exits();
+    seen.unexpected_exits.extend(exits.iter().map(ToString::to_string));
+
     let failure = cluster.lost_host();
     cluster.shutdown().await?;
     failure.map_or(Ok(()), |error| Err(anyhow::Error::msg(error)))

@@ -26,6 +26,7 @@ use tribunal_workload::{Call, Client as _, Response};
 use tribunal_world::World as _;
 use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
 
+use super::ProbeResult;
 use crate::support::grouped;
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -56,7 +57,7 @@ pub(super) async fn check_majorities_keep_writes(
     cluster: &Cluster,
     dir: &Path,
     loses_unsynced: bool,
-) -> anyhow::Result<Property> {
+) -> anyhow::Result<ProbeResult> {
     let world = ProcessWorld::new(ToolEnv::new(0), cluster);
     let mut target = world.target();
     let nodes = cluster.nodes();
@@ -99,12 +100,10 @@ pub(super) async fn check_majorities_keep_writes(
     } else {
         "kept by the operating system"
     };
-    Ok(majority_durability_property(
-        nodes.len(),
-        failure.map_or(Ok(majorities), Err),
-        written.len(),
-        image,
-    ))
+    Ok(ProbeResult {
+        acknowledged_writes: written.len(),
+        property: majority_durability_property(nodes.len(), failure.map_or(Ok(majorities), Err), written.len(), image),
+    })
 }
 
 /// Returns the property, given the number of majorities that have all `writes`, or the problem with one of them.

@@ -43,7 +43,7 @@ struct AssertionEvent {
     details: Json,
 }
 
-#[derive(Clone, Copy, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "lowercase")]
 enum AssertionKind {
     Always,
@@ -53,7 +53,7 @@ enum AssertionKind {
 }
 
 /// What all nodes reported about one assertion.
-#[derive(Default)]
+#[derive(Debug, Default)]
 struct AssertionCounts {
     is_reached: bool,
     /// The nodes on which it held.
@@ -62,12 +62,32 @@ struct AssertionCounts {
     violation: Option<String>,
 }
 
-/// Returns a result for each assertion in the directories of the nodes. An assertion that was not exercised is listed,
-/// and fails the run's coverage only if its message is `required`.
-pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<CheckResult> {
-    // By message, kind, and whether it must be hit.
-    let mut tallies: BTreeMap<(String, AssertionKind, bool), AssertionCounts> = BTreeMap::new();
-    let mut results = Vec::new();
+/// The assertions that the nodes have reported.
+#[derive(Debug, Default)]
+pub(super) struct Assertions {
+    /// By message, kind, and whether it must be hit.
+    tallies: BTreeMap<(String, AssertionKind, bool), AssertionCounts>,
+    error: Option<String>,
+}
+
+impl Assertions {
+    pub fn add(&mut self, other: Self) {
+        self.error = self.error.take().or(other.error);
+        for (key, tally) in other.tallies {
+            let room = ASSERTIONS_MAX * (1 + usize::from(tally.violation.is_some()));
+            if self.tallies.len() < room || self.tallies.contains_key(&key) {
+                let sum = self.tallies.entry(key).or_default();
+                sum.is_reached |= tally.is_reached;
+                sum.held_on.extend(tally.held_on);
+                sum.violation = sum.violation.take().or(tally.violation);
+            }
+        }
+    }
+}
+
+/// Reads the assertions in the directories of the nodes.
+pub(super) fn read(nodes: &[PathBuf]) -> Assertions {
+    let mut found = Assertions::default();
     for node in nodes {
         let name = node.file_name().unwrap_or_default().to_string_lossy();
         let entries = std::fs::read_dir(node).into_iter().flatten().flatten();
@@ -76,15 +96,23 @@ pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<Ch
             // Other lines are lifecycle events of the SDK, or were truncated by a kill.
             let read = for_each_line(&path, |_, line| {
                 if let Ok(SdkLine { antithesis_assert }) = serde_json::from_slice(line) {
-                    count_assertion_event(&mut tallies, &name, antithesis_assert);
+                    count_assertion_event(&mut found.tallies, &name, antithesis_assert);
                 }
             });
             if let Err(error) = read {
-                let error = CheckResult::error(format!("cannot read the assertions of {name}: {error}"));
-                results.push(error.with_id_and_title("assertions", "Assertions"));
+                found.error = Some(format!("cannot read the assertions of {name}: {error}"));
             }
         }
     }
+    found
+}
+
+/// Returns a result for each assertion. One that was not exercised is listed, and fails the run's coverage only if its
+/// message is `required`.
+pub(super) fn assess(Assertions { tallies, error }: &Assertions, required: &[String]) -> Vec<CheckResult> {
+    let error = error.as_ref().map(CheckResult::error);
+    let mut results = Vec::from_iter(error.map(|error| error.with_id_and_title("assertions", "Assertions")));
+
     let required: BTreeSet<String> = required.iter().map(|message| excerpt(message.as_bytes())).collect();
     for message in required
         .iter()
@@ -95,7 +123,7 @@ pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<Ch
         );
         results.push(result.with_id_and_title(&property_id("assertion", message), message));
     }
-    for ((message, kind, must_hit), tally) in tallies {
+    for (&(ref message, kind, must_hit), tally) in tallies {
         let (word, is_safety) = match kind {
             AssertionKind::Always => ("Always", true),
             AssertionKind::Sometimes => ("Sometimes", false),
@@ -108,10 +136,10 @@ pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<Ch
         );
         let missed = |reason| {
             CheckResult::coverage(
-                Assessment::untested(reason).fail_if_required_and_untested(required.contains(&message)),
+                Assessment::untested(reason).fail_if_required_and_untested(required.contains(message)),
             )
         };
-        let result = match tally.violation {
+        let result = match &tally.violation {
             Some(sentence) => CheckResult::violation(sentence, []),
             None if !tally.held_on.is_empty() && is_safety => CheckResult::pass(held),
             None if !tally.held_on.is_empty() => {
@@ -121,7 +149,7 @@ pub(super) fn check_assertions(nodes: &[PathBuf], required: &[String]) -> Vec<Ch
             None if tally.is_reached => missed(format!("the assertion \"{message}\" never held")),
             None => missed(format!("no node reached the assertion \"{message}\"")),
         };
-        results.push(result.with_id_and_title(&property_id("assertion", &message), &format!("{word}: {message}")));
+        results.push(result.with_id_and_title(&property_id("assertion", message), &format!("{word}: {message}")));
     }
     results
 }

@@ -1,5 +1,6 @@
 //! Patterns that must never appear in the nodes' logs, or must appear at least once.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read as _};
 use std::path::{Path, PathBuf};
@@ -25,6 +26,25 @@ struct LogRule {
     is_forbidden: bool,
 }
 
+/// What the rules have matched in some logs.
+#[derive(Debug, Default)]
+pub(super) struct LogMatches {
+    lines: u64,
+    /// By the index of a rule, the number of matching lines and a description of the first.
+    by_rule: BTreeMap<usize, (u64, String)>,
+    error: Option<String>,
+}
+
+impl LogMatches {
+    pub fn add(&mut self, other: Self) {
+        self.lines += other.lines;
+        self.error = self.error.take().or(other.error);
+        for (rule, (count, first)) in other.by_rule {
+            self.by_rule.entry(rule).or_insert((0, first)).0 += count;
+        }
+    }
+}
+
 impl LogRules {
     pub fn new(never: &[Spanned<String>], at_least_once: &[Spanned<String>]) -> Result<Self, SpannedError> {
         let never = never.iter().map(|pattern| (pattern, true));
@@ -40,20 +60,18 @@ impl LogRules {
         self.0.is_empty()
     }
 
-    /// Returns a result for each rule, given the directories of the nodes.
-    pub fn check(&self, nodes: &[PathBuf]) -> Vec<CheckResult> {
-        // For each rule, the number of matching lines and a description of the first.
-        let mut matches = vec![(0, String::new()); self.0.len()];
-        let mut total = 0;
-        let mut error = None;
+    /// Reads the logs in the directories of the nodes.
+    pub fn read(&self, nodes: &[PathBuf]) -> LogMatches {
+        let mut matches = LogMatches::default();
         for node in nodes.iter().filter(|_| !self.is_empty()) {
             let name = node.file_name().unwrap_or_default().display();
             let read = for_each_line(&node.join("log"), |number, line| {
-                total += 1;
+                matches.lines += 1;
                 let line = String::from_utf8_lossy(line);
                 let line = line.trim_end_matches(['\r', '\n']);
-                for (rule, (count, first)) in self.0.iter().zip(&mut matches) {
+                for (index, rule) in self.0.iter().enumerate() {
                     let Some(found) = rule.pattern.find(line) else { continue };
+                    let (count, first) = matches.by_rule.entry(index).or_default();
                     *count += 1;
                     if first.is_empty() {
                         // An excerpt is short, so start it close to the match.
@@ -65,15 +83,27 @@ impl LogRules {
                     }
                 }
             });
-            error = error.or(read
-                .err()
-                .map(|error| format!("cannot read the log of {name}: {error}")));
+            if let Err(error) = read {
+                matches
+                    .error
+                    .get_or_insert(format!("cannot read the log of {name}: {error}"));
+            }
         }
-        let results = self.0.iter().zip(matches).map(|(rule, (count, first))| {
-            let absent = format!("no match in {}", plural(total, "line"));
-            let result = match (&error, count, rule.is_forbidden) {
+        matches
+    }
+
+    /// Returns a result for each rule.
+    pub fn assess(&self, matches: &LogMatches) -> Vec<CheckResult> {
+        let results = self.0.iter().enumerate().map(|(index, rule)| {
+            let (count, first) = matches.by_rule.get(&index).cloned().unwrap_or_default();
+            let absent = format!("no match in {}", plural(matches.lines, "line"));
+            let result = match (&matches.error, count, rule.is_forbidden) {
                 (Some(error), 0, _) => CheckResult::error(error.clone()),
-                (_, 0, true) => CheckResult::pass(absent),
+                (_, 0, true) => CheckResult::new(Assessment::pass_if_observed(
+                    matches.lines,
+                    |_| absent,
+                    "the nodes printed nothing that `logs.never` could match; make them log to stdout or stderr",
+                )),
                 (_, _, true) => CheckResult::violation(first, []),
                 (_, _, false) => {
                     let reason = format!("no node logged /{}/: {absent}", rule.pattern);

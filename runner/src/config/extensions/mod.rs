@@ -145,7 +145,7 @@ impl Extensions {
         })
     }
 
-    fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
+    pub fn parse(file: &SystemFile, text: &str, custom_faults: &[&str]) -> Result<Self, SystemFileError> {
         let document = toml::from_str::<Document>(text).map_err(|error| {
             (
                 error.span().unwrap_or_default(),
@@ -273,14 +273,37 @@ impl Extensions {
         !inspects && self.model(workload).is_none() && self.checks(workload).next().is_none()
     }
 
-    /// Checks the logs and the assertions that the nodes left in a run directory.
-    pub fn inspect_nodes(&self, run_dir: &Path) -> Vec<CheckResult> {
+    /// Reads the logs and the assertions that the nodes left in a run directory.
+    pub fn read_node_output(&self, run_dir: &Path) -> NodeOutput {
         let entries = std::fs::read_dir(run_dir.join("nodes")).into_iter().flatten().flatten();
         let mut nodes: Vec<_> = entries.map(|entry| entry.path()).collect();
         nodes.sort();
-        let mut results = self.logs.check(&nodes);
-        results.extend(assertions::check_assertions(&nodes, &self.required_assertions));
+        NodeOutput {
+            logs: self.logs.read(&nodes),
+            assertions: assertions::read(&nodes),
+        }
+    }
+
+    /// Returns a result for each log pattern and each assertion.
+    pub fn assess_node_output(&self, output: &NodeOutput) -> Vec<CheckResult> {
+        let mut results = self.logs.assess(&output.logs);
+        results.extend(assertions::assess(&output.assertions, &self.required_assertions));
         results
+    }
+}
+
+/// What the nodes have logged and asserted.
+#[derive(Debug, Default)]
+pub(crate) struct NodeOutput {
+    logs: logs::LogMatches,
+    assertions: assertions::Assertions,
+}
+
+impl NodeOutput {
+    /// Adds the output of another run of the nodes.
+    pub fn add(&mut self, other: Self) {
+        self.logs.add(other.logs);
+        self.assertions.add(other.assertions);
     }
 }
 

@@ -145,7 +145,9 @@ fn inspect(tables: &str, files: &[(&str, &str)]) -> Vec<(Outcome, PropertyClass,
     for (name, text) in files {
         fs::write(node.join(name), text).expect("written");
     }
-    let results = parse(tables).expect("valid").inspect_nodes(run.path()).into_iter();
+    let extensions = parse(tables).expect("valid");
+    let output = extensions.read_node_output(run.path());
+    let results = extensions.assess_node_output(&output).into_iter();
     results
         .map(|result| (result.outcome(), result.property.class, result.property.detail))
         .collect()
@@ -155,6 +157,8 @@ fn inspect(tables: &str, files: &[(&str, &str)]) -> Vec<(Outcome, PropertyClass,
 fn forbidden_log_line_fails_safety_and_missing_one_fails_coverage() {
     let good = inspect(STREAM, &[("log", "starting\r\nready\r\n")]);
     assert!(good.iter().all(|(outcome, ..)| *outcome == Outcome::Pass), "{good:?}");
+    assert_eq!(inspect(STREAM, &[("log", "")])[0].0, Outcome::Vacuous);
+
     let bad = inspect(STREAM, &[("log", "not ready\nthread panicked \u{1b}[31m\n")]);
     let sentence = r#"n1 logged "thread panicked \u{1b}[31m" (nodes/n1/log, line 2)"#;
     assert_eq!(bad[0], (Outcome::Fail, PropertyClass::Safety, sentence.to_owned()));

@@ -105,6 +105,7 @@ pub(crate) fn resolve(
 
     let cluster = ClusterSpec {
         nodes: config.nodes.unwrap_or(defaults.nodes),
+        usual_nodes: defaults.nodes,
         heartbeat: config.heartbeat_interval.unwrap_or(defaults.heartbeat),
         election_timeout: config.election_timeout.unwrap_or(defaults.election_timeout),
         has_volatile_disks: false,
@@ -117,6 +118,7 @@ pub(crate) fn resolve(
     );
 
     let clients = ClientSpec {
+        roles: tribunal_workload::FunctionRoles::default(),
         factory: select_client(&request, &capabilities, &*workload, registry)?,
         count: config
             .concurrency

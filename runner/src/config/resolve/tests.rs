@@ -6,13 +6,21 @@ use crate::support::program::program;
 
 /// Resolves flags for a backend with every fault of processes, after `change` has adjusted its capabilities.
 pub(crate) fn resolved(flags: &[&str], change: impl FnOnce(&mut Capabilities)) -> Result<RunSpec, String> {
+    resolved_with(Extensions::default(), flags, change)
+}
+
+pub(crate) fn resolved_with(
+    extensions: Extensions,
+    flags: &[&str],
+    change: impl FnOnce(&mut Capabilities),
+) -> Result<RunSpec, String> {
     let traits = SystemTraits::new("toy".to_owned());
     let mut capabilities = Capabilities::new(traits, tribunal_nemesis::kinds_in("process"));
     change(&mut capabilities);
     let request = RunRequest {
         config: RunConfig::from_words(flags),
         selection: &CallerOptions::default(),
-        extensions: Extensions::default(),
+        extensions,
         sequence_file: None,
         seed: 9,
         argv: Vec::new(),

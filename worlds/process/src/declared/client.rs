@@ -11,7 +11,7 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, timeout_at};
 use tribunal_clients::net::{Stream, Tls};
 use tribunal_clients::{ClientError, Dial};
-use tribunal_history::{CauseCode, NodeId};
+use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode, excerpt};
 use tribunal_workload::Failure;
 
@@ -20,7 +20,7 @@ use super::function::{DeclaredFunction, OutputKind, RuleKind, unquote_value};
 use super::request::Request;
 use super::rule::json_to_text;
 use super::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
-use super::wire::{Connection, Response};
+use super::wire::{Connection, Response, WireError};
 use crate::system::template::Values;
 
 /// Maximum number of exchanges that are kept for `tribunal doctor`.
@@ -225,7 +225,7 @@ impl DeclaredClient {
         };
         let response = exchanged.inspect_err(|failure| match failure {
             Failure::Deadline => record(&"no complete response in time", &"indeterminate"),
-            Failure::Broken(reason) => record(reason, &"indeterminate"),
+            Failure::Broken(reason) | Failure::Indefinite { text: reason, .. } => record(reason, &"indeterminate"),
             _ => {}
         })?;
 
@@ -243,7 +243,7 @@ impl DeclaredClient {
             Err(unmatched) => {
                 record(&response, &unmatched);
                 Err(Failure::Indefinite {
-                    code: CauseCode::Unknown,
+                    code: function.cause_of_unmatched(&response, unmatched),
                     text: format!("{unmatched}: {response}"),
                 })
             }
@@ -256,7 +256,7 @@ impl DeclaredClient {
         let exchange = connection.exchange(request, self.cluster.declaration.ignore.as_ref());
         let exchanged = timeout_at(deadline, exchange).await.map_err(|_| Failure::Deadline)?;
 
-        let (response, connection) = exchanged.map_err(|error| Failure::Broken(error.to_string()))?;
+        let (response, connection) = exchanged.map_err(WireError::into_failure)?;
         self.idle_connections()
             .extend(connection.map(|connection| (node, connection)));
         Ok(response)

@@ -5,8 +5,10 @@ use std::sync::LazyLock;
 
 use regex_lite::Regex;
 use serde_json::Value;
+use tribunal_history::CauseCode;
 use tribunal_maelstrom::{Body, ErrorCode};
 
+use super::errors::is_error;
 use super::request::RequestTemplate;
 use super::rule::{ResponseRule, json_to_text};
 use super::template::Arguments;
@@ -193,6 +195,15 @@ impl DeclaredFunction {
             return Ok((kind, value));
         }
         Err(unmatched)
+    }
+
+    /// Returns the cause to record for a response that no rule has decided. A bad reply may hide a wrong value.
+    pub(super) fn cause_of_unmatched(&self, response: &Response, reason: IndeterminateReason) -> CauseCode {
+        let may_be_cut = matches!(reason, IndeterminateReason::BodyMayBeCut(_));
+        match may_be_cut || is_error(response.status, &self.without_padding(&response.text)) {
+            true => CauseCode::Unknown,
+            false => CauseCode::BadReply,
+        }
     }
 
     /// Removes the random letters of padded values, in which a pattern could find any short word.

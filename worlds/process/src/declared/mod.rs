@@ -12,6 +12,7 @@
 //! a second time only after a `redirect`, which the file declares to have no effect.
 
 mod client;
+mod errors;
 mod function;
 mod request;
 mod rule;

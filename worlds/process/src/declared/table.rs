@@ -35,7 +35,8 @@ pub(crate) struct RequestTable {
     ok: Option<Spanned<RuleValue>>,
     /// The key has no value, or the collection is empty.
     absent: Option<Spanned<RuleValue>>,
-    /// A `cas` found another value, or a `create` found the key.
+    /// A `cas` found another value, or a `create` found the key. If the request can also fail spuriously with this
+    /// response, use `rejected` instead.
     mismatch: Option<Spanned<RuleValue>>,
     /// The request had no effect, and never will.
     rejected: Option<Spanned<RuleValue>>,

@@ -12,7 +12,9 @@ use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tribunal_clients::net::Stream;
 use tribunal_clients::net::http::{HttpConnection, HttpError, RESPONSE_BYTES_MAX};
+use tribunal_history::CauseCode;
 use tribunal_maelstrom::excerpt;
+use tribunal_workload::Failure;
 
 use super::request::Request;
 use super::rule::json_to_text;
@@ -60,6 +62,25 @@ pub(super) enum WireError {
     TooManyArrays,
     #[error("the response is larger than {} MiB", RESPONSE_BYTES_MAX >> 20)]
     TooLarge,
+}
+
+impl WireError {
+    /// Tells a response that cannot be used from one that never arrived, which any fault explains.
+    pub(super) fn into_failure(self) -> Failure {
+        let has_arrived = match &self {
+            Self::NotResp(_) | Self::TooManyArrays | Self::TooLarge | Self::Http(HttpError::TooLarge) => true,
+            Self::Http(HttpError::Protocol(error)) => error.is_parse(),
+            Self::Http(_) | Self::Io(_) | Self::Closed | Self::Incomplete(_) => false,
+        };
+        let text = self.to_string();
+        match has_arrived {
+            true => Failure::Indefinite {
+                code: CauseCode::BadReply,
+                text,
+            },
+            false => Failure::Broken(text),
+        }
+    }
 }
 
 /// A connection without an outstanding request.

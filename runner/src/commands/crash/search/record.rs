@@ -11,11 +11,12 @@ use tribunal_history::NodeId;
 use tribunal_world_process::log_tail;
 
 use super::SearchWorker;
+use crate::checks::observations::Observations;
+use crate::commands::crash::evaluate::HistoryChecks;
 use crate::commands::crash::execute::ExecutionRecord;
 use crate::commands::crash::finding::CrashFinding;
-use crate::commands::crash::history::{ClientOperation, build_history};
+use crate::commands::crash::history::{ClientOperation, build_workload_history};
 use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
-use crate::commands::crash::recover::HistoryCheckResult;
 use crate::commands::crash::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
 use crate::commands::crash::workload::{WorkloadScript, WorkloadShape};
 use crate::execution::tour::NoEffectReason;
@@ -26,6 +27,9 @@ const STEPS_AFTER_FAILED_SYNC: usize = 45;
 
 /// Number of the first syncs of each kind that are made to fail. Early syncs make for short runs.
 const FAILING_SYNCS_MAX: usize = 24;
+
+/// Number of times that the history of a failed tour is halved to find a valid beginning.
+const HALVINGS_MAX: usize = 8;
 
 impl SearchWorker<'_> {
     /// Runs a workload. Returns `None` if it has no states to try.
@@ -101,13 +105,21 @@ impl SearchWorker<'_> {
         }
 
         if script.shape == WorkloadShape::Tour {
-            return self.check_tour(execution);
+            execution.symptom.take_if(|symptom| symptom.kind == FLOODS_DISK);
+            return self.check_workload(execution, HistoryChecks::All);
         }
-        if let Some(exit) = symptom.filter(|symptom| symptom.kind == EXITS) {
-            lock(&self.shared.results).unprovoked_exit = Some(exit.describe());
+        if let Some(exit) = execution.symptom.take().filter(|symptom| symptom.kind == EXITS) {
+            lock(&self.shared.results).totals.unprovoked_exit = Some(Observations {
+                started: true,
+                unexpected_exits: vec![format!("without any fault, {}", exit.describe())],
+                ..Observations::default()
+            });
             self.shared.stop.store(true, Ordering::SeqCst);
+            return Ok(true);
         }
-        Ok(true)
+
+        // The history of a sequence is checked with each of its states, which can tell a bug from state outside {data}.
+        self.check_workload(execution, HistoryChecks::None)
     }
 
     /// Ends the test, since the store has state that no crash state includes.
@@ -118,17 +130,20 @@ impl SearchWorker<'_> {
         self.shared.stop.store(true, Ordering::SeqCst);
     }
 
-    /// Reports a failure of the tour itself. Every later state would repeat it, so the recording ends before its step.
-    /// Returns false if the history is invalid, since its cause can be anywhere.
-    fn check_tour(&self, execution: &mut ExecutionRecord) -> anyhow::Result<bool> {
-        let events = build_history(&execution.steps.iter().cloned().map(Arc::new).collect_vec(), &[]);
-        let symptom = match self.executor.check_history(&events)? {
-            HistoryCheckResult::Violated(symptom) => Some(symptom),
-            HistoryCheckResult::Held | HistoryCheckResult::NoVerdict => {
-                execution.symptom.clone().filter(|symptom| symptom.kind != FLOODS_DISK)
-            }
+    /// Reports a failure that needed no crash state, and returns false if no part of the recording is left to try.
+    fn check_workload(&self, execution: &mut ExecutionRecord, checks: HistoryChecks) -> anyhow::Result<bool> {
+        let steps = &mut execution.steps;
+        let liveness = execution
+            .liveness_ns
+            .map(|ns| steps.split_off(steps.partition_point(|step| step.invoked_ns < ns)));
+        execution.end_ns = execution.liveness_ns.unwrap_or(execution.end_ns);
+
+        let events = build_workload_history(&execution.steps, liveness.as_deref());
+        let verdict = self.executor.evaluate(execution, &events, checks)?;
+        lock(&self.shared.results).totals.responses.add(verdict.responses);
+        let Some(symptom) = verdict.symptom else {
+            return Ok(true);
         };
-        let Some(symptom) = symptom else { return Ok(true) };
 
         // Otherwise every later tour would begin with this step, and get no further.
         if let Some(visit) = execution.tour.visits.last().filter(|visit| visit.effect.is_none()) {
@@ -138,18 +153,45 @@ impl SearchWorker<'_> {
             coverage.miss = Some(NoEffectReason("the store failed during it".to_owned()));
         }
 
-        let is_usable = symptom.finding.is_none();
+        // The times of a history begin with its first operation.
+        let first_ns = execution.steps[0].invoked_ns;
+        let violated_ns = symptom.finding.as_ref().map(|finding| first_ns + finding.time_ns);
         match symptom.inconclusive_reason() {
             Some(excuse) => lock(&self.shared.results).undecided.add(&excuse),
-            None => self.add_finding(CrashFinding::from_tour_failure(
+            None => self.add_finding(CrashFinding::from_workload_failure(
                 symptom,
                 execution,
                 events,
                 &self.executor,
             )),
         }
-        execution.end_ns = execution.tour.visits.last().map_or(0, |visit| visit.began_ns);
-        Ok(is_usable)
+
+        // Every later state would repeat the failure, so the recording ends before its step, unless that is the first.
+        let failed_ns = violated_ns.unwrap_or(execution.end_ns).min(execution.end_ns);
+        let mut later_steps = execution.tour.visits.iter().skip(1).map(|visit| visit.began_ns);
+        execution.end_ns = later_steps.rfind(|ns| *ns <= failed_ns).unwrap_or(failed_ns);
+        Ok(violated_ns.is_none() || self.shorten_until_valid(execution)?)
+    }
+
+    /// Moves the end of a recording before all violations, since a finding need not be the earliest one. Returns false if
+    /// too little would be left.
+    fn shorten_until_valid(&self, execution: &mut ExecutionRecord) -> anyhow::Result<bool> {
+        for _ in (0..HALVINGS_MAX).take_while(|_| !self.shared.is_stopped()) {
+            let end_ns = execution.end_ns;
+            let begun = execution.steps.iter().take_while(|step| step.invoked_ns <= end_ns);
+            let steps = begun.map(|step| match step.completed_ns > end_ns {
+                true => step.interrupted_at(end_ns),
+                false => step.clone(),
+            });
+            if !self
+                .executor
+                .is_invalid(&build_workload_history(&steps.collect_vec(), None))?
+            {
+                return Ok(true);
+            }
+            execution.end_ns = end_ns.midpoint(execution.steps[0].invoked_ns);
+        }
+        Ok(false)
     }
 
     /// Returns true if a run has failed after the disk rejected a call, which is then not the store's fault. Many programs

@@ -9,7 +9,6 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 use tribunal_history::NodeId;
 
-use crate::checks::availability::is_write;
 use crate::commands::crash::client::CrashClient;
 use crate::commands::crash::execute::{ClusterSession, WATCH_INTERVAL};
 
@@ -69,9 +68,10 @@ impl ClientLoad {
             last = Instant::now();
             failures = if is_ok { 0 } else { failures + 1 };
             if is_ok {
+                let role = session.executor.spec.clients.roles.of(op.function, &op.input);
                 self.awaited.borrow_mut().remove(&node);
                 self.acknowledged_writes
-                    .update(|count| count + u64::from(is_write(op.function, &op.input)));
+                    .update(|count| count + u64::from(role.is_write()));
             }
         }
     }

@@ -156,7 +156,7 @@ impl RecordingTourHost<'_> {
 
     /// A node may accept connections long before the cluster has a leader, so only a response shows what a start costs.
     fn extend_for_slow_start(&self, started_ns: u64) {
-        let steps = lock(&self.session.steps.0);
+        let steps = lock(&self.session.steps);
         if let Some(first) = steps.iter().find(|step| step.is_ok()) {
             let needed = Duration::from_nanos(first.completed_ns - started_ns) * STARTS_PER_TOUR;
             self.time
@@ -197,6 +197,7 @@ impl RecordingTourHost<'_> {
         }
 
         if let Some(visit) = self.session.execution.borrow_mut().tour.visits.last_mut() {
+            // The liveness check that follows the tour decides whether this is a violation.
             let stuck = || {
                 Err(NoEffectReason(
                     "not all nodes served afterward, so the tour ended".to_owned(),
