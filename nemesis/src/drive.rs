@@ -25,6 +25,8 @@
 //! [`Triggers`] add steps while the run goes on, numbered after those of the schedule. Such a step never ends another
 //! fault; it is skipped instead. A step of the schedule may also wait for an event, which delays all later steps.
 //!
+//! A step that an [`Exclusion`] forbids is skipped, wherever it comes from.
+//!
 //! With [`AdaptiveTiming`], the driver also waits for the store, which makes the run longer.
 //!
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
@@ -42,6 +44,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 
 pub use self::adapt::{AdaptiveTiming, StoreObserver};
+use crate::exclude::{Exclusion, FaultContext};
 use crate::footprint::Footprint;
 use crate::overlap::can_overlap;
 use crate::placement::{PlacementContext, PlacementError};
@@ -104,7 +107,7 @@ pub enum StepEnd {
     NoEffect,
     /// The fault could not be applied.
     Error,
-    /// The run ended before the step started, or the step's wait for an event timed out.
+    /// The run ended before the step started, an exclusion forbade it, or its wait for an event timed out.
     NotStarted,
 }
 
@@ -415,6 +418,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let step = self.step(number).clone();
 
         let triggers = self.triggers.clone().filter(|_| follows_event);
+        if let Some(exclusion) = self.forbidding_exclusion(number, &nodes).await {
+            match triggers {
+                Some(triggers) if number < self.scheduled_count => _ = triggers.wait_for(None),
+                Some(triggers) => triggers.skipped(),
+                None => {}
+            }
+            let detail = format!("the exclusion {exclusion} rules it out");
+            return self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
+        }
+
         let mut cause = String::new();
 
         // The event has already occurred, but a power failure may have to wait for the disk to report its damage.
@@ -469,6 +482,34 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
     }
 
+    /// Returns the exclusion that keeps a step from starting on `nodes` now, if there is one.
+    async fn forbidding_exclusion(&mut self, number: u32, nodes: &[NodeId]) -> Option<Exclusion> {
+        let mut exclusions = self.target.exclusions(number < self.scheduled_count);
+        exclusions.retain(|exclusion| exclusion.applies_to(&self.step(number).fault));
+        let leader = self.leader_if(exclusions.iter().any(Exclusion::is_leader)).await;
+
+        let members = self.target.nodes();
+        let active: Vec<_> = self
+            .active
+            .iter()
+            .map(|active| (&self.step(active.number).fault, &active.nodes[..]))
+            .collect();
+        let context = FaultContext::new(&members, leader, &active);
+        exclusions
+            .into_iter()
+            .find(|exclusion| exclusion.forbids(&self.step(number).fault, nodes, context))
+    }
+
+    /// Asks for the leader only if it is needed, since that takes time.
+    async fn leader_if(&mut self, is_needed: bool) -> Option<NodeId> {
+        match is_needed {
+            true => E::Runtime::timeout(LEADER_TIMEOUT, self.target.leader())
+                .await
+                .unwrap_or(None),
+            false => None,
+        }
+    }
+
     /// Returns the nodes that a step hits if it starts now.
     async fn choose_nodes(&mut self, step: &Step, event_node: Option<NodeId>) -> Result<Vec<NodeId>, PlacementError> {
         let fault = &step.fault;
@@ -491,14 +532,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Resolves `select` against the current members and leader.
     async fn resolve_selection(&mut self, fault: &Fault, select: &Select) -> Result<Vec<NodeId>, PlacementError> {
-        let leader = if targets_need_leader(fault) || needs_leader(select) {
-            E::Runtime::timeout(LEADER_TIMEOUT, self.target.leader())
-                .await
-                .unwrap_or(None)
-        } else {
-            None
-        };
-
+        let leader = self.leader_if(targets_need_leader(fault) || needs_leader(select)).await;
         let view = View {
             members: self.target.nodes(),
             spares: self.target.spares(),

@@ -1,5 +1,9 @@
 //! Targets that faults must avoid, such as all nodes at once for a store that keeps its data in memory.
+//!
+//! [`Exclusion::forbids`] is the rule, and the driver applies it to every fault that it injects. The rest of this module
+//! aims faults elsewhere in advance, so that few of them are refused.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 
@@ -29,6 +33,26 @@ enum ExcludedTarget {
     /// Includes a majority and all nodes, since both contain the leader.
     Leader,
     Node(NodeId),
+}
+
+/// The state of a cluster in which a fault is about to start.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct FaultContext<'a> {
+    members: &'a [NodeId],
+    leader: Option<NodeId>,
+    active: &'a [(&'a Fault, &'a [NodeId])],
+}
+
+impl<'a> FaultContext<'a> {
+    /// Describes a cluster in which the `active` faults are in effect on their nodes.
+    pub fn new(members: &'a [NodeId], leader: Option<NodeId>, active: &'a [(&'a Fault, &'a [NodeId])]) -> Self {
+        Self {
+            members,
+            leader,
+            active,
+        }
+    }
 }
 
 impl FromStr for Exclusion {
@@ -97,6 +121,23 @@ impl Exclusion {
         self.fault.as_deref().is_none_or(|word| is_called(fault, word))
     }
 
+    /// Returns true if `fault` must not start on `nodes`. The nodes of its other active faults count toward a majority.
+    #[doc(hidden)]
+    pub fn forbids(&self, fault: &Fault, nodes: &[NodeId], context: FaultContext<'_>) -> bool {
+        let protected = self.node().or(context.leader.filter(|_| self.is_leader()));
+        let active = context.active.iter().filter(|(other, _)| self.limits_target_of(other));
+        let mut hit: BTreeSet<&NodeId> = active.flat_map(|(_, nodes)| *nodes).chain(nodes).collect();
+        hit.retain(|node| context.members.contains(node));
+
+        let is_too_wide = hit.len() > self.nodes_max(context.members.len() as u16).into();
+        self.limits_target_of(fault) && (is_too_wide || protected.is_some_and(|node| nodes.contains(&node)))
+    }
+
+    /// A ring has no target, and a single link is neither end.
+    fn limits_target_of(&self, fault: &Fault) -> bool {
+        self.applies_to(fault) && !matches!(fault, Fault::Ring { .. } | Fault::DirectedLink { .. })
+    }
+
     /// Returns the largest number of nodes that its faults may hit at the same time.
     fn nodes_max(&self, nodes: u16) -> u16 {
         match self.target {
@@ -138,9 +179,7 @@ pub fn exclude(schedule: &mut Schedule, exclusions: &[Exclusion], nodes: u16) {
         // The ends and the widths of the steps that the exclusion applies to.
         let mut active: Vec<(u64, u16)> = Vec::new();
         for mut step in std::mem::take(&mut schedule.steps) {
-            // A ring has no target, and a single link is neither end.
-            let has_target = !matches!(step.fault, Fault::Ring { .. } | Fault::DirectedLink { .. });
-            if has_target && exclusion.applies_to(&step.fault) {
+            if exclusion.limits_target_of(&step.fault) {
                 let Some(select) = exclusion.instead_of(step.fault.select(), nodes) else {
                     continue;
                 };

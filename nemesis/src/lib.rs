@@ -37,7 +37,7 @@ pub use coverage::{Coverage, KindCoverage, is_certain};
 #[doc(hidden)]
 pub use drive::Driven;
 pub use drive::{NemesisResult, StepEnd, StepOutcome, drive};
-pub use exclude::{Exclusion, exclude, is_called};
+pub use exclude::{Exclusion, FaultContext, exclude, is_called};
 pub use footprint::Footprint;
 pub use kinds::{ParseKinds, parse_kinds};
 pub use overlap::{OVERLAP_MAX, fault_name, make_room_for_overlap, overlap};

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId, Select, Step};
 
+use crate::exclude::Exclusion;
 use crate::footprint::Footprint;
 use crate::triggers::Triggers;
 
@@ -47,6 +48,12 @@ pub trait Target: Send + 'static {
     /// hit, and the next such node stands in for any other.
     fn may_hit(&self, _fault: &Fault, _node: NodeId) -> bool {
         true
+    }
+
+    /// Returns the exclusions for the steps of the schedule, or for the faults that triggers and requests add.
+    #[doc(hidden)]
+    fn exclusions(&self, _is_scheduled: bool) -> Vec<Exclusion> {
+        Vec::new()
     }
 
     /// Returns what `fault` occupies on `nodes`. Before a fault starts, active faults with a conflicting footprint are

@@ -11,7 +11,9 @@ use std::time::Duration;
 use crate::support::World;
 use tribunal_history::{Direction, Fault, FaultKind, NemesisAction, NodeId, Schedule, Select, Step};
 use tribunal_nemesis::drive::{AdaptiveTiming, StoreObserver, drive_with};
-use tribunal_nemesis::{Effect, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive};
+use tribunal_nemesis::{
+    Effect, Exclusion, FaultError, NemesisRecorder, NemesisResult, Plan, StepEnd, Target, draw, drive,
+};
 
 /// Calls to the target and the recorder, in order, each with its time in milliseconds.
 #[derive(Clone)]
@@ -59,6 +61,7 @@ struct Habits {
     heal_hangs: bool,
     /// Number of faults that may be active at a time.
     at_a_time: usize,
+    exclusions: Vec<Exclusion>,
 }
 
 impl Default for Habits {
@@ -73,6 +76,7 @@ impl Default for Habits {
             stop_takes: Duration::ZERO,
             heal_hangs: false,
             at_a_time: 1,
+            exclusions: Vec::new(),
         }
     }
 }
@@ -102,6 +106,10 @@ impl Target for Fake {
 
     fn abilities(&self) -> BTreeSet<FaultKind> {
         FaultKind::ALL.into()
+    }
+
+    fn exclusions(&self, _: bool) -> Vec<Exclusion> {
+        self.habits.exclusions.clone()
     }
 
     async fn leader(&mut self) -> Option<NodeId> {
@@ -582,5 +590,41 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
             (&expected[..], expected[3] - 7),
             "{lines:#?}"
         );
+    }
+}
+
+#[test]
+fn excluded_step_never_reaches_the_target() {
+    // The first three overlap, and n2 leads.
+    let kill = |at_ms, node| {
+        step(
+            at_ms,
+            2000,
+            Fault::Kill {
+                select: Select::Nodes {
+                    nodes: vec![NodeId(node)],
+                },
+            },
+        )
+    };
+    let schedule = schedule(vec![kill(1000, 1), kill(1100, 2), kill(1200, 3), kill(5000, 3)]);
+    for (exclusion, expected) in [
+        ("pause:majority", "n1 n2 n3 n3"),
+        ("kill:all", "n1 n2 n3"),
+        ("majority", "n1 n3"),
+        ("kill:leader", "n1 n3 n3"),
+        ("n3", "n1 n2"),
+    ] {
+        let habits = Habits {
+            at_a_time: 3,
+            exclusions: vec![exclusion.parse().expect("valid")],
+            ..Habits::default()
+        };
+        let (_, lines) = run(&schedule, habits, None);
+        let started = lines
+            .iter()
+            .filter(|line| line.contains(" start "))
+            .filter_map(|line| line.rsplit(' ').next());
+        assert_eq!(Vec::from_iter(started).join(" "), expected, "{exclusion}");
     }
 }

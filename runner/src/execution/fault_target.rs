@@ -177,6 +177,14 @@ impl<T: Target> Target for RegistryTarget<T> {
         self.world.may_hit(scheduled, node) && !self.nemesis.exclusions.iter().any(protects)
     }
 
+    fn exclusions(&self, is_scheduled: bool) -> Vec<Exclusion> {
+        // A sequence runs as it was written, apart from the nodes that it must spare.
+        let is_written = is_scheduled && self.nemesis.fixed_schedule.is_some();
+        let mut exclusions = self.nemesis.exclusions.clone();
+        exclusions.retain(|exclusion| !is_written || exclusion.node().is_some());
+        exclusions
+    }
+
     fn footprint(&self, scheduled: &Scheduled, targets: &[NodeId]) -> Footprint {
         let all = self.nodes.keys().copied().collect_vec();
         let Ok(fault) = self.find_registered_fault(scheduled) else {

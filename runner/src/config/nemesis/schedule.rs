@@ -3,7 +3,9 @@
 use std::collections::BTreeSet;
 
 use tribunal_history::{FaultKind, Schedule};
-use tribunal_nemesis::{Plan, cover_any_node, cover_leader, draw_with, make_room_for_pauses, together};
+use tribunal_nemesis::{
+    Exclusion, Plan, Retarget, cover_any_node, cover_leader, draw_with, make_room_for_pauses, together,
+};
 
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::pauses;
@@ -53,6 +55,31 @@ pub(crate) fn draw(spec: &RunSpec) -> Schedule {
     }
     tribunal_nemesis::exclude(&mut schedule, &spec.nemesis.exclusions, plan.nodes);
     schedule
+}
+
+/// Returns the exclusions that the steps of the run's sequence can break.
+pub(crate) fn exclusions_broken_by_sequence(spec: &RunSpec) -> impl Iterator<Item = &Exclusion> {
+    let nodes = spec.cluster.nodes;
+    let mut written = spec.nemesis.fixed_schedule.clone().unwrap_or_default();
+    // The target of a custom fault is not part of its step.
+    written.steps.retain(|step| step.fault.kind() != FaultKind::Recorded);
+
+    let overridden = spec
+        .nemesis
+        .exclusions
+        .iter()
+        .filter(|exclusion| exclusion.node().is_none());
+    overridden.filter(move |exclusion| {
+        let mut aimed = written.clone();
+        tribunal_nemesis::exclude(&mut aimed, std::slice::from_ref(exclusion), nodes);
+
+        let mut retargets = spec.nemesis.sequence.iter().flat_map(|drawn| &drawn.retargets);
+        let is_excluded = |select| exclusion.instead_of(select, nodes).as_ref() != Some(select);
+        aimed.steps != written.steps
+            || retargets.any(|(step, target)| {
+                exclusion.applies_to(&step.fault) && matches!(target, Retarget::To(select) if is_excluded(select))
+            })
+    })
 }
 
 fn draw_sequential_faults(spec: &RunSpec, mut plan: Plan) -> Schedule {

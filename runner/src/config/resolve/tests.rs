@@ -172,3 +172,14 @@ fn fault_timing_defaults_to_adaptive_and_is_kept_in_rerun() {
         None
     );
 }
+
+#[test]
+fn sequence_that_conflicts_with_exclusion_gets_warning() {
+    for (exclusion, expected) in [("pause:leader", 1), ("pause:majority", 0), ("kill:leader", 0)] {
+        let spec = resolved(&["--nemesis=late-acks", "--exclude", exclusion], |capabilities| {
+            capabilities.system.leadership = Leadership::Elected;
+        });
+        let usage = ignored::SettingUsage::from_run(&RunConfig::default(), &spec.expect("it still runs"));
+        assert_eq!(usage.ignored_settings().len(), expected, "{exclusion}");
+    }
+}

@@ -8,6 +8,8 @@
 #![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
 
 mod steps;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 
@@ -63,11 +65,11 @@ pub(crate) trait TourHost {
     fn avoid(&self, _node: NodeId) {}
 }
 
-pub(crate) struct Tour<'a, H> {
+pub(crate) struct Tour<'a, H, T = ClusterTarget> {
     pub host: &'a H,
     pub spec: &'a RunSpec,
     /// Answers questions about the cluster. Faults go through the host.
-    pub target: ClusterTarget,
+    pub target: T,
     /// The nodes that serve clients.
     pub replicas: Vec<NodeId>,
     pub rng: ChaCha8Rng,

@@ -7,7 +7,7 @@ use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::sleep;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
-use tribunal_nemesis::{Effect, Target as _, fault_name};
+use tribunal_nemesis::{Effect, FaultContext, Target, fault_name};
 
 use super::{NoEffectReason, POLL_INTERVAL, Tour, TourHost};
 use crate::config::nemesis::trigger_set::KILL;
@@ -81,6 +81,16 @@ impl ReplicaRoles {
         }
         self
     }
+
+    /// Returns the peers that must leave so that a quorum needs the late node, and those that stay.
+    fn split_peers(&self) -> (&[NodeId], &[NodeId]) {
+        self.peers.split_at(self.peers.len() / 2)
+    }
+
+    /// Returns the staying peers that later change places with those that left.
+    fn replaced_peers(&self) -> &[NodeId] {
+        &self.peers[self.peers.len().div_ceil(2)..]
+    }
 }
 
 /// The result of a step that the store has survived.
@@ -90,6 +100,10 @@ fn require_effect(condition: bool, otherwise: &str) -> Result<(), NoEffectReason
     condition
         .then_some(())
         .ok_or_else(|| NoEffectReason(otherwise.to_owned()))
+}
+
+fn lag_fault(is_partition: bool) -> Fault {
+    if is_partition { ISOLATE } else { KILL }
 }
 
 const NO_WRITES: &str = "the store acknowledged no write while a node was away";
@@ -106,7 +120,7 @@ fn is_fault_kind_allowed(spec: &RunSpec, kind: FaultKind) -> bool {
         .any(|name| name == "all" || kind.selectors().contains(&name))
 }
 
-impl<H: TourHost> Tour<'_, H> {
+impl<H: TourHost, T: Target> Tour<'_, H, T> {
     /// Returns the steps for this system, apart from the first.
     pub fn steps(&self) -> Vec<TourStep> {
         let mut steps = Vec::new();
@@ -161,12 +175,12 @@ impl<H: TourHost> Tour<'_, H> {
     }
 
     /// Returns the node that a step is about.
-    pub fn step_target_node(&self, step: &TourStep, cast: &ReplicaRoles) -> Option<NodeId> {
+    pub fn step_target_node(&self, step: &TourStep, roles: &ReplicaRoles) -> Option<NodeId> {
         match step {
             TourStep::Steady => None,
-            TourStep::DeposedLeader => Some(cast.leader),
-            TourStep::Maintenance { command, .. } if self.runs_on_leader(command) => Some(cast.leader),
-            _ => Some(cast.late),
+            TourStep::DeposedLeader => Some(roles.leader),
+            TourStep::Maintenance { command, .. } if self.runs_on_leader(command) => Some(roles.leader),
+            _ => Some(roles.late),
         }
     }
 
@@ -178,29 +192,31 @@ impl<H: TourHost> Tour<'_, H> {
             .is_some_and(|fault| matches!(fault.target().select(self.replicas[0]), Select::Leader { .. }))
     }
 
-    /// Returns true if the system promises to survive this fault on this node.
-    fn allows_fault(&self, fault: &Fault, node: NodeId, cast: &ReplicaRoles) -> bool {
-        let spec = self.spec;
-        let mut exclusions = spec
-            .nemesis
-            .exclusions
-            .iter()
-            .filter(|exclusion| exclusion.applies_to(fault));
-        let is_excluded = exclusions.any(|one| one.node() == Some(node) || one.is_leader() && node == cast.leader);
-        let is_possible = fault.kind() != FaultKind::Isolate
-            || is_fault_kind_allowed(spec, FaultKind::Isolate) && self.target.abilities().contains(&FaultKind::Isolate);
-        is_possible && !is_excluded && self.target.may_hit(fault, node)
+    /// Returns true if the system promises to survive these faults at once. The nemesis would refuse a single one, but a
+    /// step makes sense only with all of its faults.
+    fn allows(&self, faults: &[(&Fault, &[NodeId])], roles: &ReplicaRoles) -> bool {
+        let may_isolate = is_fault_kind_allowed(self.spec, FaultKind::Isolate)
+            && self.target.abilities().contains(&FaultKind::Isolate);
+        let context = FaultContext::new(&self.replicas, Some(roles.leader), faults);
+        let exclusions = &self.spec.nemesis.exclusions;
+        faults.iter().all(|(fault, nodes)| {
+            (may_isolate || fault.kind() != FaultKind::Isolate)
+                && nodes.iter().all(|node| self.target.may_hit(fault, *node))
+                && !exclusions
+                    .iter()
+                    .any(|exclusion| exclusion.forbids(fault, nodes, context))
+        })
     }
 
-    pub async fn perform_step(&mut self, step: &TourStep, cast: &ReplicaRoles) -> StepResult<H> {
-        let may_kill = self.replicas.iter().all(|node| self.allows_fault(&KILL, *node, cast));
+    pub async fn perform_step(&mut self, step: &TourStep, roles: &ReplicaRoles) -> StepResult<H> {
         let is_allowed = match step {
             TourStep::Steady | TourStep::Maintenance { .. } => true,
-            TourStep::Lag { is_partition, .. } => {
-                may_kill && (!is_partition || self.allows_fault(&ISOLATE, cast.late, cast))
-            }
-            TourStep::LateQuorum | TourStep::LateLeader => may_kill,
-            TourStep::DeposedLeader => self.allows_fault(&ISOLATE, cast.leader, cast),
+            TourStep::Lag { is_partition, .. } => self.allows(&[(&lag_fault(*is_partition), &[roles.late])], roles),
+            TourStep::LateQuorum => self.allows(&[(&KILL, &self.replicas)], roles),
+            TourStep::LateLeader => [&[roles.late], roles.replaced_peers()]
+                .iter()
+                .all(|others| self.allows(&[(&KILL, roles.split_peers().0), (&KILL, others)], roles)),
+            TourStep::DeposedLeader => self.allows(&[(&ISOLATE, &[roles.leader])], roles),
         };
         if !is_allowed {
             return Ok(require_effect(
@@ -214,21 +230,21 @@ impl<H: TourHost> Tour<'_, H> {
                 self.host.write(2 * SHORT_LAG).await?,
                 "no write was acknowledged",
             )),
-            TourStep::Lag { is_long, is_partition } => self.make_replica_lag(cast, *is_long, *is_partition).await,
-            TourStep::LateQuorum => self.force_lagging_node_into_quorum(cast, false).await,
-            TourStep::LateLeader => self.force_lagging_node_into_quorum(cast, true).await,
-            TourStep::DeposedLeader => self.depose_leader(cast).await,
+            TourStep::Lag { is_long, is_partition } => self.make_replica_lag(roles, *is_long, *is_partition).await,
+            TourStep::LateQuorum => self.force_lagging_node_into_quorum(roles, false).await,
+            TourStep::LateLeader => self.force_lagging_node_into_quorum(roles, true).await,
+            TourStep::DeposedLeader => self.depose_leader(roles).await,
             TourStep::Maintenance { command, is_under_load } => {
-                self.run_maintenance_step(cast, command, *is_under_load).await
+                self.run_maintenance_step(roles, command, *is_under_load).await
             }
         }
     }
 
-    async fn make_replica_lag(&mut self, cast: &ReplicaRoles, is_long: bool, is_partition: bool) -> StepResult<H> {
-        self.host.avoid(cast.late);
+    async fn make_replica_lag(&mut self, roles: &ReplicaRoles, is_long: bool, is_partition: bool) -> StepResult<H> {
+        self.host.avoid(roles.late);
         let left = match is_partition {
-            true => self.host.start_fault(&ISOLATE, &[cast.late]).await,
-            false => Ok(self.host.kill(&[cast.late]).await?),
+            true => self.host.start_fault(&ISOLATE, &[roles.late]).await,
+            false => Ok(self.host.kill(&[roles.late]).await?),
         };
         let has_written = self
             .host
@@ -236,33 +252,37 @@ impl<H: TourHost> Tour<'_, H> {
             .await?;
 
         if is_long && has_written {
+            let away = (&lag_fault(is_partition), &[roles.late][..]);
+
             // Maintenance may drop the entries that the node needs. Its own steps report whether it works.
             for command in self.maintenance_commands() {
                 if self.rng.random_bool(0.5) {
-                    let _ = self.run_command(cast, &command, &cast.peers).await?;
+                    let _ = self.run_command(roles, &command, &roles.peers, &[away]).await?;
                 }
             }
             // A restart drops those that are only cached, so that far fewer writes force a snapshot.
-            self.host.kill(&cast.peers).await?;
-            self.host.restart(&cast.peers).await?;
+            if self.allows(&[away, (&KILL, &roles.peers)], roles) {
+                self.host.kill(&roles.peers).await?;
+                self.host.restart(&roles.peers).await?;
+            }
             self.host.write_without_some(SHORT_LAG).await?;
         }
 
         match is_partition {
-            true => self.host.stop_fault(&ISOLATE, &[cast.late]).await?,
-            false => self.host.restart(&[cast.late]).await?,
+            true => self.host.stop_fault(&ISOLATE, &[roles.late]).await?,
+            false => self.host.restart(&[roles.late]).await?,
         }
         Ok(left.and(require_effect(has_written, NO_WRITES)))
     }
 
     /// Lets a node fall behind, and takes away so many others that nothing commits without it. If the rest of that quorum
     /// then leaves, it is the only node with the newest writes, and so has to lead.
-    async fn force_lagging_node_into_quorum(&mut self, cast: &ReplicaRoles, makes_it_lead: bool) -> StepResult<H> {
-        let (leaving, staying) = cast.peers.split_at((self.replicas.len() - 1) / 2);
-        self.host.kill(&[cast.late]).await?;
+    async fn force_lagging_node_into_quorum(&mut self, roles: &ReplicaRoles, makes_it_lead: bool) -> StepResult<H> {
+        let (leaving, staying) = roles.split_peers();
+        self.host.kill(&[roles.late]).await?;
         let mut effect = require_effect(self.host.write_without_some(SHORT_LAG).await?, NO_WRITES);
         if effect.is_err() {
-            self.host.restart(&[cast.late]).await?;
+            self.host.restart(&[roles.late]).await?;
             return Ok(effect);
         }
 
@@ -274,7 +294,7 @@ impl<H: TourHost> Tour<'_, H> {
             self.host.kill(staying).await?;
             self.host.restart(staying).await?;
         }
-        self.host.restart(&[cast.late]).await?;
+        self.host.restart(&[roles.late]).await?;
         effect = require_effect(
             self.host.write_without_some(SHORT_LAG).await?,
             "the quorum with the late node did not serve",
@@ -284,34 +304,34 @@ impl<H: TourHost> Tour<'_, H> {
             return Ok(effect);
         }
 
-        let replaced = &staying[staying.len() - leaving.len()..];
+        let replaced = roles.replaced_peers();
         self.host.kill(replaced).await?;
         self.host.restart(leaving).await?;
-        let leads = self.host.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(cast.late);
+        let leads = self.host.write_without_some(SHORT_LAG).await? && self.target.leader().await == Some(roles.late);
         self.host.restart(replaced).await?;
-        Ok(require_effect(cast.knows_leader, NO_LEADER)
+        Ok(require_effect(roles.knows_leader, NO_LEADER)
             .and(require_effect(leads, "the late node did not become the leader")))
     }
 
     /// Isolates the leader while its clients write, which leaves it with entries that its successor overwrites.
-    async fn depose_leader(&mut self, cast: &ReplicaRoles) -> StepResult<H> {
+    async fn depose_leader(&mut self, roles: &ReplicaRoles) -> StepResult<H> {
         self.host.start_writing(5 * SHORT_LAG);
         sleep(2 * POLL_INTERVAL).await;
-        let isolated = self.host.start_fault(&ISOLATE, &[cast.leader]).await;
+        let isolated = self.host.start_fault(&ISOLATE, &[roles.leader]).await;
         sleep(REACTION_TIME).await;
 
-        self.host.avoid(cast.leader);
+        self.host.avoid(roles.leader);
         let has_written = self.host.write_without_some(SHORT_LAG).await?;
-        let is_deposed = has_written && self.target.leader().await != Some(cast.leader);
-        self.host.stop_fault(&ISOLATE, &[cast.leader]).await?;
+        let is_deposed = has_written && self.target.leader().await != Some(roles.leader);
+        self.host.stop_fault(&ISOLATE, &[roles.leader]).await?;
         Ok(isolated
-            .and(require_effect(cast.knows_leader, NO_LEADER))
+            .and(require_effect(roles.knows_leader, NO_LEADER))
             .and(require_effect(is_deposed, "no other node took over")))
     }
 
     async fn run_maintenance_step(
         &mut self,
-        cast: &ReplicaRoles,
+        roles: &ReplicaRoles,
         command: &Fault,
         is_under_load: bool,
     ) -> StepResult<H> {
@@ -324,18 +344,29 @@ impl<H: TourHost> Tour<'_, H> {
             sleep(REACTION_TIME / 2).await;
         }
 
-        let effect = self.run_command(cast, command, &[cast.late]).await?;
+        let effect = self.run_command(roles, command, &[roles.late], &[]).await?;
         sleep(REACTION_TIME).await;
         Ok(effect)
     }
 
     /// Runs a maintenance command on the leader if it asks for that, and otherwise on `nodes`.
-    async fn run_command(&mut self, cast: &ReplicaRoles, command: &Fault, nodes: &[NodeId]) -> StepResult<H> {
-        let mut nodes = match self.runs_on_leader(command) {
-            true => vec![cast.leader],
+    async fn run_command(
+        &mut self,
+        roles: &ReplicaRoles,
+        command: &Fault,
+        nodes: &[NodeId],
+        active: &[(&Fault, &[NodeId])],
+    ) -> StepResult<H> {
+        let candidates = match self.runs_on_leader(command) {
+            true => vec![roles.leader],
             false => nodes.to_vec(),
         };
-        nodes.retain(|node| self.allows_fault(command, *node, cast));
+        let mut nodes = Vec::new();
+        for node in candidates {
+            if self.allows(&[active, &[(command, &nodes), (command, &[node])]].concat(), roles) {
+                nodes.push(node);
+            }
+        }
         if nodes.is_empty() {
             return Ok(require_effect(
                 false,

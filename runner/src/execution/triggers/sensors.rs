@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribunal_history::{Incarnation, NodeId, Term};
-use tribunal_world_process::cluster::observer::Observer;
+use tribunal_world_process::cluster::observer::{Control, Observer};
 
 /// Time over which a burst is measured.
 const BURST_WINDOW: Duration = Duration::from_millis(50);
@@ -17,6 +17,38 @@ const BURST_BYTES_MIN: u64 = 4 << 10;
 
 /// Time after the end of a fault in which a node is assumed to lag.
 const LAGS_FOR: Duration = Duration::from_secs(15);
+
+/// The trigger engine's view of a cluster. See [`Observer`] for the one of processes.
+pub(super) trait ClusterView: Send {
+    /// Returns the incarnation of a node, or `None` if it is down.
+    fn incarnation(&self, node: NodeId) -> Option<Incarnation>;
+    fn is_ready(&self, node: NodeId) -> bool;
+    fn disk(&self, node: NodeId) -> Option<Control>;
+    fn received_bytes(&self, node: NodeId) -> u64;
+    fn hurry(&self, is_hurried: bool);
+}
+
+impl ClusterView for Observer {
+    fn incarnation(&self, node: NodeId) -> Option<Incarnation> {
+        Some(self.running(node)?.incarnation)
+    }
+
+    fn is_ready(&self, node: NodeId) -> bool {
+        self.running(node).is_some_and(|running| running.is_ready)
+    }
+
+    fn disk(&self, node: NodeId) -> Option<Control> {
+        self.disk(node)
+    }
+
+    fn received_bytes(&self, node: NodeId) -> u64 {
+        self.received_bytes(node)
+    }
+
+    fn hurry(&self, is_hurried: bool) {
+        self.hurry(is_hurried);
+    }
+}
 
 /// An event that was observed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,18 +89,18 @@ impl EventDetector {
     /// Returns what has happened since the last call. `now` is the time since the start of the run.
     pub fn poll(
         &mut self,
-        observer: &Observer,
+        observer: &dyn ClusterView,
         nodes: &[NodeId],
         leader: Option<(NodeId, Term)>,
         now: Duration,
     ) -> Vec<(NodeId, ObservedEvent)> {
         let mut events = Vec::new();
         for &node in nodes {
-            if let Some(running) = observer.running(node)
+            if let Some(incarnation) = observer.incarnation(node)
                 && self
                     .incarnations
-                    .insert(node, running.incarnation)
-                    .is_some_and(|old| old != running.incarnation)
+                    .insert(node, incarnation)
+                    .is_some_and(|old| old != incarnation)
             {
                 events.push((node, ObservedEvent::Restart));
             }

@@ -14,6 +14,7 @@ use std::fmt;
 
 pub use self::keys::FileKeys;
 use crate::config::RunConfig;
+use crate::config::nemesis::schedule::exclusions_broken_by_sequence;
 use crate::config::spec::RunSpec;
 
 /// The flags that a batch sets without asking whether its test can use them.
@@ -86,6 +87,15 @@ impl SettingUsage {
             usage
                 .0
                 .insert(format!("--{flag}"), flags::ignore_reason(&flag, &value, spec));
+        }
+
+        if !matches!(usage.0.get("--exclude"), Some(Some(_))) {
+            for exclusion in exclusions_broken_by_sequence(spec) {
+                let reason = "its steps conflict with it, and run as they are written";
+                usage
+                    .0
+                    .insert(format!("in the sequence, the exclusion {exclusion}"), Some(reason));
+            }
         }
         usage
     }

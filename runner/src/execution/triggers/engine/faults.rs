@@ -57,7 +57,7 @@ impl EngineState {
         let running = permitted
             .iter()
             .copied()
-            .filter(|node| self.observer.running(*node).is_some());
+            .filter(|node| self.observer.incarnation(*node).is_some());
         let select = match trigger.target.unwrap_or(Target::Node) {
             Target::Node => Select::Nodes { nodes: vec![node] },
             Target::Other => {

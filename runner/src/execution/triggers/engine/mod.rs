@@ -4,6 +4,8 @@
 //! triggers rest until clients make progress again, or the run would check nothing.
 
 mod faults;
+#[cfg(test)]
+mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
@@ -16,12 +18,12 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::log::{self, LogLine};
 use tribunal_history::{NodeId, Step};
 use tribunal_nemesis::requests::FaultRequests;
-use tribunal_world_process::cluster::observer::{Matcher, Observer, Trap};
+use tribunal_world_process::cluster::observer::{Matcher, Trap};
 
 use super::record::{TriggerCount, TriggerRecord};
 use super::scenario::{AwaitedEvent, FAULTS_IN_A_ROW, ScenarioLimits};
 use super::search::{CrashPointHistory, CrashPointSearch};
-use super::sensors::{EventDetector, ObservedEvent};
+use super::sensors::{ClusterView, EventDetector, ObservedEvent};
 use crate::config::nemesis::trigger::{Event, LOG_PREFIX, Target, Trigger};
 use crate::execution::recorder::Recorder;
 
@@ -85,7 +87,7 @@ pub(super) struct TriggerEngine {
 
 struct EngineState {
     config: TriggerConfig,
-    observer: Observer,
+    observer: Box<dyn ClusterView>,
     recorder: Recorder,
     requests: Arc<FaultRequests>,
     sensors: EventDetector,
@@ -174,7 +176,7 @@ struct PendingFault {
 }
 
 impl TriggerEngine {
-    pub fn new(config: TriggerConfig, observer: Observer, recorder: Recorder) -> Self {
+    pub fn new(config: TriggerConfig, observer: impl ClusterView + 'static, recorder: Recorder) -> Self {
         let own = config.triggers.iter().map(ToString::to_string);
         let mut names: Vec<String> = own.collect();
         for name in config.steps.iter().map(|(step, event)| step_name(step, event)) {
@@ -193,7 +195,7 @@ impl TriggerEngine {
             favored: config.nodes.choose(&mut rng).copied(),
             rng,
             config,
-            observer,
+            observer: Box::new(observer),
             recorder,
             requests: Arc::clone(&requests),
             sensors: EventDetector::default(),
@@ -363,7 +365,7 @@ impl EngineState {
         }
         for (node, observed) in self
             .sensors
-            .poll(&self.observer, &self.config.nodes, counts.leader, now)
+            .poll(&*self.observer, &self.config.nodes, counts.leader, now)
         {
             let fired = self
                 .armed_events(node)
@@ -478,7 +480,7 @@ impl EngineState {
             self.search
                 .choose_recovery_points(&self.record.points, rare, &mut self.rng);
         }
-        let is_ready = |node: &NodeId| self.observer.running(*node).is_some_and(|running| running.is_ready);
+        let is_ready = |node: &NodeId| self.observer.is_ready(*node);
         if episode.active > 0 || !episode.recovering.iter().all(is_ready) {
             episode.ok_before = ok;
         }
