@@ -21,7 +21,7 @@ use tribunal_reports::{failure, plural};
 use super::failure::{is_failure, is_invariant_failure};
 use super::matching::{current_system, is_lost_write, is_same_failure, matches_accepted_entry};
 use crate::support::{counted, grouped};
-use crate::verdict::outcome::{ExitPolicy, merge_repeated_properties, outcome};
+use crate::verdict::outcome::{ExitPolicy, PropertySum, outcome};
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps, describe_untested};
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -33,6 +33,8 @@ const EXAMPLES_MAX: usize = 3;
 pub struct Tally<'p> {
     plan: &'p CampaignPlan,
     cases: Vec<CaseSummary>,
+    /// The properties of each case.
+    sums: Vec<PropertySum>,
     failures: BTreeMap<FailureKey, TrackedFailure>,
     pub(super) allowed: Vec<CoverageGap>,
     /// For a search: the coverage of all tests together, and the words for its untested faults.
@@ -116,6 +118,7 @@ impl<'p> Tally<'p> {
         }
         Self {
             plan,
+            sums: vec![PropertySum::default(); cases.len()],
             cases,
             failures: BTreeMap::new(),
             allowed: Vec::new(),
@@ -142,7 +145,7 @@ impl<'p> Tally<'p> {
             }
             case.system.push_str(&run.system);
         }
-        merge_repeated_properties(&mut case.properties, &run.properties);
+        self.sums[run.case].add_repetition(run.outcome, &run.properties);
         let system = system_of(&case.flags).to_owned();
         for failure in &run.failures {
             self.add_failure(&system, failure, run);
@@ -190,9 +193,9 @@ impl<'p> Tally<'p> {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
         let failures = self.compare_with_baseline(comparison, runs < planned);
-        for case in &mut self.cases {
+        for (case, sum) in self.cases.iter_mut().zip(&self.sums) {
+            case.properties = sum.properties();
             allow_coverage_gaps(&self.allowed, &mut case.properties);
-            case.properties.sort_by(|one, other| one.id.cmp(&other.id));
         }
 
         let coverage = self.coverage_properties(runs, planned);
@@ -332,14 +335,18 @@ impl<'p> Tally<'p> {
         }
 
         // One case may test what another case of the same system leaves out.
-        let mut by_system: BTreeMap<&str, Vec<Property>> = BTreeMap::new();
+        let mut by_system: BTreeMap<&str, PropertySum> = BTreeMap::new();
         for case in &self.cases {
-            merge_repeated_properties(by_system.entry(system_of(&case.flags)).or_default(), &case.properties);
+            by_system
+                .entry(system_of(&case.flags))
+                .or_default()
+                .add(&case.properties);
         }
         let of_cases = coverage
             .iter()
             .filter(|one| BuiltInProperty::Cases.matches(one) || BuiltInProperty::Faults.matches(one));
-        describe_untested(by_system.values().flatten().chain(of_cases), "")
+        let of_systems: Vec<Property> = by_system.values().flat_map(PropertySum::properties).collect();
+        describe_untested(of_systems.iter().chain(of_cases), "")
     }
 
     /// Returns the failures of this campaign and of the baseline: new, known, accepted, and gone ones, in this order.

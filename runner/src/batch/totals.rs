@@ -7,7 +7,7 @@ use itertools::Itertools as _;
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::plural;
 
-use crate::verdict::outcome::combine;
+use crate::verdict::outcome::{PropertySum, combine};
 
 /// The number of tests with each outcome.
 #[derive(Clone, Debug, Default)]
@@ -39,13 +39,11 @@ impl Totals {
         combine(self.outcomes())
     }
 
-    /// Returns the outcome of repetitions of one test. Their witnesses add up, so one with enough coverage makes up for
-    /// the others.
+    /// Returns the outcome of repetitions of one test, as far as it is known without their properties.
     pub fn outcome_of_repetitions(&self) -> RunOutcome {
-        combine(
-            self.outcomes()
-                .filter(|outcome| *outcome != RunOutcome::InsufficientCoverage),
-        )
+        let mut sum = PropertySum::default();
+        self.outcomes().for_each(|outcome| sum.add_repetition(outcome, &[]));
+        sum.outcome()
     }
 
     fn outcomes(&self) -> impl Iterator<Item = RunOutcome> {

@@ -6,6 +6,7 @@ pub(crate) mod headline;
 mod judgement;
 pub mod outcome;
 pub mod sensitivity;
+mod sum;
 pub(crate) mod untested;
 
 use tribunal_history::Outcome;

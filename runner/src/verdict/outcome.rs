@@ -20,6 +20,8 @@ use tribunal_history::names::UnknownName;
 use tribunal_history::report::{RunOutcome, RunVerdict};
 use tribunal_history::{Outcome, Property, PropertyClass};
 
+#[doc(hidden)]
+pub use super::sum::PropertySum;
 use super::{Assessment, BuiltInProperty};
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
@@ -86,26 +88,6 @@ pub fn of_counts(observations: u64, violations: usize, undecided: usize) -> RunO
     outcome(&[BuiltInProperty::Consistency.property(assessment)], false)
 }
 
-/// Adds the properties of a test to those of its repetitions. One violation decides, and so does one witness.
-pub(crate) fn merge_repeated_properties(sum: &mut Vec<Property>, properties: &[Property]) {
-    let rank = |property: &Property| match property.verdict {
-        Outcome::Pass if property.class == PropertyClass::Coverage => 5,
-        Outcome::Vacuous => 0,
-        Outcome::Pass => 1,
-        Outcome::Unknown => 2,
-        Outcome::Error => 3,
-        Outcome::Fail => 4,
-    };
-
-    for property in properties {
-        match sum.iter_mut().find(|known| known.id == property.id) {
-            Some(known) if rank(property) > rank(known) => *known = property.clone(),
-            Some(_) => {}
-            None => sum.push(property.clone()),
-        }
-    }
-}
-
 /// Decides which outcomes cause a non-zero exit code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExitPolicy {
@@ -150,6 +132,17 @@ impl ExitPolicy {
             1 if self.expect_fail => 0,
             code => code,
         }
+    }
+
+    /// Returns the exit code of different tests: that of the worst outcome which the policy does not ignore.
+    #[doc(hidden)]
+    pub fn code_of_all(&self, outcomes: impl IntoIterator<Item = RunOutcome>) -> u8 {
+        let is_ignored = |outcome| FailOn::from_outcome(outcome).is_some_and(|kind| !self.fail_on.contains(&kind));
+        self.code(combine(
+            outcomes
+                .into_iter()
+                .map(|one| if is_ignored(one) { RunOutcome::Pass } else { one }),
+        ))
     }
 
     /// Returns the exit code of an interrupted campaign. It is never 0:
@@ -260,26 +253,6 @@ mod tests {
             .map(exit_code),
             [0, 1, 2, 3]
         );
-    }
-
-    #[test]
-    fn merging_properties_sums_coverage_and_keeps_violations() {
-        let triggers = |count| {
-            BuiltInProperty::Triggers
-                .property(Assessment::from_observation_count(count, String::new()).fail_if_untested())
-        };
-        let promise = |verdict| property(PropertyClass::Safety, verdict);
-        let mut sum = Vec::new();
-        for (test, expected) in [
-            ([triggers(0), promise(Outcome::Pass)], 3),
-            ([triggers(2), promise(Outcome::Pass)], 0),
-            ([triggers(0), promise(Outcome::Vacuous)], 0),
-            ([triggers(1), promise(Outcome::Fail)], 1),
-            ([triggers(1), promise(Outcome::Pass)], 1),
-        ] {
-            merge_repeated_properties(&mut sum, &test);
-            assert_eq!(exit_code(outcome(&sum, false)), expected, "{sum:?}");
-        }
     }
 
     #[test]

@@ -19,7 +19,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Event, Manifest, Outcome, Value};
 use tribunal_reports::{FaultSuccesses, shell_word};
 use tribunal_runner::again::{self, ReportExtras, Source};
-use tribunal_runner::outcome::{EXIT_USAGE, ExitPolicy};
+use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::program::program;
 use tribunal_runner::run_dir::STAMP;
 use tribunal_runner::streamed::{self, Counted, EVENTS_HELD_MAX, Followed, Streamed};
@@ -28,6 +28,7 @@ use tribunal_runner::{ExternalModel, run_dir};
 
 use self::export::ExportArgs;
 use self::follow::FollowOptions;
+use self::progress::FileProgress;
 use super::console::{results, terminal};
 use super::exit::{CommandResult, FatalError, usage_error};
 use super::process::limits::{ExceededLimit, LimitWatchdog, Limits};
@@ -43,6 +44,7 @@ mod initial;
 mod locate;
 pub(super) mod mapping;
 mod model;
+mod progress;
 mod transactions;
 
 use foreign::HistorySource;
@@ -52,7 +54,6 @@ pub(super) use locate::first_existing_file;
 use locate::{locate_history, recorded_specification, specification_for_finding, value_before_finding};
 use mapping::InterpretedHistory;
 use tribunal_history::import::Mapping;
-use tribunal_runner::outcome;
 use tribunal_runner::settings::CoverageFlags;
 
 /// Flags of `tribunal check`.
@@ -119,9 +120,9 @@ pub struct CheckArgs {
     follow: bool,
     #[command(flatten)]
     export: ExportArgs,
-    /// Continue after another process: the number of files that it checked, the rank of the worst, and its exit code
-    #[arg(long, hide = true, value_parser = parse_progress)]
-    after: Option<(usize, (u8, u8))>,
+    /// Continue with the results of another process
+    #[arg(long, hide = true, value_parser = FileProgress::parse)]
+    after: Option<FileProgress>,
 }
 
 impl CheckArgs {
@@ -217,31 +218,23 @@ pub fn run(mut args: CheckArgs) -> CommandResult {
     }
     let own_model = args.model.as_deref().map(ExternalModel::parse).transpose();
     let own_model = own_model.map_err(|error| usage_error(anyhow!("--model: {error}")))?;
-    let (checked, mut worst) = args.after.unwrap_or_default();
-    for (index, file) in args.files.iter().enumerate().skip(checked) {
-        let progress = FileProgress {
-            worst,
-            checked: index + 1,
-            left: args.files.len() - index - 1,
-        };
+
+    let mut progress = args.after.clone().unwrap_or_default();
+    progress.total = args.files.len();
+    for file in args.files.iter().skip(progress.checked) {
         let checked = match &own_model {
-            Some(own_model) => model::check_with_external_model(&args, own_model, file, &policy, progress),
-            None => check_history_file(&args, file, &policy, progress),
+            Some(own_model) => model::check_with_external_model(&args, own_model, file, &policy, &progress),
+            None => check_history_file(&args, file, &policy, &progress),
         };
-        let (rank, code) = match checked.map_err(FatalError::report) {
-            Ok((outcome, code)) => (outcome_rank(outcome), code),
-            Err(EXIT_USAGE) => (INVALID_INPUT, EXIT_USAGE),
-            Err(code) => (outcome_rank(RunOutcome::HarnessError), code),
-        };
-        worst = worse_result(worst, (rank, code));
+        progress.add(checked.map_err(FatalError::report));
     }
     results::update_index(&args.runs_dir);
     if args.files.len() > 1 && !args.json {
         let count = args.files.len();
-        let verdict = verdict_of_rank(worst.0);
+        let verdict = progress.verdict();
         terminal::print_closing_lines(&format!("{verdict}  worst result of {count} histories"));
     }
-    Ok(worst.1)
+    Ok(progress.exit_code(&policy))
 }
 
 /// Rejects an unknown `--spec` before a long history is read.
@@ -255,26 +248,6 @@ fn require_specification(name: &str) -> anyhow::Result<()> {
         bail!(UnknownName::new("specification", name, known()).listed_as("specifications"));
     }
     Ok(())
-}
-
-/// Returns the worse of two results, each of which is a rank and an exit code.
-fn worse_result(one: (u8, u8), other: (u8, u8)) -> (u8, u8) {
-    if other.0 > one.0 || one.1 == 0 && other.1 != 0 {
-        other
-    } else {
-        one
-    }
-}
-
-/// The position of a history among those that are checked.
-#[derive(Clone, Copy, Debug)]
-struct FileProgress {
-    /// The rank and the exit code of the worst history before it.
-    worst: (u8, u8),
-    /// Number of histories that are checked with this one.
-    checked: usize,
-    /// Number of histories after it.
-    left: usize,
 }
 
 /// Locates the history for a flag that takes only one.
@@ -323,28 +296,12 @@ fn print_import_summary(stream: &Stream, path: &Path) {
     }
 }
 
-/// The rank of an input that cannot be read. Only a violation is worse.
-const INVALID_INPUT: u8 = outcome_rank(RunOutcome::Violation) - 1;
-
-/// Returns the rank of an outcome, with room for [`INVALID_INPUT`], and for 0 before the first file.
-const fn outcome_rank(result: RunOutcome) -> u8 {
-    outcome::rank(result) * 2 + 1
-}
-
-/// Returns the verdict for the worst of several histories.
-fn verdict_of_rank(worst: u8) -> &'static str {
-    use RunOutcome::{HarnessError, Inconclusive, InsufficientCoverage, Pass, Violation};
-    let outcomes = [Pass, Inconclusive, InsufficientCoverage, HarnessError, Violation];
-    let outcome = outcomes.into_iter().find(|outcome| outcome_rank(*outcome) == worst);
-    outcome.map_or("INVALID INPUT", terminal::verdict)
-}
-
 fn check_history_file(
     args: &CheckArgs,
     given: &Path,
     policy: &ExitPolicy,
-    progress: FileProgress,
-) -> Result<(RunOutcome, u8), FatalError> {
+    progress: &FileProgress,
+) -> Result<RunOutcome, FatalError> {
     let (history, manifest) = locate_history(given).map_err(usage_error)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let args = &CheckArgs {
@@ -480,7 +437,7 @@ fn check_history_file(
     }
     args.verdict.open_if_requested(&dir.join("report.html"));
     results::print_report(&report, &dir, args.json);
-    Ok((report.verdict.outcome, report.verdict.exit_code))
+    Ok(report.verdict.outcome)
 }
 
 fn check_events(
@@ -561,13 +518,13 @@ fn start_limit_watchdog(
     history: &Path,
     hint: String,
     policy: &ExitPolicy,
-    progress: FileProgress,
+    progress: &FileProgress,
 ) -> LimitWatchdog {
     let history = history.display().to_string();
-    let inconclusive = (
-        outcome_rank(RunOutcome::Inconclusive),
-        policy.code(RunOutcome::Inconclusive),
-    );
+    let mut progress = progress.clone();
+    progress.add(Ok(RunOutcome::Inconclusive));
+    let code = progress.exit_code(policy);
+
     limits.start_watchdog(move |limit| {
         let (what, hint) = match limit {
             ExceededLimit::Memory => ("memory", hint.as_str()),
@@ -575,28 +532,16 @@ fn start_limit_watchdog(
         };
         let verdict = terminal::verdict(RunOutcome::Inconclusive);
         say!("{verdict}  {history}: the checker ran out of {what}; raise --check-{what}{hint}");
-        let worst = worse_result(progress.worst, inconclusive);
-        if progress.left > 0 {
-            let error = continue_in_new_process(progress.checked, worst);
-            say!(
-                "error: cannot check the remaining {}: {error}",
-                counted(progress.left, "file")
-            );
+        if let left @ 1.. = progress.total - progress.checked {
+            let error = continue_in_new_process(&progress);
+            say!("error: cannot check the remaining {}: {error}", counted(left, "file"));
         }
-        worst.1
+        code
     })
 }
 
-/// Parses the argument that [`continue_in_new_process`] passes to the next process.
-fn parse_progress(text: &str) -> anyhow::Result<(usize, (u8, u8))> {
-    let [checked, rank, code] = text.split(',').collect::<Vec<_>>()[..] else {
-        bail!("three numbers")
-    };
-    Ok((checked.parse()?, (rank.parse()?, code.parse()?)))
-}
-
 /// Checks the remaining files in a process that replaces this one, since nothing else frees the memory of a search.
-fn continue_in_new_process(checked: usize, (rank, code): (u8, u8)) -> io::Error {
+fn continue_in_new_process(progress: &FileProgress) -> io::Error {
     let mut arguments = env::args_os().skip(1).peekable();
     let program = match env::current_exe() {
         Ok(program) => program,
@@ -610,7 +555,7 @@ fn continue_in_new_process(checked: usize, (rank, code): (u8, u8)) -> io::Error 
     let _ = arguments.next_if(is_ours);
     Command::new(program)
         .args(verb)
-        .arg(format!("--after={checked},{rank},{code}"))
+        .arg(format!("--after={}", serde_json::json!(progress)))
         .args(arguments)
         .exec()
 }

@@ -30,8 +30,8 @@ pub(super) fn check_with_external_model(
     model: &ExternalModel,
     given: &Path,
     policy: &ExitPolicy,
-    progress: FileProgress,
-) -> Result<(RunOutcome, u8), FatalError> {
+    progress: &FileProgress,
+) -> Result<RunOutcome, FatalError> {
     let (history, manifest) = locate_history(given).map_err(usage_error)?;
     run_dir::writable(&args.runs_dir, "check")?;
     let limits = Limits::new(args.check_memory, args.check_time);
@@ -67,7 +67,7 @@ pub(super) fn check_with_external_model(
     drop(watched);
     args.verdict.open_if_requested(&dir.join("report.html"));
     results::print_report(&report, &dir, args.json);
-    Ok((report.verdict.outcome, report.verdict.exit_code))
+    Ok(report.verdict.outcome)
 }
 
 /// A history under one reading of its file.

@@ -6,7 +6,7 @@ use clap::Args;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
 use tribunal_runner::batch::{StopRule, in_turn};
-use tribunal_runner::outcome::{ExitPolicy, FailOn};
+use tribunal_runner::outcome::{ExitPolicy, FailOn, PropertySum};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
 
 use super::console::{progress, results, terminal};
@@ -81,6 +81,7 @@ pub fn run(args: RunCommand) -> CommandResult {
     }
 
     let mut should_open = args.open;
+    let mut sum = PropertySum::default();
     let totals = in_turn(1..=args.repeat, StopRule::Never, |&round, totals| {
         if round > 1 {
             status!("{totals}; starting run {round} of {}", args.repeat);
@@ -108,16 +109,18 @@ pub fn run(args: RunCommand) -> CommandResult {
                     should_open = false;
                 }
                 results::print_report(&report, &dir, args.json);
+                sum.add_repetition(outcome, &report.properties);
                 Ok(outcome)
             }
             Err(error) => {
                 print_error(&error);
+                sum.add_repetition(RunOutcome::HarnessError, &[]);
                 Ok(RunOutcome::HarnessError)
             }
         }
     })?;
 
-    let outcome = totals.outcome_of_repetitions();
+    let outcome = sum.outcome();
     let verdict = format!("{}  {totals}", terminal::verdict(outcome));
     match (args.repeat > 1, args.json) {
         (false, _) => {}

@@ -8,7 +8,9 @@ use clap::Args;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Record as _, SeedOutcome};
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
-use tribunal_runner::sweep::{run_seed, run_seed_with_old_copies, run_seed_with_slow_links};
+use tribunal_runner::sweep::{
+    SeedResult, run_seed_with_old_copies, run_seed_with_properties, run_seed_with_slow_links,
+};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
@@ -53,17 +55,17 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
         let defect = args.settings.defect();
         let outcome = if args.old_copies {
-            run_seed_with_old_copies(seed, defect.as_deref())?
+            run_seed_with_old_copies(seed, defect.as_deref())?.into()
         } else if args.slow_links {
-            run_seed_with_slow_links(seed, defect.as_deref())?
+            run_seed_with_slow_links(seed, defect.as_deref())?.into()
         } else if is_default && seed % SLOW_LINKS_PERIOD == 0 {
             let slow = run_seed_with_slow_links(seed, None)?;
 
             // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
             let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);
-            merge_slow_links_outcome(run_seed(&run, seed, directory, &interrupted)?, slow)
+            merge_slow_links_outcome(run_seed_with_properties(&run, seed, directory, &interrupted)?, slow)
         } else {
-            run_seed(&run, seed, args.write.as_deref(), &interrupted)?
+            run_seed_with_properties(&run, seed, args.write.as_deref(), &interrupted)?
         };
 
         let mut out = std::io::stdout().lock();
@@ -74,11 +76,14 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
 }
 
 /// Adds the test of slow links to a seed's ordinary run. It has its own cluster, so that run stays the same.
-fn merge_slow_links_outcome(mut ordinary: SeedOutcome, slow: SeedOutcome) -> SeedOutcome {
-    let has_no_failure = matches!(ordinary.outcome, RunOutcome::Pass | RunOutcome::InsufficientCoverage);
+fn merge_slow_links_outcome(mut ordinary: SeedResult, slow: SeedOutcome) -> SeedResult {
+    let has_no_failure = matches!(
+        ordinary.summary.outcome,
+        RunOutcome::Pass | RunOutcome::InsufficientCoverage
+    );
     if has_no_failure && slow.outcome != RunOutcome::Pass {
-        return slow;
+        return slow.into();
     }
-    ordinary.counters.extend(slow.counters);
+    ordinary.summary.counters.extend(slow.counters);
     ordinary
 }

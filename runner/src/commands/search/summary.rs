@@ -23,7 +23,7 @@ use crate::batch::results::BatchCoverage;
 use crate::config::nemesis::trigger::TOUR;
 use crate::config::search_table::ToleranceAssumption;
 use crate::support::counted;
-use crate::verdict::outcome::merge_repeated_properties;
+use crate::verdict::outcome::PropertySum;
 use crate::verdict::untested::allow_coverage_gaps;
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -65,7 +65,7 @@ pub(crate) struct SearchSummary {
     /// `None` in the journal of an earlier release.
     required: Option<CoverageRequirements>,
     /// The properties of all tests, added up.
-    properties: Vec<Property>,
+    sum: PropertySum,
     /// The reason why the last test that said nothing about its workload did so.
     unexercised: Option<String>,
 }
@@ -196,8 +196,9 @@ impl SearchSummary {
             .exercised
             .contains_key(&TestFeature::Assumes(ToleranceAssumption::PowerFailures));
         let gaps = self
-            .properties
-            .iter()
+            .sum
+            .properties()
+            .into_iter()
             .filter(|one| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass)
             .filter(|one| !(has_lost_power && BuiltInProperty::PowerFailure.matches(one)));
 
@@ -307,7 +308,7 @@ impl BatchCoverage for SearchSummary {
         for property in run.properties.iter_mut().filter(|one| one.verdict == Outcome::Unknown) {
             property.verdict = Outcome::Vacuous;
         }
-        merge_repeated_properties(&mut self.properties, &run.properties);
+        self.sum.add(&run.properties);
         run.properties
             .retain(|one| one.class != PropertyClass::Coverage || one.verdict == Outcome::Pass);
     }
@@ -324,7 +325,7 @@ impl BatchCoverage for SearchSummary {
         properties.extend(required.fault_coverage_property(&self.exercised, &self.unexercised_features("faults")));
         properties.extend(required.unused_option_property());
         properties.extend(required.crash_test_coverage_property(&self.exercised, self.obstacle.as_deref()));
-        properties.extend_from_slice(&self.properties);
+        properties.extend(self.sum.properties());
         properties.extend(self.test_kind_properties());
         allow_coverage_gaps(&required.allowed, &mut properties);
         properties
@@ -445,7 +446,7 @@ mod tests {
     fn power_failures_are_a_gap_only_if_no_test_exercised_them() {
         let mut summary = SearchSummary::new(Vec::new());
         let gap = Assessment::untested("no read succeeded; kill earlier");
-        summary.properties.push(BuiltInProperty::PowerFailure.property(gap));
+        summary.sum.add(&[BuiltInProperty::PowerFailure.property(gap)]);
         assert_eq!(summary.coverage_gaps(), ["power-failure: no read succeeded"]);
 
         summary

@@ -24,6 +24,8 @@ use nix::unistd::Pid;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
+#[doc(hidden)]
+pub use self::process::SeedResult;
 use self::process::Worker;
 pub use self::restored::run_seed_with_old_copies;
 #[doc(hidden)]
@@ -124,10 +126,11 @@ impl Sweep {
             let mut worker = reused.map_or_else(|| Worker::start(&workers, None), Ok)?;
             let result = worker.run(*seed)?;
             lock(&idle).push(worker);
-            let failing = workers.rerun_failing_seed(&result);
+            let failing = workers.rerun_failing_seed(&result.summary);
             Ok((result, failing))
         });
-        source.sums.into_summary(&totals, workers.is_interrupted(), self)
+        let is_interrupted = workers.is_interrupted() || totals.count(RunOutcome::Interrupted) > 0;
+        source.sums.into_summary(is_interrupted, self)
     }
 }
 
@@ -144,6 +147,17 @@ pub fn run_seed(
     runs_dir: Option<&Path>,
     interrupted: &AtomicBool,
 ) -> anyhow::Result<SeedOutcome> {
+    run_seed_with_properties(settings, seed, runs_dir, interrupted).map(|result| result.summary)
+}
+
+/// Like [`run_seed`], and also returns the properties that a sweep adds up.
+#[doc(hidden)]
+pub fn run_seed_with_properties(
+    settings: &RunConfig,
+    seed: u64,
+    runs_dir: Option<&Path>,
+    interrupted: &AtomicBool,
+) -> anyhow::Result<SeedResult> {
     let config = RunConfig {
         runs_dir: runs_dir.unwrap_or(&settings.runs_dir).to_owned(),
         ..settings.with_seed(seed)
@@ -162,7 +176,7 @@ pub fn run_seed(
         *tried += 1;
         *effective += u64::from(fault.effective);
     }
-    Ok(SeedOutcome {
+    let summary = SeedOutcome {
         seed,
         outcome: report.verdict.outcome,
         headline: report.verdict.headline,
@@ -172,6 +186,10 @@ pub fn run_seed(
         faults,
         counters: ended.summary.counters,
         dir,
+    };
+    Ok(SeedResult {
+        summary,
+        properties: report.properties,
     })
 }
 
@@ -185,7 +203,7 @@ struct SeedSource<'a> {
 
 impl TestSource for SeedSource<'_> {
     type Test = u64;
-    type Output = anyhow::Result<(SeedOutcome, Option<FailingSeed>)>;
+    type Output = anyhow::Result<(SeedResult, Option<FailingSeed>)>;
     type Error = Infallible;
 
     fn next(&mut self, _: Duration) -> Result<Option<u64>, Infallible> {
@@ -195,7 +213,9 @@ impl TestSource for SeedSource<'_> {
     fn finish(&mut self, ended: FinishedTest<u64, Self::Output>) -> Result<Option<RunOutcome>, Infallible> {
         let (result, failing) = match ended.output {
             // A seed that was cut short proves nothing.
-            Ok((result, _)) if result.outcome == RunOutcome::Interrupted => return Ok(Some(result.outcome)),
+            Ok((result, _)) if result.summary.outcome == RunOutcome::Interrupted => {
+                return Ok(Some(RunOutcome::Interrupted));
+            }
             Err(_) if self.workers.is_interrupted_after_grace() => return Ok(Some(RunOutcome::Interrupted)),
             Ok((result, failing)) => (Some(result), failing),
             Err(error) => (None, Some(new_failing_seed(ended.test, error.to_string()))),
@@ -258,7 +278,9 @@ impl Workers<'_> {
         if self.dirs.fetch_add(1, Ordering::SeqCst) >= DIRS_MAX {
             return Some(failing);
         }
-        match Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(outcome.seed)) {
+        let again =
+            Worker::start(self, Some(&self.settings.runs_dir)).and_then(|mut process| process.run(outcome.seed));
+        match again.map(|again| again.summary) {
             // A second run that was cut short neither confirms nor contradicts the first.
             Ok(again) if again.hash != outcome.hash && self.is_interrupted_after_grace() => {}
             Err(_) if self.is_interrupted_after_grace() => {}

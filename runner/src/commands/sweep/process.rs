@@ -5,7 +5,8 @@ use std::path::Path;
 use std::process::{Child, ChildStdin, ChildStdout, Command, ExitStatus, Stdio};
 use std::sync::Mutex;
 
-use tribunal_history::{Record as _, SeedOutcome};
+use serde::{Deserialize, Serialize};
+use tribunal_history::{Property, Record, SeedOutcome};
 use tribunal_world_process::helper;
 
 use super::Workers;
@@ -14,6 +15,29 @@ use crate::support::threads::lock;
 
 /// Variable for the time after which mimalloc returns freed memory, in milliseconds; negative for never.
 const PURGE_DELAY: &str = "MIMALLOC_PURGE_DELAY";
+
+/// The response of a job to one seed.
+#[derive(Debug, Serialize, Deserialize)]
+pub struct SeedResult {
+    /// The outcome and the counters.
+    pub summary: SeedOutcome,
+    /// Empty for a test that has no report.
+    pub(super) properties: Vec<Property>,
+}
+
+impl Record for SeedResult {
+    const FORMAT: &'static str = "tribunal-seed-result";
+    const VERSION: u32 = 1;
+}
+
+impl From<SeedOutcome> for SeedResult {
+    fn from(summary: SeedOutcome) -> Self {
+        Self {
+            summary,
+            properties: Vec::new(),
+        }
+    }
+}
 
 /// The reason why a seed has no result.
 #[derive(Debug, thiserror::Error)]
@@ -71,11 +95,11 @@ impl<'a> Worker<'a> {
     }
 
     /// Runs a seed in the process, and returns its result.
-    pub fn run(&mut self, seed: u64) -> Result<SeedOutcome, WorkerError> {
+    pub fn run(&mut self, seed: u64) -> Result<SeedResult, WorkerError> {
         let mut line = String::new();
         let sent = writeln!(self.to, "{seed}");
         if let Ok(1..) = sent.and_then(|()| self.from.read_line(&mut line)) {
-            return SeedOutcome::from_json(&line).map_err(|error| WorkerError::Response(error.to_string()));
+            return SeedResult::from_json(&line).map_err(|error| WorkerError::Response(error.to_string()));
         }
         lock(&self.sweep.processes).remove(&self.child.id());
         Err(self.child.wait().map_or_else(WorkerError::Wait, WorkerError::Exited))

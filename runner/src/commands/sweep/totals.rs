@@ -5,15 +5,15 @@ use std::collections::BTreeMap;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
-use super::Sweep;
-use crate::batch::Totals;
-use crate::verdict::outcome::combine;
+use super::{SeedResult, Sweep};
+use crate::verdict::outcome::{PropertySum, combine};
 use crate::verdict::untested::CoverageGap;
 
 /// The sums of the results so far.
 pub(super) struct SweepTotals {
     /// The summary, whose outcome and exit code are not known before the end.
     pub sums: SweepSummary,
+    properties: PropertySum,
 }
 
 impl SweepTotals {
@@ -29,11 +29,21 @@ impl SweepTotals {
             faults: BTreeMap::new(),
             counters: BTreeMap::new(),
         };
-        Self { sums }
+        Self {
+            sums,
+            properties: PropertySum::default(),
+        }
     }
 
     /// Adds a seed, with a description if it did not pass. Without an outcome, it could not be run to its end.
-    pub(super) fn add(&mut self, outcome: Option<SeedOutcome>, failing: Option<FailingSeed>) -> RunOutcome {
+    pub(super) fn add(&mut self, result: Option<SeedResult>, failing: Option<FailingSeed>) -> RunOutcome {
+        let (summary, properties) = result.map(|result| (result.summary, result.properties)).unzip();
+        let ended = self.add_to_summary(summary, failing);
+        self.properties.add_repetition(ended, &properties.unwrap_or_default());
+        ended
+    }
+
+    fn add_to_summary(&mut self, outcome: Option<SeedOutcome>, failing: Option<FailingSeed>) -> RunOutcome {
         let ended = outcome
             .as_ref()
             .map_or(RunOutcome::HarnessError, |outcome| outcome.outcome);
@@ -75,7 +85,7 @@ impl SweepTotals {
     }
 
     /// Returns the summary of the sweep.
-    pub(super) fn into_summary(self, totals: &Totals, is_interrupted: bool, sweep: &Sweep) -> SweepSummary {
+    pub(super) fn into_summary(self, is_interrupted: bool, sweep: &Sweep) -> SweepSummary {
         let mut summary = self.sums;
         summary.failing.sort_by_key(|failing| failing.seed);
         summary.undecided.sort_by_key(|undecided| undecided.seed);
@@ -83,7 +93,7 @@ impl SweepTotals {
         let has_dead_fault =
             !ineffective_faults(&summary.faults).is_empty() && !sweep.allowed.contains(&CoverageGap::FaultsEffective);
         let outcomes = [
-            Some(totals.outcome_of_repetitions()),
+            Some(self.properties.outcome()),
             has_dead_fault.then_some(RunOutcome::InsufficientCoverage),
             is_interrupted.then_some(RunOutcome::Interrupted),
         ];
@@ -115,11 +125,10 @@ mod tests {
 
         fn summary(self, is_interrupted: bool) -> SweepSummary {
             let mut sums = SweepTotals::new();
-            let mut totals = Totals::default();
             for (outcome, failing) in self.0 {
-                totals.add(Some(sums.add(outcome, failing)));
+                sums.add(outcome.map(Into::into), failing);
             }
-            sums.into_summary(&totals, is_interrupted, &Sweep::new(1..=1))
+            sums.into_summary(is_interrupted, &Sweep::new(1..=1))
         }
     }
 

@@ -1,0 +1,209 @@
+//! Adds up the results of several runs, for repeats, campaigns, shards, searches and sweeps.
+//!
+//! One violation decides a property, and so does one witness. The outcome then follows from the properties as it does
+//! for a single run. Every step is a count, a maximum or a minimum, so the order of the runs does not matter.
+//!
+//! A report has its numbers of observations only in sentences. The sum therefore counts the runs that had a witness.
+
+use std::collections::BTreeMap;
+
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{Outcome, Property, PropertyClass};
+use tribunal_reports::grouped;
+
+use super::outcome::{combine, outcome};
+use super::{BuiltInProperty, severity};
+
+/// The sum of the properties of several runs.
+#[derive(Clone, Debug, Default)]
+pub struct PropertySum {
+    /// The verdicts of each property, by their [`weight`].
+    properties: BTreeMap<(String, PropertyClass), BTreeMap<u8, VerdictCount>>,
+    /// True if a repetition has passed, and so had every witness that the test needs.
+    has_pass: bool,
+    /// True if a repetition has exercised its workload. A report has that property only if it is missing.
+    is_exercised: bool,
+    /// The worst outcome that no property explains, such as an interruption.
+    unexplained: Option<RunOutcome>,
+}
+
+/// The runs in which a property had one verdict.
+#[derive(Clone, Debug)]
+struct VerdictCount {
+    runs: u64,
+    example: Property,
+}
+
+impl PropertySum {
+    /// Adds a run of the same test as all the others. A run without a report has no properties.
+    pub fn add_repetition(&mut self, ended: RunOutcome, properties: &[Property]) {
+        self.add(properties);
+
+        let explained = outcome(properties, false);
+        let is_pass = |outcome| outcome == RunOutcome::Pass;
+        self.has_pass |= is_pass(ended) && is_pass(explained);
+        if ended != explained {
+            self.unexplained = Some(combine(self.unexplained.into_iter().chain([ended])));
+        }
+
+        let has_operations =
+            |one: &Property| BuiltInProperty::EnoughOperations.matches(one) && one.verdict == Outcome::Pass;
+        self.is_exercised |= ended == RunOutcome::InsufficientCoverage
+            && properties.iter().any(has_operations)
+            && !properties.iter().any(|one| BuiltInProperty::Exercised.matches(one));
+    }
+
+    /// Adds a run that may have had other settings. It closes only the gaps for which it has a witness.
+    pub(crate) fn add(&mut self, properties: &[Property]) {
+        // Within one run, each row of a property has to hold.
+        let mut worst = BTreeMap::new();
+        for property in properties {
+            let known = worst.entry((property.id.clone(), property.class)).or_insert(property);
+            *known = std::cmp::min_by_key(*known, property, |one| severity(one.verdict));
+        }
+
+        for (key, property) in worst {
+            let verdicts = self.properties.entry(key).or_default();
+            let count = verdicts.entry(weight(property)).or_insert_with(|| VerdictCount {
+                runs: 0,
+                example: property.clone(),
+            });
+            count.runs += 1;
+            if (&property.detail, &property.title) < (&count.example.detail, &count.example.title) {
+                count.example = property.clone();
+            }
+        }
+    }
+
+    /// Returns the properties of all runs together, sorted by their IDs.
+    pub(crate) fn properties(&self) -> Vec<Property> {
+        let rows = self.properties.values().filter_map(|verdicts| {
+            let deciding = verdicts.values().rfind(|count| !self.is_closed_gap(&count.example))?;
+            let mut property = deciding.example.clone();
+            if property.verdict == Outcome::Pass && deciding.runs > 1 {
+                property.detail += &format!(" (one of {} runs with a witness)", grouped(deciding.runs));
+            }
+            Some(property)
+        });
+        rows.collect()
+    }
+
+    /// Returns the outcome of all runs together.
+    pub fn outcome(&self) -> RunOutcome {
+        let explained = (!self.properties.is_empty()).then(|| outcome(&self.properties(), false));
+        combine(explained.into_iter().chain(self.unexplained))
+    }
+
+    fn is_closed_gap(&self, property: &Property) -> bool {
+        let is_gap = property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
+        is_gap && (self.has_pass || self.is_exercised && BuiltInProperty::Exercised.matches(property))
+    }
+}
+
+/// Returns a number that is higher for the verdict that decides a property.
+fn weight(property: &Property) -> u8 {
+    let is_coverage = property.class == PropertyClass::Coverage;
+    match property.verdict {
+        Outcome::Vacuous => 0,
+        Outcome::Pass if !is_coverage => 1,
+        Outcome::Unknown => 2,
+        Outcome::Fail if is_coverage => 3,
+        Outcome::Pass => 4,
+        Outcome::Error => 5,
+        Outcome::Fail => 6,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use itertools::Itertools as _;
+
+    use super::*;
+    use crate::verdict::Assessment;
+    use crate::verdict::outcome::exit_code;
+
+    /// Returns the properties of a run with these coverage rows. `+` holds, `-` fails, `~` is untested, `?` is undecided
+    /// and `!` has an error. `safe` is the store's promise.
+    fn run(rows: &str) -> Vec<Property> {
+        let row = |word: &str| {
+            let (sign, id) = word.split_at(1);
+            let assessment = match sign {
+                "+" => Assessment::from_observation_count(1, rows.to_owned()),
+                "-" => Assessment::violated(rows),
+                "~" => Assessment::untested(rows),
+                "?" => Assessment::undecided(rows),
+                _ => Assessment::error(rows),
+            };
+            assessment.into_property(
+                id,
+                id,
+                if id == "safe" {
+                    PropertyClass::Safety
+                } else {
+                    PropertyClass::Coverage
+                },
+            )
+        };
+        rows.split(' ').map(row).collect()
+    }
+
+    fn sum_of<'a>(runs: impl IntoIterator<Item = &'a str>) -> PropertySum {
+        let mut sum = PropertySum::default();
+        for properties in runs.into_iter().map(run) {
+            sum.add_repetition(outcome(&properties, false), &properties);
+        }
+        sum
+    }
+
+    #[test]
+    fn sum_is_the_same_in_every_order() {
+        for (runs, expected) in [
+            ("+safe -exercised, +safe", 0),
+            ("+safe -faults, +safe ~faults", 0),
+            ("+safe -faults +triggers, +safe +faults -triggers, ~safe", 0),
+            ("+safe -exercised +faults, +safe -faults +enough-operations", 0),
+            ("+safe -exercised +enough-operations, +safe -enough-operations", 3),
+            ("+safe -faults -triggers, +safe -faults +triggers", 3),
+            ("+safe +triggers -triggers", 3),
+            ("~safe, ~safe +faults", 3),
+            ("+safe, ?safe, +safe -faults", 2),
+            ("+safe +faults, +safe !faults", 4),
+            ("+safe, -safe, -safe -faults, !safe", 1),
+        ] {
+            let runs = runs.split(", ").collect_vec();
+            for order in runs.iter().copied().permutations(runs.len()) {
+                let sum = sum_of(order);
+                assert_eq!(exit_code(sum.outcome()), expected, "{runs:?}");
+                assert_eq!(sum.properties(), sum_of(runs.clone()).properties());
+            }
+        }
+    }
+
+    #[test]
+    fn sum_counts_runs_with_witness() {
+        let properties = sum_of(["+safe", "~safe", "+safe"]).properties();
+        assert_eq!(properties[0].detail, "+safe (one of 2 runs with a witness)");
+    }
+
+    #[test]
+    fn pass_of_another_test_closes_no_gap() {
+        let mut sum = PropertySum::default();
+        sum.add(&run("+safe -triggers"));
+        sum.add(&run("+safe"));
+        assert_eq!(sum.outcome(), RunOutcome::InsufficientCoverage);
+    }
+
+    #[test]
+    fn run_without_report_keeps_its_outcome() {
+        for ended in [
+            RunOutcome::HarnessError,
+            RunOutcome::Interrupted,
+            RunOutcome::Inconclusive,
+            RunOutcome::Violation,
+        ] {
+            let mut sum = sum_of(["+safe"]);
+            sum.add_repetition(ended, &[]);
+            assert_eq!(sum.outcome(), ended);
+        }
+    }
+}
