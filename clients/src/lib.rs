@@ -26,7 +26,7 @@ use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
 use tribunal_maelstrom::Body;
 
-pub use self::redact::{has_secret, redact_argument, redact_message, without_secrets};
+pub use self::redact::{has_secret, is_redacted_option, redact_argument, redact_message, without_secrets};
 pub use self::run::{BuiltInClient, StatementSink};
 pub use self::url::{Secret, Url, UrlError};
 

@@ -5,6 +5,13 @@ use crate::url::{Url, is_go_dsn, is_secret_parameter, split_keyword_value};
 /// The keywords of passwords in libpq's and .NET's connection strings.
 const SECRET_KEYWORDS: [&str; 3] = ["password", "sslpassword", "pwd"];
 
+/// An option of a system file is a secret if its name ends with one of these.
+const SECRET_OPTIONS: &str =
+    "password passwd pass passphrase pwd pw secret token credential credentials apikey accesskey secretkey masterauth";
+
+/// The values of a switch, such as `fencing_token=off`.
+const SWITCH_VALUES: [&str; 9] = ["", "on", "off", "true", "false", "yes", "no", "0", "1"];
+
 /// Returns true if the text has a connection string that may contain a password or a key.
 pub fn has_secret(text: &str) -> bool {
     let mut urls = text.split("://").skip(1);
@@ -57,6 +64,9 @@ pub(crate) fn has_secret_parameter(text: &str) -> bool {
 /// Returns a word of a command line without the secrets of the connection string that it may end with, as `--url=URL`
 /// does. Of an invalid one, only the start remains.
 pub fn without_secrets(word: &str) -> String {
+    if let Some(system) = redact_system_options(word) {
+        return system;
+    }
     if !word.contains("://") && !has_secret(word) {
         return word.to_owned();
     }
@@ -83,6 +93,42 @@ pub fn without_secrets(word: &str) -> String {
     }
 }
 
+/// Returns `FILE.toml:NAME=VALUE,...` without the secrets in its options, or `None` for any other text.
+fn redact_system_options(text: &str) -> Option<String> {
+    let (file, options) = text
+        .split_once(".toml:")
+        .filter(|(file, _)| !file.contains("://") && !has_secret(file))?;
+
+    let mut redacted = Vec::new();
+    let mut follows_secret = false;
+    for option in options.split(',') {
+        let shown = match option.split_once('=') {
+            Some((name, value)) if is_secret_option(name, value) => format!("{name}=..."),
+            Some((name, value)) if !name.contains([':', ' ']) => format!("{name}={}", redact_argument(value)),
+            // The rest of a password that has a comma.
+            None if follows_secret => continue,
+            _ => redact_argument(option),
+        };
+        follows_secret = shown != option;
+        redacted.push(shown);
+    }
+    Some(format!("{file}.toml:{}", redacted.join(",")))
+}
+
+fn is_secret_option(name: &str, value: &str) -> bool {
+    let letters = name
+        .replace(|c: char| c.is_ascii_digit() || "-_".contains(c), "")
+        .to_lowercase();
+    let is_name = letters.chars().all(char::is_alphabetic);
+    is_name && SECRET_OPTIONS.split(' ').any(|end| letters.ends_with(end)) && !SWITCH_VALUES.contains(&value)
+}
+
+/// Returns true if redaction has left this value of a system's option unusable.
+#[doc(hidden)]
+pub fn is_redacted_option(name: &str, value: &str) -> bool {
+    value == "..." && is_secret_option(name, value) || value.ends_with("://...")
+}
+
 fn is_flag(text: &str) -> bool {
     let name = text.strip_prefix('-').and_then(|text| text.strip_suffix('='));
     name.is_some_and(|name| name.chars().all(|c| c.is_ascii_alphanumeric() || c == '-'))
@@ -98,7 +144,7 @@ fn is_assignment_of_url(text: &str) -> bool {
 pub fn redact_argument(argument: &str) -> String {
     match has_secret(argument) {
         true => without_secrets(argument),
-        false => argument.to_owned(),
+        false => redact_system_options(argument).unwrap_or_else(|| argument.to_owned()),
     }
 }
 
@@ -153,6 +199,24 @@ mod tests {
                 !message.contains('Q') && message.ends_with(" no such file"),
                 "{message}"
             );
+        }
+    }
+
+    #[test]
+    fn system_options_lose_only_their_secrets() {
+        for (options, expected) in [
+            ("password=QQ", "password=..."),
+            ("a=1,DB_Password2=Q Q=@:,b=2", "a=1,DB_Password2=...,b=2"),
+            ("api-key=Q,Q,requirepass=Q", "api-key=...,requirepass=..."),
+            ("url=postgres://app:QQ@host/db,b=2", "url=postgres://app@host/db,b=2"),
+            ("url=redis://:QQ@host,token=Q", "url=redis://host,token=..."),
+            ("password_hash=md5,token=off", "password_hash=md5,token=off"),
+        ] {
+            let expected = format!("--system=a.toml:{expected}");
+            for redact in [redact_argument, without_secrets] {
+                assert_eq!(redact(&format!("--system=a.toml:{options}")), expected);
+                assert_eq!(redact(&expected), expected);
+            }
         }
     }
 

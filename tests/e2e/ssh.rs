@@ -41,6 +41,11 @@ fn declared_client_passes() {
 }
 
 #[test]
+fn taken_port_is_an_error_only_without_private_network() {
+    scenario("reports_taken_port");
+}
+
+#[test]
 fn the_users_files_do_not_change() {
     scenario("leaves_the_users_files_alone");
 }

@@ -247,7 +247,7 @@ async fn an_embedded_runner_pauses_and_kills_through_setpriv() {
 /// The test itself plays a server that the node's command had another service start.
 #[tokio::test(flavor = "multi_thread")]
 async fn kill_and_pause_are_unconfirmed_while_node_responds() {
-    let folder = Folder::new("ready = 'true'\n[node]\ncommand = 'sleep 600'\n");
+    let folder = Folder::new("ready = 'true'\n[node]\ncommand = 'sleep 600'\ndetached = true\n");
     let cluster = folder.start(NetworkMode::Proxy, program().as_ref()).await;
     let mut target = cluster.target();
     let server = TcpListener::bind(target.endpoint(NodeId(1))).expect("the node's port is free");

@@ -8,10 +8,11 @@ use std::fs::{self, File, TryLockError};
 use std::io::{self, BufRead as _, BufReader, Read as _, Seek as _, SeekFrom, Write as _};
 use std::path::{Component, Path, PathBuf};
 
+use tribunal_clients::redact_argument;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
-use super::plan::{CASES_MAX, RUNS_MAX, contains, sanitize_name};
+use super::plan::{CASES_MAX, RUNS_MAX, contains, redact_cases, sanitize_name};
 
 /// Name of the file with the plan.
 pub(super) const PLAN_FILE: &str = "campaign.json";
@@ -188,10 +189,17 @@ pub(crate) fn truncate_torn_line(log: &mut File) -> io::Result<()> {
 /// # Errors
 /// If there is no plan, or it cannot be read.
 pub fn load_plan(path: &Path) -> Result<CampaignPlan, FolderError> {
-    let plan = CampaignPlan::load_within(path, PLAN_FILE).map_err(|source| FolderError::Foreign {
+    let mut plan = CampaignPlan::load_within(path, PLAN_FILE).map_err(|source| FolderError::Foreign {
         path: path.to_owned(),
         source,
     })?;
+
+    // Earlier releases recorded the secrets in options.
+    redact_cases(&mut plan.cases);
+    for accepted in &mut plan.accepted {
+        accepted.system = accepted.system.as_deref().map(redact_argument);
+    }
+
     match describe_invalid_value(&plan) {
         None => Ok(plan),
         Some(what) => Err(FolderError::Damaged {
@@ -304,7 +312,7 @@ enum InvalidRun {
 }
 
 fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun> {
-    let run = CampaignRun::from_json(std::str::from_utf8(line)?)?;
+    let mut run = CampaignRun::from_json(std::str::from_utf8(line)?)?;
     if !contains(plan, (run.case, run.seed)) {
         return Err(InvalidRun::NotPlanned);
     }
@@ -313,6 +321,13 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun>
     }
     if !run.dir.iter().all(|dir| stays_inside_directory(dir)) {
         return Err(InvalidRun::OutsideDirectory);
+    }
+
+    // Earlier releases recorded the secrets in options.
+    if run.command.contains(".toml:") {
+        for word in shlex::split(&run.command).unwrap_or_default() {
+            run.command = run.command.replace(&word, &redact_argument(&word));
+        }
     }
     Ok(run)
 }

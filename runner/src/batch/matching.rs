@@ -94,8 +94,10 @@ fn system_name<'a>(system: &str, cases: &'a [CaseSummary]) -> Option<&'a str> {
 }
 
 fn is_same_path(one: &str, other: &str) -> bool {
+    // A baseline of an earlier release has the secrets in its options.
+    let [one, other] = [one, other].map(tribunal_clients::redact_argument);
     let parts = |path| Path::new(path).components().filter(|part| *part != Component::CurDir);
-    parts(one).eq(parts(other))
+    parts(&one).eq(parts(&other))
 }
 
 /// Returns true if a part of an ID starts with the name of a fault or of a group of faults.

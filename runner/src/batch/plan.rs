@@ -1,6 +1,10 @@
 //! The runs that the plan of a campaign or a search stands for.
 
+use std::collections::BTreeSet;
+
 use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
+
+use crate::config::settings::secrets::redact_value;
 
 /// Largest number of combinations in a campaign: no one would read the results of more.
 pub(crate) const CASES_MAX: u64 = 10_000;
@@ -43,6 +47,30 @@ pub fn fixed_seed(case: &CampaignCase) -> Option<u64> {
 /// Returns the first seed of a case in a block. Blocks have no seed in common.
 fn first_seed(block: u64, case: &CampaignCase) -> u64 {
     (block - 1) * case.seeds + 1
+}
+
+/// Removes the secrets from the flags and the names of cases. Cases that differ only in a secret are numbered.
+pub(crate) fn redact_cases(cases: &mut [CampaignCase]) {
+    let mut names: BTreeSet<String> = cases.iter().map(|case| case.name.clone()).collect();
+    for case in cases {
+        let mut name = case.name.clone();
+        for word in &mut case.flags {
+            if let Some((flag, value)) = word.split_once('=') {
+                let redacted = redact_value(value);
+                name = name.replace(&sanitize_name(value), &sanitize_name(&redacted));
+                *word = format!("{flag}={redacted}");
+            }
+        }
+
+        if name != case.name {
+            case.name.clone_from(&name);
+            let mut number = 1;
+            while !names.insert(case.name.clone()) {
+                number += 1;
+                case.name = format!("{name}-{number}");
+            }
+        }
+    }
 }
 
 /// Replaces everything but letters, digits, `-` and `_`, so that the text can be a part of a name.

@@ -17,7 +17,7 @@ use tokio::task::JoinSet;
 use tribunal_proto::etcdserverpb::{Compare, PutRequest, RangeRequest, RequestOp, TxnRequest, compare, request_op};
 use tribunal_workload::{Call, Client as _};
 use tribunal_world::NoRecorder;
-use tribunal_world_process::{Cluster, ClusterConfig, System, TonicClient};
+use tribunal_world_process::{Cluster, ClusterConfig, System};
 
 use crate::output::run_dir::RunDir;
 use crate::support::STAMP;
@@ -225,13 +225,13 @@ async fn measure_under_load(
     outstanding: u32,
     until: LoadLimit,
 ) -> anyhow::Result<Cost> {
-    let endpoints = cluster.endpoints();
+    let nodes = cluster.nodes();
     let numbers = Arc::new(AtomicU64::new(0));
     let operations = Arc::<AtomicU64>::default();
     let mut clients = JoinSet::new();
     let connected = Arc::new(tokio::sync::Barrier::new(outstanding as usize + 1));
-    for (_, (node, at)) in (0..outstanding).zip(endpoints.iter().cycle()) {
-        let mut client = TonicClient::new(*node, &format!("http://{at}"), Arc::clone(&operations))?;
+    for (_, node) in (0..outstanding).zip(nodes.iter().cycle()) {
+        let mut client = cluster.etcd_client(*node, Arc::clone(&operations));
         let numbers = Arc::clone(&numbers);
         let connected = Arc::clone(&connected);
         clients.spawn(async move {

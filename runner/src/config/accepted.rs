@@ -9,6 +9,8 @@ use tribunal_world_process::system::file::Spanned;
 
 use super::extensions::SpannedError;
 
+use super::settings::secrets::redact_value;
+
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct AcceptedTable {
@@ -27,7 +29,7 @@ pub(crate) fn parse_accepted_table(table: AcceptedTable) -> Result<Accepted, Spa
     let text = |value: Spanned<String>| require_non_empty(value.get_ref(), value.span());
     Ok(Accepted {
         failure: text(table.failure)?,
-        system: table.system.map(text).transpose()?,
+        system: table.system.map(text).transpose()?.as_deref().map(redact_value),
         reason: text(table.reason)?,
         until: parse_date(&table.until)?,
     })

@@ -228,7 +228,7 @@ pub const EXIT_CODES: [(u8, &str); 7] = [
 ];
 
 /// The environment variables that Tribunal reads.
-pub const ENVIRONMENT: [(&str, &str); 13] = [
+pub const ENVIRONMENT: [(&str, &str); 14] = [
     ("BROWSER", "The command that --open runs. The default is xdg-open."),
     ("NO_COLOR", "Turns color off, unless --color turns it on."),
     (
@@ -259,6 +259,10 @@ pub const ENVIRONMENT: [(&str, &str); 13] = [
     (
         "DOCKER_HOST, CONTAINER_HOST",
         "The container engine for Compose files, which must be local.",
+    ),
+    (
+        "TRIBUNAL_OPTION_*",
+        "The value of a secret option of a system file, such as TRIBUNAL_OPTION_PASSWORD.",
     ),
     (
         "PG*, MYSQL_*, AWS_*",

@@ -10,6 +10,7 @@ use tribunal_runner::doctor::{FaultStatus, Status, check_host, check_network, ch
 use tribunal_runner::ignored::FileKeys;
 use tribunal_runner::outcome::exit_code;
 use tribunal_runner::program::program;
+use tribunal_runner::settings::secrets::redact_argument;
 use tribunal_world_process::compose::{EngineKind, remove_leftovers};
 use tribunal_world_process::helper;
 use tribunal_world_process::system::Shipped;
@@ -79,7 +80,7 @@ pub fn run(args: &DoctorArgs) -> CommandResult {
             return Ok(exit_code(RunOutcome::InsufficientCoverage));
         }
         0 => {
-            let file = tribunal_reports::shell_word(&path.to_string_lossy());
+            let file = tribunal_reports::shell_word(&redact_argument(&path.to_string_lossy()));
             if is_single {
                 answer!(
                     "       to test its recovery from power failures, run: {} crash-test --system {file}",

@@ -42,6 +42,22 @@ declared_client() {
   expect 0 ^PASS run --system "$file" --nemesis none --time-limit 3s --op-timeout 10s --keys 2 --min-ok 10
 }
 
+reports_taken_port() {
+  system guest none
+  sed -i '/^disk/d' "$file"
+  for port in 2381 2379; do
+    nsenter -t "$(cat "$HOSTS/db2/pid")" -n python3 -u -m http.server --bind 0.0.0.0 $port >"$port.out" 2>>requests &
+    until [ -s "$port.out" ]; do
+      kill -0 $! || fail "the server on port $port has exited"
+      sleep 0.05
+    done
+    expect 4 "192.0.2.2:$port: another program on SSH host guest@db2" run --system "$file" --network proxy --nemesis none
+  done
+  system ops none
+  expect 0 ^PASS run --system "$file" --network private --nemesis none --time-limit 3s --op-timeout 10s --keys 2 --min-ok 10
+  [ ! -s requests ] || fail "the host's own server got requests: $(cat requests)"
+}
+
 # Prints what Tribunal has on the given hosts: processes and the directories of nodes. Mounts, devices and clocks belong
 # to those processes.
 traces() {

@@ -67,7 +67,10 @@ impl Addresses {
             if port.checked_add(2 * nodes).is_none() {
                 return Err(WorldError::PortTaken {
                     at: SocketAddr::from((Ipv4Addr::LOCALHOST, port)),
-                    reason: format!("{nodes} nodes need {} ports from there on", 2 * nodes),
+                    reason: format!(
+                        "{nodes} nodes need {} ports from there on; choose another --base-port",
+                        2 * nodes
+                    ),
                 });
             }
             addresses.base_port = base_port;
@@ -75,7 +78,7 @@ impl Addresses {
                 let at = addresses.client(node);
                 TcpListener::bind(at).map_err(|error| WorldError::PortTaken {
                     at,
-                    reason: error.to_string(),
+                    reason: format!("{error}; choose another --base-port"),
                 })?;
             }
         }

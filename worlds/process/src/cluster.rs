@@ -9,6 +9,7 @@
 //! | `Launcher` | the hosts, and the command lines of the nodes |
 //! | `Supervisor` | the processes of the nodes, and whether an exit is a crash |
 //! | `ClusterNetwork` | the links and their faults |
+//! | `PortGuard` | the proof that the servers on the nodes' ports are the nodes |
 //! | `Monitor` | readiness and leaders, from etcd's API or from `ProbeRunner` |
 //! | `CommandRunner`, `ClientFactory` | the commands and the client processes of a system file |
 //! | `DiskFaults`, `ClockFaults` and so on | the faults of one kind that are in effect |
@@ -53,6 +54,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::atomic::AtomicU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
@@ -83,12 +85,12 @@ pub use self::target::ClusterTarget;
 #[doc(hidden)]
 pub use self::{crash_cause::stack_trace, probes::LeaderAnswer};
 use crate::children::Spawner;
-use crate::client::ClientPartitions;
+use crate::client::{ClientPartitions, TonicClient};
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::host;
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
-use crate::network::NetworkMode;
+use crate::network::{Dialer, NetworkMode};
 use crate::system::{DiskMode, Snapshots, System};
 
 /// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
@@ -267,13 +269,13 @@ impl Cluster {
             nodes,
             config,
         });
-        let network = ClusterNetwork::new(Arc::clone(&layout), deployment.wiring.links);
         let launcher = Arc::new(Launcher::new(
-            layout,
+            Arc::clone(&layout),
             deployment.hosts,
             options.etcd_flags,
             options.workload,
         ));
+        let network = ClusterNetwork::new(layout, deployment.wiring.links, Arc::clone(&launcher.ports));
         let mut clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
@@ -425,6 +427,23 @@ impl Cluster {
     /// died. It says nothing about the system, and the run cannot continue.
     pub fn lost_host(&self) -> Option<String> {
         self.harness().errors().into_iter().next()
+    }
+
+    /// Waits until [`Cluster::lost_host`] has a failure.
+    #[doc(hidden)]
+    pub async fn wait_for_failure(&self) {
+        while !self.harness().has_failed() {
+            tokio::time::sleep(monitor::POLL_INTERVAL).await;
+        }
+    }
+
+    /// Returns an etcd client of one node, which no fault cuts off.
+    #[doc(hidden)]
+    pub fn etcd_client(&self, node: NodeId, operations: Arc<AtomicU64>) -> TonicClient {
+        let url = format!("http://{}", self.target.endpoint(node));
+        let client = TonicClient::new(node, &url, operations).expect("an address makes a URL");
+        let dialer = Dialer::default().guarded_by(Arc::clone(&self.target.supervisor.launcher.ports));
+        client.with_partitions(ClientPartitions::new(dialer))
     }
 
     pub(crate) fn harness(&self) -> &Harness {

@@ -36,11 +36,11 @@ pub enum WorldError {
     UnknownDisk(String),
 
     /// A requested port is not available.
-    #[error("cannot listen on {at} ({reason}); choose another --base-port")]
+    #[error("cannot listen on {at}: {reason}")]
     PortTaken {
         /// The address.
         at: std::net::SocketAddr,
-        /// The reason.
+        /// The reason, and what to do about it.
         reason: String,
     },
 

@@ -8,6 +8,7 @@ mod local;
 
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use nix::sys::signal::Signal;
-pub(crate) use tribunal_agent::{Job, ProcessState};
+pub(crate) use tribunal_agent::{Job, Listener, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, describe_unexpected_reply};
@@ -85,6 +86,9 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
     /// Returns what a fault would need that this host does not have; none if the fault is possible.
     fn lacks(&self, fault: FaultKind) -> Option<String>;
 
+    /// Returns the network that the node shares with other programs; none if it has a network namespace of its own.
+    fn shared_network(&self) -> Option<Arc<dyn SharedNetwork>>;
+
     /// Translates a path in the run directory or the system's directory to the one that the node's commands see.
     fn locate(&self, path: &Path) -> PathBuf {
         path.to_owned()
@@ -100,6 +104,15 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
 
     /// Stops everything that runs here, and waits for that. Nothing can be started afterwards.
     fn close(&self);
+}
+
+/// The network of a machine on which other programs could take a node's ports.
+pub(crate) trait SharedNetwork: fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Returns the name of the machine, unless it is this one.
+    fn remote_name(&self) -> Option<&str>;
+
+    /// Returns the sockets that listen on these addresses. It blocks.
+    fn listeners(&self, addresses: &[SocketAddr]) -> io::Result<Vec<Listener>>;
 }
 
 /// One incarnation of a node's program, with all of its descendants.

@@ -30,7 +30,6 @@ pub mod logs;
 pub mod messages;
 pub mod network;
 mod procfs;
-mod sock_diag;
 pub mod ssh;
 #[doc(hidden)]
 pub mod supervisor;

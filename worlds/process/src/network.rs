@@ -2,6 +2,7 @@
 
 mod dialer;
 mod placement;
+mod ports;
 mod private;
 pub(crate) mod unix_sockets;
 mod wiring;
@@ -16,6 +17,7 @@ use tribunal_history::FaultKind;
 pub use tribunal_switch::{SetupError, Step};
 
 pub(crate) use self::dialer::{Dialer, accept};
+pub(crate) use self::ports::{NodePorts, PortGuard};
 pub use self::private::try_private_network;
 pub(crate) use self::private::{NetworkHost, PrivateNetwork, RoutedAddresses, RuleGuard};
 pub(crate) use self::wiring::{LinkLayer, NetworkWiring};

@@ -2,11 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 
 pub use tribunal_agent::Process;
-
-use crate::sock_diag;
+use tribunal_agent::sockets::{self, parse_address};
 
 /// Returns the descendants of these processes, each with the pid of its ancestor among them.
 pub(super) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
@@ -17,8 +16,8 @@ pub(super) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
 
 /// Returns the inodes of the TCP sockets with these local and remote addresses, in this network namespace.
 pub(super) fn socket_inodes(ends: &BTreeSet<(SocketAddr, SocketAddr)>) -> BTreeMap<(SocketAddr, SocketAddr), u64> {
-    if sock_diag::is_supported() && ends.iter().all(|(local, _)| local.is_ipv4()) {
-        let find = |&(local, remote)| Some(((local, remote), sock_diag::socket_inode(local, remote)?));
+    if sockets::has_sock_diag() && ends.iter().all(|(local, _)| local.is_ipv4()) {
+        let find = |&(local, remote)| Some(((local, remote), sockets::socket_inode(local, remote)?));
         return ends.iter().filter_map(find).collect();
     }
     let mut found = BTreeMap::new();
@@ -47,24 +46,6 @@ fn find_inodes(
         let inode = fields.nth(6)?.parse().ok().filter(|inode| *inode != 0)?;
         Some(((own, other), inode))
     })
-}
-
-/// Parses `0100007F:094B`: the address in words of the machine's byte order, and the port as a number.
-pub(crate) fn parse_address(text: &str) -> Option<SocketAddr> {
-    let (address, port) = text.split_once(':')?;
-    let port = u16::from_str_radix(port, 16).ok()?;
-    let mut bytes = Vec::with_capacity(16);
-    for index in (0..address.len()).step_by(8) {
-        let word = u32::from_str_radix(address.get(index..index + 8)?, 16).ok()?;
-        bytes.extend(word.to_ne_bytes());
-    }
-    let address: IpAddr = match bytes.len() {
-        4 => Ipv4Addr::from(<[u8; 4]>::try_from(bytes).ok()?).into(),
-        // An IPv4 connection of an IPv6 socket is listed with a mapped address.
-        16 => Ipv6Addr::from(<[u8; 16]>::try_from(bytes).ok()?).to_canonical(),
-        _ => return None,
-    };
-    Some(SocketAddr::new(address, port))
 }
 
 #[cfg(test)]

@@ -378,7 +378,12 @@ impl fmt::Display for System {
         match self {
             Self::Builtin(_) => f.write_str("builtin"),
             Self::Etcd(etcd) => write!(f, "etcd {} ({})", etcd.version, etcd.binary.display()),
-            Self::File(file) => write!(f, "{} ({})", file.name, file.path.display()),
+            Self::File(file) => write!(
+                f,
+                "{} ({})",
+                file.name,
+                tribunal_clients::redact_argument(&file.path.to_string_lossy())
+            ),
         }
     }
 }

@@ -99,9 +99,7 @@ impl<'a> ProcessWorld<'a> {
 
     /// Returns a client that always uses the same node, whatever happens to it.
     pub fn pinned(&self, node: NodeId) -> TonicClient {
-        let url = format!("http://{}", self.cluster.target().endpoint(node));
-        let client = TonicClient::new(node, &url, self.operations.clone());
-        client.unwrap_or_else(|error| panic!("{url} is made by us: {error}"))
+        self.cluster.etcd_client(node, self.operations.clone())
     }
 
     /// Returns client `number` of the run, without injected errors.

@@ -11,7 +11,9 @@ use tribunal_workload::FaultyClient;
 use tribunal_workload::definition::Demand;
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::cluster::StartOptions;
-use tribunal_world_process::{Cluster, ClusterConfig, ClusterTarget, ProcessWorld, System, ToolEnv, WorldError};
+use tribunal_world_process::{
+    Cluster, ClusterConfig, ClusterTarget, Harness, ProcessWorld, System, ToolEnv, WorldError,
+};
 
 use crate::backend::process::bisect_divergence as narrow;
 use crate::backend::process::start_notices::with_notices;
@@ -60,6 +62,10 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let start = with_notices(start, |line| run.progress.notice(line));
     let cluster = match unless_stopped(run.stop, monitor_cluster(run, None, start)).await {
         Some(Ok(cluster)) => cluster,
+        // The harness already has this error.
+        Some(Err(WorldError::PortTaken { .. })) if Harness::current().has_failed() => {
+            return (seen, Measurements::default());
+        }
         Some(Err(error)) => {
             let overload = run
                 .load
@@ -67,6 +73,8 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
                 .filter(|_| matches!(error, WorldError::NotReady { .. }));
             let overload = overload.map_or_else(String::new, |overload| format!(", possibly because {overload}"));
             let error = format!("the system could not be started{overload}: {error}");
+            // It may quote a log in which a node prints its arguments.
+            let error = system.file().map(|file| file.hide_secrets(&error)).unwrap_or(error);
             seen.harness_errors.push(error);
             return (seen, Measurements::default());
         }

@@ -6,7 +6,7 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
-use crate::batch::plan::{CASES_MAX, sanitize_name};
+use crate::batch::plan::{CASES_MAX, redact_cases, sanitize_name};
 pub use crate::batch::plan::{Planned, contains, fixed_seed, runs};
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
@@ -96,7 +96,7 @@ pub fn combinations(file: &CampaignFile) -> Result<Vec<Combination<'_>>, FileErr
     Ok(found)
 }
 
-/// Returns the cases of a campaign.
+/// Returns the cases of a campaign, as its results show them: without secrets.
 ///
 /// # Errors
 /// If two of them have the same name, so that their results could not be told apart.
@@ -104,18 +104,22 @@ pub fn cases(file: &CampaignFile, combinations: &[Combination<'_>]) -> Result<Ve
     let mut names = BTreeMap::new();
     let mut cases = Vec::with_capacity(combinations.len());
     for combination in combinations {
-        let name = combination.case_name();
-        if names.insert(name.clone(), combination).is_some() {
+        let case = CampaignCase {
+            name: combination.case_name(),
+            flags: combination.words_without(None),
+            seeds: combination.block.seeds,
+        };
+        if let Some(first) = names.insert(case.name.clone(), cases.len()) {
+            redact_cases(&mut cases);
+            let name = &cases[first].name;
             let message =
                 format!("another table already has runs named {name}; give this table a name, such as name = \"more\"");
             return Err(file.source.error(&combination.block.at, message));
         }
-        cases.push(CampaignCase {
-            name,
-            flags: combination.words_without(None),
-            seeds: combination.block.seeds,
-        });
+        cases.push(case);
     }
+
+    redact_cases(&mut cases);
     Ok(cases)
 }
 

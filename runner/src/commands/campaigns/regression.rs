@@ -81,6 +81,8 @@ pub struct Regression {
     /// The property whose violation counts as the same failure.
     property: String,
     flags: BTreeMap<String, String>,
+    /// The system with its secrets, which `flags` lack.
+    system: Option<String>,
     runs_dir: PathBuf,
 }
 
@@ -126,6 +128,7 @@ impl Regression {
                 .collect(),
             property,
             flags,
+            system: settings.system,
             runs_dir: settings.runs_dir,
         })
     }
@@ -150,6 +153,7 @@ impl Regression {
     pub fn measure(&self, runs: u32, runner: &mut dyn TestRunner) -> Result<Option<FailureRate>, RegressionError> {
         let config = RunConfig {
             name: "regression".to_owned(),
+            system: self.system.clone(),
             runs_dir: self.runs_dir.clone(),
             fail_fast: self.fails_fast(),
             no_sensitivity: true,
@@ -280,6 +284,7 @@ mod tests {
             headline: "stale read".to_owned(),
             property: "linearizable".to_owned(),
             flags: flags.map(|(flag, value)| (flag.to_owned(), value.to_owned())).into(),
+            system: None,
             runs_dir: PathBuf::new(),
         };
 

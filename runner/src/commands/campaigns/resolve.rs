@@ -51,7 +51,7 @@ pub(super) fn resolve(
 ) -> Result<Vec<ResolvedCase>, FileError> {
     check_flags(file)?;
     let resolved = combinations.iter().zip(cases).map(|(combination, case)| {
-        resolve_case(&case.flags, &case.name)
+        resolve_case(&combination.words_without(None), &case.name)
             .map_err(|error| file.source.error(&error_span(combination, &case.name), error))
     });
     resolved.collect()

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail};
 use tribunal_clients::BuiltInClient;
+use tribunal_history::text::listed;
 use tribunal_history::{Fault, NodeId, Select, Value};
-use tribunal_nemesis::Target as _;
+use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
 use tribunal_workload::{
     Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
 };
@@ -25,6 +26,7 @@ use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient,
 use super::leaders::{LeaderProblem, agreed_leader};
 use crate::backend::process::start_notices::with_notices;
 use crate::config::extensions::Extensions;
+use crate::config::nemesis::trigger_set::KILL;
 use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
 use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
@@ -102,6 +104,8 @@ pub fn check_system(
     on_step: &dyn Fn(Status, &str),
 ) -> anyhow::Result<Option<Diagnosis>> {
     let file = Arc::new(file);
+    // The requests of a declared client may contain a password.
+    let on_step = &|status, text: &str| on_step(status, &file.hide_secrets(text));
     super::ssh::check_ssh_hosts(&System::File(file.clone()), on_step)?;
     let unavailable = super::requests::check_requested_coverage(&file, on_step)?;
     let dir = RunDir::create(
@@ -128,7 +132,9 @@ pub fn check_system(
         let options = StartOptions::default().client(built_in.clone());
         let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), options);
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
-        let cluster = cluster.with_context(|| format!("{} does not start", file.name))?;
+        let cluster = cluster
+            .map_err(|error| anyhow!(file.hide_secrets(&error.to_string())))
+            .with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
         on_step(
             Status::Ok,
@@ -141,6 +147,9 @@ pub fn check_system(
             within: op_timeout,
             timeouts: file.details()?.timeouts,
             on_step,
+            exclusions: Extensions::load(&file, &crate::config::Registry::default())?
+                .nemesis
+                .exclusions,
             clients: 0,
             problems: 0,
             has_kept_data: false,
@@ -281,6 +290,7 @@ struct SystemCheck<'a> {
     file: &'a SystemFile,
     within: Duration,
     timeouts: Timeouts,
+    exclusions: Vec<Exclusion>,
     /// Number of clients so far, which gives each its own number and its own values.
     clients: u32,
     problems: u32,
@@ -444,7 +454,8 @@ impl SystemCheck<'_> {
         if self.report_result(
             result,
             &format!("{workload} while a node is paused: rejected requests have no effect"),
-        ) {
+        ) && !self.skips_fault(&KILL, &nodes).await
+        {
             let result = self.check_restart(workload, &nodes).await;
             self.has_kept_data |=
                 self.report_result(result, &format!("{workload} after all nodes were killed and restarted"));
@@ -469,6 +480,26 @@ impl SystemCheck<'_> {
         Ok(())
     }
 
+    /// Returns true, and says so, if the system file excludes a fault on these nodes.
+    async fn skips_fault(&self, fault: &Fault, nodes: &[NodeId]) -> bool {
+        if self.exclusions.is_empty() {
+            return false;
+        }
+
+        let members = self.serving_nodes();
+        let context = FaultContext::new(&members, self.cluster.target().leader().await, &[]);
+        let Some(exclusion) = self.exclusions.iter().find(|one| one.forbids(fault, nodes, context)) else {
+            return false;
+        };
+        let text = format!(
+            "the exclusion {exclusion} rules out a {} of {}",
+            fault.kind(),
+            listed(nodes)
+        );
+        self.report_step(Status::Skipped, &text);
+        true
+    }
+
     /// Writes while each node is paused. A write that is refused must never be visible.
     async fn check_rejected_writes(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut refused = Vec::new();
@@ -476,6 +507,9 @@ impl SystemCheck<'_> {
             let pause = Fault::Pause {
                 select: Select::Nodes { nodes: vec![*paused] },
             };
+            if self.skips_fault(&pause, &[*paused]).await {
+                continue;
+            }
             let mut target = self.cluster.target();
             let started = target.start(&pause, &[*paused]).await;
             let through: BTreeSet<NodeId> = [*paused, *nodes.last().unwrap_or(paused)].into();

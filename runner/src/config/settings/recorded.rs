@@ -15,7 +15,7 @@ use tribunal_reports::shell_word;
 use tribunal_world_process::System;
 
 use super::RunConfig;
-use super::secrets::redact_argument;
+use super::secrets::redact_value;
 
 /// The flags that a run records, with their defaults.
 static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::default().to_json_fields());
@@ -168,11 +168,7 @@ pub(crate) fn is_switch(flag: &str) -> bool {
 fn format_flag_value(value: &Value) -> Option<String> {
     match value {
         Value::Null | Value::Bool(false) => None,
-        // An option of a system file, or a flag of etcd, may be a URL with a password.
-        Value::String(text) => {
-            let redact_list = |line: &str| line.split(',').map(redact_argument).join(",");
-            Some(text.split('\n').map(redact_list).join("\n"))
-        }
+        Value::String(text) => Some(redact_value(text)),
         // JSON would print a whole rate as `200.0`.
         Value::Number(number) if number.is_f64() => Some(number.as_f64()?.to_string()),
         Value::Bool(true) | Value::Number(_) => Some(value.to_string()),

@@ -5,6 +5,7 @@
 
 use std::ffi::OsString;
 
+use itertools::Itertools as _;
 pub use tribunal_clients::redact_argument;
 use tribunal_clients::{Url, has_secret, redact_message};
 
@@ -61,6 +62,15 @@ pub fn redacted_command_line() -> impl Iterator<Item = String> {
     std::env::args_os().map(|argument| redact_argument(&argument.to_string_lossy()))
 }
 
+/// Returns the value of a flag without its secrets. It may have a line for each use of the flag, and each may be a list.
+pub(crate) fn redact_value(value: &str) -> String {
+    let redact_line = |line: &str| match line.contains(".toml:") {
+        true => redact_argument(line),
+        false => line.split(',').map(redact_argument).join(","),
+    };
+    value.split('\n').map(redact_line).join("\n")
+}
+
 /// Returns an error message without the secrets of the arguments that it quotes.
 pub fn redact_error(message: &str, arguments: &[OsString]) -> String {
     // Only the argument shows where a URL ends whose password has a space.
@@ -68,7 +78,7 @@ pub fn redact_error(message: &str, arguments: &[OsString]) -> String {
     for argument in arguments {
         let argument = argument.to_string_lossy();
         let value = argument.split_once('=').map_or("", |(_, value)| value);
-        for quoted in [&*argument, value].into_iter().filter(|text| has_secret(text)) {
+        for quoted in [&*argument, value] {
             message = message.replace(quoted, &redact_argument(quoted));
         }
     }

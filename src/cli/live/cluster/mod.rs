@@ -163,11 +163,15 @@ fn run_until_interrupted(args: ClusterArgs, system: System, kinds: BTreeSet<Faul
             tokio::select! {
                 () = wait_for_interrupt() => {}
                 () = commands => {}
+                () = cluster.wait_for_failure() => {}
             }
             stop.store(true, Ordering::SeqCst);
         };
         tokio::join!(faults, ends);
-        anyhow::Ok(cluster.shutdown().await?)
+
+        let failure = cluster.lost_host();
+        cluster.shutdown().await?;
+        failure.map_or(Ok(()), |error| Err(anyhow::Error::msg(error)))
     })
 }
 

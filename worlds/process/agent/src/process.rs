@@ -143,19 +143,29 @@ impl Process {
 
     /// Returns the inodes of its open sockets; none if the process is gone.
     pub fn sockets(&self) -> BTreeSet<u64> {
-        let Ok(descriptors) = fs::read_dir(format!("/proc/{}/fd", self.pid)) else {
-            return BTreeSet::new();
-        };
-        let links = descriptors
-            .flatten()
-            .filter_map(|descriptor| fs::read_link(descriptor.path()).ok());
-        links
-            .filter_map(|link| {
-                let inode = link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?;
-                inode.parse().ok()
-            })
-            .collect()
+        open_sockets(format!("/proc/{}", self.pid).as_ref()).unwrap_or_default()
     }
+}
+
+/// Returns the inodes of the sockets of the process or thread with this directory in `/proc`.
+pub(crate) fn open_sockets(directory: &Path) -> io::Result<BTreeSet<u64>> {
+    let inode = |link: &Path| {
+        link.to_str()?
+            .strip_prefix("socket:[")?
+            .strip_suffix(']')?
+            .parse::<u64>()
+            .ok()
+    };
+    let mut inodes = BTreeSet::new();
+    for descriptor in fs::read_dir(directory.join("fd"))?.flatten() {
+        match fs::read_link(descriptor.path()) {
+            Ok(link) => inodes.extend(inode(&link)),
+            Err(error) if error.kind() == io::ErrorKind::PermissionDenied => return Err(error),
+            // It was closed after the listing.
+            Err(_) => {}
+        }
+    }
+    Ok(inodes)
 }
 
 /// A living process of a node.

@@ -5,6 +5,7 @@
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read as _, Write as _};
+use std::net::SocketAddr;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
@@ -19,7 +20,7 @@ use nix::sys::prctl::set_child_subreaper;
 use crate::mirror::Mirror;
 use crate::serve::{Agent, SpawnMethod, kill_descendants, send_reply};
 use crate::wire::{self, DATA, DISK, FILES, GREETING, Id, LEASE, Order, Reply, Setup};
-use crate::{CAN_SKEW_CLOCKS, sandbox, with_context};
+use crate::{CAN_SKEW_CLOCKS, ListenerScanner, Process, sandbox, with_context};
 
 /// Size of the largest Ethernet frame.
 const FRAME_MAX: usize = 1 << 16;
@@ -54,6 +55,11 @@ pub(crate) fn serve() -> io::Result<u8> {
         let replies = agent.replies.clone();
         thread::spawn(move || send_frames(&device, &replies));
     }
+    let (scans, scan_orders) = mpsc::channel();
+    let own = Process::with_pid(process::id())?;
+    let replies = agent.replies.clone();
+    thread::spawn(move || find_listeners(own, &scan_orders, &replies));
+
     let (orders, inbox) = mpsc::channel();
     let (renewal, renewals) = mpsc::sync_channel(1);
     let replies = agent.replies.clone();
@@ -65,6 +71,7 @@ pub(crate) fn serve() -> io::Result<u8> {
             match order {
                 Order::Ping => drop(replies.try_send((id, Reply::Done))),
                 Order::Frame(frame) => drop(device.as_deref().map(|mut device| device.write(&frame))),
+                Order::FindListeners(addresses) => drop(scans.send((id, addresses))),
                 order => drop(orders.send((id, order))),
             }
         }
@@ -144,6 +151,18 @@ fn set_up_node(setup: &Setup) -> io::Result<(NodeDirectory, Option<File>)> {
     let device = OwnedFd::from(device.map_err(io::Error::other)?);
     fcntl(&device, FcntlArg::F_SETFL(OFlag::empty()))?;
     Ok((directory, Some(device.into())))
+}
+
+/// Clients wait for these replies, so they do not queue behind orders that may block.
+fn find_listeners(agent: Process, orders: &mpsc::Receiver<(Id, Vec<SocketAddr>)>, replies: &SyncSender<(Id, Reply)>) {
+    let mut scanner = ListenerScanner::default();
+    for (id, addresses) in orders {
+        let reply = match scanner.scan(Some(agent), &addresses) {
+            Ok(listeners) => Reply::Listeners(listeners),
+            Err(error) => Reply::Failed(error.to_string()),
+        };
+        send_reply(replies, id, reply);
+    }
 }
 
 fn send_frames(mut device: &File, replies: &SyncSender<(Id, Reply)>) {

@@ -175,7 +175,9 @@ impl Agent {
                 mirror.write_changes(changes)?;
                 Ok(Some(Reply::Mirror(mirror.read_changes()?)))
             }
-            Order::Open(_) | Order::Ping | Order::Frame(_) => Err(io::Error::other("unexpected order")),
+            Order::Open(_) | Order::Ping | Order::Frame(_) | Order::FindListeners(_) => {
+                Err(io::Error::other("unexpected order"))
+            }
         }
     }
 

@@ -5,16 +5,16 @@
 
 use std::ffi::OsString;
 use std::io::{self, Read, Write};
-use std::net::Ipv4Addr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-use crate::{Changes, Job, ProcessState, Skew};
+use crate::{Changes, Job, Listener, ProcessState, Skew};
 
 /// The line that an agent prints before its first message.
-pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 2\n");
+pub const GREETING: &str = concat!("tribunal agent ", env!("CARGO_PKG_VERSION"), " protocol 3\n");
 
 /// The time without a message after which an agent on another machine kills everything that it started, and exits.
 pub const LEASE: Duration = Duration::from_secs(4);
@@ -72,6 +72,8 @@ pub enum Order {
     Mirror(Changes),
     /// Delivers an Ethernet frame to the node. There is no reply.
     Frame(Vec<u8>),
+    /// Finds the sockets that listen on these addresses. The reply is [`Reply::Listeners`].
+    FindListeners(Vec<SocketAddr>),
 }
 
 /// The settings of an agent on another machine.
@@ -141,6 +143,8 @@ pub enum Reply {
     Mirror(Changes),
     /// An Ethernet frame from the node, with the id 0.
     Frame(Vec<u8>),
+    /// The sockets that listen on the requested addresses.
+    Listeners(Vec<Listener>),
 }
 
 /// Writes a message.

@@ -155,6 +155,7 @@ impl ClientFactory {
             directory: file.folder.clone(),
             nodes: layout.nodes.clone(),
             init_within: layout.details.timeouts.client,
+            ports: Arc::clone(&self.launcher.ports),
         })
     }
 }

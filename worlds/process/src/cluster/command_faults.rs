@@ -84,6 +84,7 @@ impl<'a> FaultCommands<'a> {
         let runs = nodes.iter().map(|node| async move {
             let mut call = runner.invocation_on_node(self.file, command, *node, COMMAND_TIMEOUT);
             call.leaves_others = true;
+            call.is_cleanup = self.stop == Some(command);
             runner
                 .run(call)
                 .await

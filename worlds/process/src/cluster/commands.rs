@@ -55,6 +55,8 @@ pub(super) struct Invocation<'a> {
     pub(super) limits: CommandLimits,
     /// True if processes that it leaves behind continue to run.
     pub(super) leaves_others: bool,
+    /// True if it undoes a fault.
+    pub(super) is_cleanup: bool,
 }
 
 /// A failure that waiting cannot fix, such as a missing program.
@@ -118,11 +120,17 @@ impl CommandRunner {
                 output_max: OUTPUT_MAX,
             },
             leaves_others: false,
+            is_cleanup: false,
         }
     }
 
     /// Runs a command to its end, and returns the beginning of its output.
     pub(super) async fn run(&self, call: Invocation<'_>) -> Result<String, CommandError> {
+        // The command that undoes a fault must run even after a conflict.
+        if !call.is_cleanup {
+            self.launcher.ports.check_all().await?;
+        }
+
         let program = call.command.program().to_owned();
         let words = call.command.render(&call.values);
         let output = match call.node.filter(|_| !self.layout().config.system.is_running()) {
@@ -212,6 +220,8 @@ impl CommandRunner {
     /// Prepares the empty data directory of a node: writes its files and runs `init`. No volatile disk is mounted yet,
     /// so all of it is durable.
     pub(super) async fn prepare_node(&self, file: &SystemFile, node: NodeId) -> Result<(), WorldError> {
+        self.launcher.ports.claim(node)?;
+
         let layout = self.layout();
         layout.make_directories(node)?;
         self.launcher

@@ -93,7 +93,8 @@ async fn is_client_port_served(supervisor: &Supervisor, node: NodeId) -> bool {
 /// Connects to the node's client port.
 async fn connect(supervisor: &Supervisor, node: NodeId) -> Option<TcpStream> {
     let address = supervisor.layout.client_address(node);
-    let connect = supervisor.network.dialer.connect(node, &address);
+    let dialer = supervisor.network.dialer.unguarded();
+    let connect = dialer.connect(node, &address);
     tokio::time::timeout(RESPONSE_TIMEOUT, connect).await.ok()?.ok()
 }
 

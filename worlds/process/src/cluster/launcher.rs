@@ -11,6 +11,7 @@ use super::layout::Layout;
 use super::node::{Lifecycle, Node};
 use crate::error::WorldError;
 use crate::host::{Host, Job, RunningProgram};
+use crate::network::{NodePorts, PortGuard};
 use crate::system::NodeStart;
 use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};
 use crate::system::template::{Place, Values};
@@ -20,6 +21,7 @@ use crate::system::template::{Place, Values};
 pub(super) struct Launcher {
     pub(super) layout: Arc<Layout>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
+    pub(super) ports: Arc<PortGuard>,
     etcd_flags: Vec<String>,
     workload: Option<String>,
 }
@@ -32,8 +34,12 @@ impl Launcher {
         etcd_flags: Vec<String>,
         workload: Option<String>,
     ) -> Self {
-        let hosts = layout.nodes.iter().copied().zip(hosts).collect();
+        let hosts: BTreeMap<_, _> = layout.nodes.iter().copied().zip(hosts).collect();
+        let ports = hosts
+            .iter()
+            .filter_map(|(&node, host)| Some((node, shared_ports(&layout, node, &**host)?)));
         Self {
+            ports: Arc::new(PortGuard::new(ports.collect())),
             layout,
             hosts,
             etcd_flags,
@@ -59,11 +65,14 @@ impl Launcher {
     }
 
     pub(super) fn close(&self) {
+        self.ports.close();
         self.hosts.values().for_each(|host| host.close());
     }
 
     /// Starts the program of a node that is not up.
     pub(super) fn start(&self, node: &Node, incarnation: Incarnation) -> Result<Arc<dyn RunningProgram>, WorldError> {
+        self.ports.claim(node.id)?;
+
         let layout = &self.layout;
         let mut job = match layout.system_file() {
             Some(file) => self.file_node_job(file, node)?,
@@ -75,7 +84,9 @@ impl Launcher {
         let directory = layout.directory(node.id);
         let assertions = directory.join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
         let job = job.assertions(directory.join(super::ASSERTIONS_INBOX), assertions);
-        self.host(node.id).start(job)
+        let program = self.host(node.id).start(job)?;
+        self.ports.mark_started(node.id);
+        Ok(program)
     }
 
     /// Returns the job that starts a node of etcd or of the bundled store.
@@ -248,6 +259,18 @@ impl Launcher {
             .with_role(role)
             .with_client_addresses(clients)
     }
+}
+
+/// Returns the ports of a node that Tribunal starts, if another program could take them.
+fn shared_ports(layout: &Layout, node: NodeId, host: &dyn Host) -> Option<NodePorts> {
+    let network = host.shared_network().filter(|_| !layout.config.system.is_running())?;
+    let mut addresses = vec![layout.addresses.client(node), layout.addresses.peer(node)];
+    addresses.extend(layout.system_file().map(|_| layout.addresses.second_peer(node)));
+    Some(NodePorts {
+        network,
+        addresses,
+        is_detached: layout.details.roles.role_of(node).is_detached,
+    })
 }
 
 /// Returns the command and the files of a role's nodes.

@@ -17,7 +17,7 @@ use crate::children::Process;
 use crate::client::ClientPartitions;
 use crate::harness::Harness;
 use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
-use crate::network::{Dialer, LinkLayer, NetworkHost, RuleGuard, unix_sockets};
+use crate::network::{Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]
@@ -74,11 +74,12 @@ pub(super) fn is_link_fault(fault: &Fault) -> bool {
 }
 
 impl ClusterNetwork {
-    pub(super) fn new(layout: Arc<Layout>, links: LinkLayer) -> Self {
+    pub(super) fn new(layout: Arc<Layout>, links: LinkLayer, ports: Arc<PortGuard>) -> Self {
+        let dialer = links.dialer().guarded_by(ports);
         Self {
             layout,
-            dialer: links.dialer(),
-            client_cuts: ClientPartitions::new(links.dialer()),
+            dialer: dialer.clone(),
+            client_cuts: ClientPartitions::new(dialer),
             links: Mutex::new(links),
             faults: ActiveFaults::default(),
             processes: Mutex::default(),

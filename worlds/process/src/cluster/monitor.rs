@@ -24,7 +24,7 @@ use crate::error::WorldError;
 use crate::system::file::{ClientKind, SystemFile};
 
 /// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.
-const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Interval at which a system file's `leader` is probed. A command costs more than a request.
 const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
@@ -81,7 +81,13 @@ impl Monitor {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let ((), ()) = tokio::join!(nodes, self.track_reported_leader());
+        let ports = async {
+            // The guard reports a conflict itself.
+            while self.supervisor.launcher.ports.check_all().await.is_ok() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        let ((), (), ()) = tokio::join!(nodes, ports, self.track_reported_leader());
     }
 
     /// Returns the current leader, as far as the nodes that respond know.
@@ -271,6 +277,7 @@ impl Monitor {
         });
         drop(table);
 
+        self.supervisor.launcher.ports.require_no_conflict()?;
         let fatal = exited.or_else(|| self.probes.commands.fatal.get().cloned());
         fatal.map_or(Ok(()), |fatal| Err(fatal.into()))
     }

@@ -5,6 +5,7 @@
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
 use std::io;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -19,10 +20,14 @@ use super::commands::{CommandError, CommandRunner};
 use super::lock;
 use crate::harness::Harness;
 use crate::messages::MessageClient;
-use crate::system::file::SystemFile;
+use crate::system::file::{ClientKind, SystemFile};
+use crate::system::template::Template;
 
 /// Timeout for connecting to a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
+
+/// Maximum time for which probes wait for a node's client port. A node that serves only UDP never opens it.
+const PORT_PATIENCE: Duration = Duration::from_secs(10);
 
 /// Maximum size of the output of `holds`, in bytes.
 const DUMP_BYTES_MAX: usize = 64 << 20;
@@ -136,6 +141,13 @@ impl ProbeRunner {
             Probe::Holds => (file.holds.as_ref(), timeouts.holds),
             Probe::Setup => (None, timeouts.start),
         };
+        if let Some(command) = command
+            && self.awaits_client_port(file, command, node).await
+        {
+            let address = self.commands.layout().client_address(node);
+            return Err(ProbeError::Refused(address, io::ErrorKind::ConnectionRefused.into()));
+        }
+
         match command {
             None => self.check_client_port(node).await.map(|()| String::new()),
             Some(command) if command.is_client() => self.probe_through_client(node, probe, timeout).await,
@@ -149,11 +161,41 @@ impl ProbeRunner {
         }
     }
 
+    /// Returns true if a program should not probe a starting node yet. While the client port is free, another server could
+    /// take it between the guard's check and the program's request.
+    async fn awaits_client_port(&self, file: &SystemFile, command: &Template, node: NodeId) -> bool {
+        let program = match &file.client {
+            ClientKind::Command(client, _) if command.is_client() => client,
+            _ => command,
+        };
+        let launcher = &self.commands.launcher;
+        let port = launcher.layout.addresses.client(node).port().to_string();
+        let words = program.render(&launcher.placeholder_values(file, node));
+        let has_port = |word: &OsString| {
+            word.to_string_lossy()
+                .split(|c: char| !c.is_alphanumeric())
+                .any(|part| part == port)
+        };
+
+        let patience = PORT_PATIENCE.min(launcher.layout.config.start_timeout / 2);
+        launcher
+            .ports
+            .is_opening(node, words.iter().any(has_port), patience)
+            .await
+    }
+
     /// Checks that a node's client port is open.
     async fn check_client_port(&self, node: NodeId) -> Result<(), ProbeError> {
         let address = self.commands.layout().client_address(node);
-        match tokio::time::timeout(CONNECT_TIMEOUT, self.clients.dialer.connect(node, &address)).await {
-            Ok(Ok(_)) => Ok(()),
+        // The check of the owner may need another round trip, which does not count toward the timeout.
+        let dialer = self.clients.dialer.unguarded();
+        match tokio::time::timeout(CONNECT_TIMEOUT, dialer.connect(node, &address)).await {
+            Ok(Ok(_)) => self
+                .clients
+                .dialer
+                .require_own_listener(node)
+                .await
+                .map_err(|error| ProbeError::Refused(address, error)),
             Ok(Err(error)) => Err(ProbeError::Refused(address, error)),
             Err(_) => Err(ProbeError::ConnectTimedOut(address)),
         }

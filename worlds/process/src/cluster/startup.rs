@@ -27,6 +27,11 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
         declared.tls().map_err(|error| layout.client_error(&error))?;
     }
 
+    // The first node would contact whatever listens on the ports of the others.
+    for node in layout.members() {
+        nodes.launcher.ports.claim(node)?;
+    }
+
     if let Some(file) = layout.system_file().filter(|_| !system.is_running()) {
         start_roles(monitor, file, timeout).await?;
     } else {

@@ -184,12 +184,15 @@ impl Supervisor {
             .log(|| tracing::info!(node = %id, pid, %status, "node exited"));
         self.ensure_evidence(id, incarnation);
         self.network.set_process(id, None);
+        self.launcher.ports.mark_stopping(id);
         let is_ended_by_us = is_closed
             // Exiting is correct for a node whose disk fails.
             || node.failing_disk_faults > 0
             || self.harness.has_failed()
             || process.is_terminated
-            || process.is_killed && status.signal() == Some(Signal::SIGKILL as i32);
+            || process.is_killed && status.signal() == Some(Signal::SIGKILL as i32)
+            // A node that finds its port taken has not crashed.
+            || self.launcher.ports.check_blocking(id).is_err();
         let loss = process
             .power_loss
             .as_ref()
@@ -372,6 +375,7 @@ impl Supervisor {
 
     /// Kills those of `nodes` that are up, and returns them once they have been reaped.
     pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+        nodes.iter().for_each(|node| self.launcher.ports.mark_stopping(*node));
         super::disks::cut_power(self, nodes).await;
         let killed = self
             .lock_and_reap()
@@ -402,6 +406,7 @@ impl Supervisor {
     /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
     pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
         let began = Instant::now();
+        self.launcher.ports.mark_stopping(node);
         let image = self.layout.details.roles.role_of(node).image.as_ref();
         let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);
         self.lock_and_reap()

@@ -23,7 +23,7 @@ use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
 use crate::children::{ExitStatus, Process};
 use crate::error::WorldError;
-use crate::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram};
+use crate::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram, SharedNetwork};
 use crate::network::Dialer;
 
 /// Interval between checks whether the container has exited.
@@ -128,6 +128,10 @@ impl Host for Container {
         Err(WorldError::file_error_mapper("write", path)(
             io::ErrorKind::Unsupported.into(),
         ))
+    }
+
+    fn shared_network(&self) -> Option<Arc<dyn SharedNetwork>> {
+        None
     }
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {

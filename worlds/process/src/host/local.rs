@@ -1,16 +1,18 @@
 //! A node on this machine.
 
 use std::io;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
+use tribunal_agent::{ListenerScanner, Process};
 use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
-use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, RunningProgram};
+use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, Listener, RunningProgram, SharedNetwork};
 use crate::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
 use crate::cluster::{ClusterConfig, node_directory};
 use crate::error::WorldError;
@@ -32,6 +34,26 @@ struct LocalHost {
     /// False if the node gets no namespaces even where they are allowed.
     has_namespaces: bool,
     agent: Mutex<Agent>,
+    /// None on the private network.
+    network: Option<Arc<LocalNetwork>>,
+}
+
+/// This machine's network, as one node uses it.
+#[derive(Debug, Default)]
+struct LocalNetwork {
+    agent: OnceLock<Process>,
+    scanner: Mutex<ListenerScanner>,
+}
+
+impl SharedNetwork for LocalNetwork {
+    fn remote_name(&self) -> Option<&str> {
+        None
+    }
+
+    fn listeners(&self, addresses: &[SocketAddr]) -> io::Result<Vec<Listener>> {
+        let mut scanner = self.scanner.lock().unwrap_or_else(PoisonError::into_inner);
+        scanner.scan(self.agent.get().copied(), addresses)
+    }
 }
 
 #[derive(Debug)]
@@ -62,6 +84,7 @@ impl HostKind for ThisMachine {
                 log: node_directory(&config.run_dir, node).join("log"),
                 has_namespaces,
                 agent: Mutex::new(Agent::NotStarted),
+                network: dialer.network().is_none().then(Arc::default),
             })
         };
         Ok(Deployment::new(wiring, nodes.iter().map(open).collect()))
@@ -85,6 +108,13 @@ impl LocalHost {
                 true => self.start_process()?,
                 false => self.start_thread().map_err(|source| self.spawn_error(source))?,
             };
+            if let Some(network) = &self.network {
+                let process = match &*agent {
+                    Agent::Process(_, child) => child.process(),
+                    _ => Process::with_pid(std::process::id()).map_err(|source| self.spawn_error(source))?,
+                };
+                network.agent.get_or_init(|| process);
+            }
             if let Agent::Process(connection, _) | Agent::Thread(connection, _) = &*agent {
                 connection.report_failures_to(self.harness.clone(), format!("the agent of {}", self.node));
             }
@@ -144,6 +174,10 @@ impl Host for LocalHost {
 
     fn write_new(&self, path: &Path, contents: &[u8]) -> Result<(), WorldError> {
         self.connection()?.write_new(path, contents)
+    }
+
+    fn shared_network(&self) -> Option<Arc<dyn SharedNetwork>> {
+        Some(self.network.clone()?)
     }
 
     fn lacks(&self, fault: FaultKind) -> Option<String> {

@@ -8,10 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::net::SocketAddr;
 
+use tribunal_agent::sockets::parse_address;
 use tribunal_history::NodeId;
 
 use super::Pair;
-use crate::procfs::{Process, descendants, parse_address};
+use crate::procfs::{Process, descendants};
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";

@@ -25,6 +25,7 @@ use super::ProtocolErrors;
 use crate::children::{Launch, Spawner};
 use crate::cluster::log_tail;
 use crate::error::WorldError;
+use crate::network::PortGuard;
 use crate::supervisor::{ChildError, ChildOutput, SupervisedChild};
 
 /// Time for a late response before the process is replaced.
@@ -40,6 +41,7 @@ pub(crate) struct ClientProcessConfig {
     pub(crate) nodes: Vec<NodeId>,
     /// Time that the process has to respond to `init`.
     pub(crate) init_within: Duration,
+    pub(crate) ports: Arc<PortGuard>,
 }
 
 /// The process of a client for one node, which is started again when necessary.
@@ -130,6 +132,8 @@ impl CommandClient {
 
     /// Sends a request and waits for the response, which may be an error message.
     pub(super) async fn send_request(&mut self, body: Body, within: Duration) -> Result<Body, Failure> {
+        self.check_ports().await?;
+
         let until = Instant::now() + within;
         // Taken out, so that an abandoned call leaves no process with an open request.
         let Some(mut running) = self.running.take() else {
@@ -144,6 +148,11 @@ impl CommandClient {
         };
         self.running = Some(running);
         response
+    }
+
+    async fn check_ports(&self) -> Result<(), Failure> {
+        let checked = self.start.ports.check_all().await;
+        checked.map_err(|error| Failure::NotSent(error.to_string()))
     }
 
     fn record_error(&mut self, error: ClientError) -> Failure {
@@ -176,6 +185,7 @@ impl CommandClient {
     pub(super) async fn ensure_process_ready(&mut self, within: Duration) -> Result<(), Failure> {
         let until = Instant::now() + within;
         if self.running.is_none() {
+            self.check_ports().await?;
             let mut running = self.spawn().map_err(|error| Failure::NotSent(error.to_string()))?;
             let init = Body::init(&self.node.to_string(), self.start.nodes.iter().map(NodeId::to_string));
             let init = self

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
+use super::ports::{ClientPort, PortGuard};
 use super::private::{NetworkHost, PrivateNetwork};
 use crate::addresses::Addresses;
 use crate::harness::Harness;
@@ -18,22 +19,38 @@ const FORWARDER: &str = "the forwarder into the private network";
 
 /// Connects Tribunal's own clients to nodes. The default is for nodes on this machine's network.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Dialer(Option<Weak<PrivateNetwork>>);
+pub(crate) struct Dialer {
+    network: Option<Weak<PrivateNetwork>>,
+    ports: Arc<PortGuard>,
+}
 
 impl Dialer {
     pub(crate) fn new(network: Option<&Arc<PrivateNetwork>>) -> Self {
-        Self(network.map(Arc::downgrade))
+        Self {
+            network: network.map(Arc::downgrade),
+            ports: Arc::default(),
+        }
+    }
+
+    /// Returns a dialer that hands out a connection only if the node itself has accepted it.
+    pub(crate) fn guarded_by(self, ports: Arc<PortGuard>) -> Self {
+        Self { ports, ..self }
+    }
+
+    /// Returns a dialer for probes that send nothing.
+    pub(crate) fn unguarded(&self) -> Self {
+        self.clone().guarded_by(Arc::default())
     }
 
     /// Returns the private network, if there is one and it still runs.
     pub(crate) fn network(&self) -> Option<Arc<PrivateNetwork>> {
-        self.0.as_ref()?.upgrade()
+        self.network.as_ref()?.upgrade()
     }
 
     /// Returns the ticket with which a child joins a host of the private network. After the shutdown the ticket is
     /// invalid, so that no child dials the private addresses on this machine's network.
     pub(crate) fn join_ticket_path(&self, site: NetworkHost) -> Option<PathBuf> {
-        let network = self.0.as_ref()?.upgrade();
+        let network = self.network.as_ref()?.upgrade();
         Some(network.map_or_else(
             || "/dev/null".into(),
             |network| network.join_ticket_path(site).to_owned(),
@@ -45,12 +62,22 @@ impl Dialer {
     /// On the private network the socket is created on the node's own host. That skips the forwarder, which would
     /// accept connections to a node that is down, and so make requests indeterminate that were never sent.
     pub(crate) async fn connect(&self, node: NodeId, address: &str) -> io::Result<TcpStream> {
-        let stream = match &self.0 {
+        self.ports.require_no_conflict().map_err(io::Error::other)?;
+        let stream = match &self.network {
             Some(network) => PrivateNetwork::connect(network, NetworkHost::Node(node), node).await?,
             None => TcpStream::connect(address).await?,
         };
         stream.set_nodelay(true)?;
+        self.require_own_listener(node).await?;
         Ok(stream)
+    }
+
+    /// Returns an error unless the node itself listens on its client port.
+    pub(crate) async fn require_own_listener(&self, node: NodeId) -> io::Result<()> {
+        match self.ports.check(node).await.map_err(io::Error::other)? {
+            ClientPort::Open | ClientPort::Unwatched => Ok(()),
+            ClientPort::Closed => Err(io::ErrorKind::ConnectionRefused.into()),
+        }
     }
 }
 

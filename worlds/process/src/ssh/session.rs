@@ -3,6 +3,7 @@
 use std::fs;
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::net::SocketAddr;
 use std::os::unix::net::UnixDatagram;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -11,7 +12,7 @@ use std::time::{Duration, Instant};
 
 use futures_util::future::BoxFuture;
 use tribunal_agent::Mirror;
-use tribunal_agent::wire::{self, LEASE, Reply, Setup};
+use tribunal_agent::wire::{self, LEASE, Order, Reply, Setup};
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_switch::Device;
 
@@ -24,7 +25,10 @@ use crate::cluster::log_tail;
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::helper;
-use crate::host::{CommandLimits, CommandOutput, Connection, Host, Job, RunningProgram, describe_unexpected_reply};
+use crate::host::{
+    CommandLimits, CommandOutput, Connection, Host, Job, Listener, RunningProgram, SharedNetwork,
+    describe_unexpected_reply,
+};
 use crate::network::{NetworkHost, NetworkMode, PrivateNetwork};
 use crate::system::file::SshHosts;
 
@@ -286,11 +290,39 @@ impl Host for RemoteHost {
         located.unwrap_or(absolute)
     }
 
+    fn shared_network(&self) -> Option<Arc<dyn SharedNetwork>> {
+        let network = RemoteNetwork {
+            connection: self.session.connection.clone(),
+            name: format!("SSH host {}", self.fleet.login(self.node).destination),
+        };
+        (self.network == NetworkMode::Proxy).then(|| Arc::new(network) as _)
+    }
+
     fn lacks(&self, fault: FaultKind) -> Option<String> {
         self.fleet.lacks(fault, self.network)
     }
 
     fn close(&self) {
         self.session.close();
+    }
+}
+
+/// The own network of an SSH host, as one node uses it.
+#[derive(Debug)]
+struct RemoteNetwork {
+    connection: Connection,
+    name: String,
+}
+
+impl SharedNetwork for RemoteNetwork {
+    fn remote_name(&self) -> Option<&str> {
+        Some(&self.name)
+    }
+
+    fn listeners(&self, addresses: &[SocketAddr]) -> io::Result<Vec<Listener>> {
+        match self.connection.call_blocking(Order::FindListeners(addresses.to_vec())) {
+            Some(Reply::Listeners(listeners)) => Ok(listeners),
+            other => Err(io::Error::other(describe_unexpected_reply(other))),
+        }
     }
 }

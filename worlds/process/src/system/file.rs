@@ -156,6 +156,12 @@ impl SystemFile {
         Ok((path, read_bounded(path)?))
     }
 
+    /// Returns `text` without the values of this system's secret options.
+    #[doc(hidden)]
+    pub fn hide_secrets(&self, text: &str) -> String {
+        options::hide_secrets(&self.path, text)
+    }
+
     /// Parses the text of the file at `path`; commands run in the directory of its `absolute` path.
     ///
     /// # Errors
@@ -226,7 +232,7 @@ impl SystemFile {
             return Ok(());
         }
         Err(SystemFileError {
-            path: self.path.clone(),
+            path: options::split_path_and_options(&self.path).0.to_owned(),
             line: 1,
             column: 1,
             message: "expected a table [client] with a `command` and its functions, such as \

@@ -72,7 +72,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
 ];
 
 const NODE_KEYS: &str = "name count services command first_start bootstrap init ready user image data_path env.* \
-    files.* disk damage read_only faults clients min_count cwd wait_for_leader";
+    files.* disk damage read_only detached faults clients min_count cwd wait_for_leader";
 
 const REQUEST_KEYS: &str = "send body headers.* ok absent mismatch rejected";
 

@@ -21,6 +21,9 @@ use crate::system::template::{self, Template};
 /// Maximum number of nodes in a file.
 const NODES_MAX: u16 = 9;
 
+/// The programs that have a service start a server.
+const SERVICE_CLIENTS: [&str; 4] = ["docker", "podman", "systemctl", "systemd-run"];
+
 /// The error for roles that all have `clients = false`.
 pub(super) const NO_CLIENTS: &str = "no node serves clients; remove a `clients = false`";
 
@@ -80,6 +83,9 @@ pub(crate) struct NodeTable {
     /// Whether the directory of the system file is read-only for the node and its commands. Their own directories
     /// stay writable. Default: false.
     read_only: Option<bool>,
+    /// Whether the command has a service start the server. Tribunal then trusts any program that opens the node's ports
+    /// after its start. Default: true if the command has the word `docker`, `podman`, `systemctl` or `systemd-run`.
+    detached: Option<bool>,
     /// The faults, or groups of faults, that may hit these nodes. Default: all.
     faults: Option<Vec<Spanned<String>>>,
     /// Whether clients connect to these nodes. `leader` and `holds` run only for those that do. Default: true.
@@ -230,13 +236,27 @@ fn tables_to_roles(
 }
 
 impl NodeTable {
-    /// Returns true if the table gives the store a way to find its data directory.
-    fn uses_data(&self) -> bool {
-        let words = self.command.iter().flat_map(|words| match words.get_ref() {
+    fn command_texts(&self) -> impl Iterator<Item = &String> {
+        self.command.iter().flat_map(|words| match words.get_ref() {
             Words::Line(line) => std::slice::from_ref(line),
             Words::List(words) => words.as_slice(),
-        });
-        let mut texts = words.chain(self.env.values().chain(&self.cwd).map(Spanned::get_ref));
+        })
+    }
+
+    /// Returns true if the command seems to have a service start the server.
+    fn calls_service(&self) -> bool {
+        let words = self
+            .command_texts()
+            .flat_map(|text| text.split([' ', '\n', ';', '"', '\'']));
+        let mut programs = words.filter_map(|word| word.rsplit("bin/").next());
+        programs.any(|program| SERVICE_CLIENTS.contains(&program))
+    }
+
+    /// Returns true if the table gives the store a way to find its data directory.
+    fn uses_data(&self) -> bool {
+        let mut texts = self
+            .command_texts()
+            .chain(self.env.values().chain(&self.cwd).map(Spanned::get_ref));
         self.data_path.is_some() || texts.any(|text| text.contains("{data}"))
     }
 
@@ -253,6 +273,7 @@ impl NodeTable {
             || self.data_path.is_some()
             || self.disk.is_some()
             || self.read_only.is_some()
+            || self.detached.is_some()
             || !(self.env.is_empty() && self.files.is_empty() && self.damage.is_empty())
     }
 
@@ -287,6 +308,7 @@ impl NodeTable {
         }
 
         let uses_data = self.uses_data();
+        let is_detached = self.detached.unwrap_or_else(|| self.calls_service());
         let main_command = match (self.command, &self.image) {
             (Some(words), _) => parse_command(words)?,
             (None, Some(_)) => {
@@ -328,6 +350,7 @@ impl NodeTable {
             count,
             min_count: self.min_count.map_or(default.min_count, Spanned::into_inner),
             node: Some(node),
+            is_detached,
             image: self.image.map(|name| RoleImage::new(name, user.clone(), uses_data)),
             data_path: self
                 .data_path

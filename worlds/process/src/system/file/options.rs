@@ -10,6 +10,7 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
+use tribunal_clients::{is_redacted_option, redact_argument};
 
 use super::Spanned;
 use super::error::{SpannedError, unknown_name_message};
@@ -66,6 +67,12 @@ struct OnlyOptions {
 enum OptionError {
     #[error("{0:?} in --system has no value; write options as NAME=VALUE,NAME=VALUE")]
     MissingValue(String),
+    #[error("an option in --system has no value; write options as NAME=VALUE,NAME=VALUE, without commas in a value")]
+    MissingValueBesideSecret,
+    #[error(
+        "option {name} is a secret, which results do not keep; set the environment variable {variable} to its value"
+    )]
+    MissingSecret { name: String, variable: String },
     #[error("option {name}: {}", unknown_name_message("value", value, known.iter().map(String::as_str)))]
     UnknownValue {
         name: String,
@@ -108,11 +115,46 @@ pub(crate) fn split_path_and_options(path: &Path) -> (&Path, &str) {
 
 /// Returns the pairs of `NAME=VALUE,...`.
 fn parse_settings(settings: &str) -> Result<BTreeMap<&str, &str>, OptionError> {
-    let pairs = settings.split(',').filter(|pair| !pair.is_empty()).map(|pair| {
-        pair.split_once('=')
-            .ok_or_else(|| OptionError::MissingValue(pair.to_owned()))
-    });
+    // The text after a comma may be the rest of a password.
+    let missing_value = |pair: &str| match has_secret_option(settings) {
+        false => OptionError::MissingValue(pair.to_owned()),
+        true => OptionError::MissingValueBesideSecret,
+    };
+    let pairs = settings
+        .split(',')
+        .filter(|pair| !pair.is_empty())
+        .map(|pair| pair.split_once('=').ok_or_else(|| missing_value(pair)));
     pairs.collect()
+}
+
+/// Returns the value of an option. One that results have redacted comes from the environment.
+fn restore_secret(name: &str, value: &str) -> Result<String, OptionError> {
+    if !is_redacted_option(name, value) {
+        return Ok(value.to_owned());
+    }
+    let variable = format!("TRIBUNAL_OPTION_{}", name.to_uppercase().replace('-', "_"));
+    std::env::var(&variable).map_err(|_| OptionError::MissingSecret {
+        name: name.to_owned(),
+        variable,
+    })
+}
+
+/// Returns `text` without the values of the secret options that `path` ends with.
+pub(super) fn hide_secrets(path: &Path, text: &str) -> String {
+    let mut text = text.to_owned();
+    for (name, value) in parse_settings(split_path_and_options(path).1).unwrap_or_default() {
+        if let Ok(value) = restore_secret(name, value)
+            && has_secret_option(&format!("{name}={value}"))
+        {
+            text = text.replace(&value, "...");
+        }
+    }
+    text
+}
+
+fn has_secret_option(settings: &str) -> bool {
+    let system = format!(".toml:{settings}");
+    redact_argument(&system) != system
 }
 
 /// Returns true if `settings` only choose between values that the file lists, and so cannot name a program.
@@ -146,7 +188,8 @@ pub(super) fn substitute(text: &str, settings: &str) -> Result<String, SpannedEr
     }
     let mut values = BTreeMap::new();
     for (name, entry) in &options {
-        let value = entry.get_ref().resolve_value(name, given.get(&**name).copied());
+        let given = given.get(&**name).map(|value| restore_secret(name, value)).transpose();
+        let value = given.and_then(|given| entry.get_ref().resolve_value(name, given.as_deref()).map(str::to_owned));
         let value = value.map_err(|error| (entry.span(), error.to_string()))?;
         if value.len() > VALUE_MAX || value.contains(|c: char| c.is_control() || "\"'\\".contains(c)) {
             let message = format!(

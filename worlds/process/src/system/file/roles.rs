@@ -39,6 +39,8 @@ pub(crate) struct Role {
     pub serves_clients: bool,
     /// True if the nodes cannot change the directory of the system file.
     pub is_read_only: bool,
+    /// True if a service starts the server, which is then no descendant of the node's command.
+    pub is_detached: bool,
 }
 
 impl Default for Role {
@@ -61,6 +63,7 @@ impl Default for Role {
             faults: None,
             serves_clients: true,
             is_read_only: false,
+            is_detached: false,
         }
     }
 }
