@@ -10,7 +10,7 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use openraft_rt::AsyncRuntime;
+//! use tribunal_env::AsyncRuntime;
 //! use tribunal_history::NodeId;
 //! use tribunal_simulation::{Crash, Settings, SimRuntime, Simulation};
 //!

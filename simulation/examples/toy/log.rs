@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use openraft::OptionalSend;
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use openraft::type_config::alias::{EntryOf, LogIdOf, VoteOf};
-use openraft::{AsyncRuntime as _, OptionalSend};
 use serde::{Deserialize, Serialize};
-use tribunal_env::{Disk as _, DiskFile as _, Env as _, OpenMode};
+use tribunal_env::{AsyncRuntime as _, Disk as _, DiskFile as _, Env as _, OpenMode};
 use tribunal_simulation::{SimEnv, SimFile, SimRuntime};
 
 use super::Types;
