@@ -25,3 +25,4 @@ mod support;
 mod upgrade;
 mod users;
 mod wal;
+mod workarounds;

@@ -38,6 +38,7 @@ mod settings;
 mod storage;
 mod types;
 pub mod wire;
+mod workarounds;
 
 pub use cluster::identity::{Identity, Peer, cluster_id, member_id};
 pub use node::{Node, REMOVED};

@@ -37,6 +37,7 @@ use super::storage::opening::OpenedStorage;
 use super::storage::space::LogLimits;
 use super::types::{Member, Types};
 use super::wire::{HandshakeRequest, JoinResponse, MemberDetails};
+use super::workarounds::AppendLock;
 use crate::bolt::Pages;
 use crate::defect::{Defect, TimingDefect};
 use crate::folder::{DirectoryFault, Folder, OpenError};
@@ -79,6 +80,7 @@ pub(super) struct NodeState<E: Env> {
     /// The snapshot that is being received, and the id of its content.
     pub(super) incoming: AsyncMutex<Option<(ContentId, SnapshotReceiver<E>)>>,
     pub(super) assembly: MessageAssembler,
+    pub(super) append_lock: AppendLock,
     /// `None` with a planted defect: the member does not check its directory.
     pub(super) folder: Option<Folder<E>>,
     pub(super) gate: AdmissionGate<E>,
@@ -265,6 +267,7 @@ impl<E: Env> Node<E> {
                 acknowledged: Mutex::default(),
                 incoming: AsyncMutex::default(),
                 assembly: MessageAssembler::default(),
+                append_lock: AppendLock::default(),
                 folder,
                 gate: AdmissionGate::new(),
                 diverged,
@@ -285,6 +288,7 @@ impl<E: Env> Node<E> {
         drop(E::Runtime::spawn(node.clone().watch_membership_changes()));
         drop(E::Runtime::spawn(node.clone().promote_caught_up_learners()));
         drop(E::Runtime::spawn(node.clone().compare_members_periodically()));
+        drop(E::Runtime::spawn(node.clone().purge_after_snapshots()));
         let keeper = node.clone();
         drop(E::Runtime::spawn(async move {
             join(keeper.clone().expire_leases(), keeper.free_space()).await;

@@ -5,6 +5,7 @@ use std::time::Duration;
 use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use super::settings::NodeSettings;
+use super::workarounds;
 use crate::defect::Defect;
 
 pub(super) fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError> {
@@ -18,8 +19,6 @@ pub(super) fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError
         election_timeout_min: election_timeout_max / 2,
         election_timeout_max,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(settings.snapshot_count),
-        max_in_snapshot_log_to_keep: settings.entries_kept,
-        purge_batch_size: settings.snapshot_count.clamp(1, 1_024),
         // A member that returns from a partition must not depose a healthy leader.
         enable_pre_vote: Some(true),
         // By default openraft resumes leadership after a restart with a state machine that is behind, and then answers
@@ -27,7 +26,7 @@ pub(super) fn raft_config(settings: &NodeSettings) -> Result<Config, ConfigError
         enable_leader_restore: Some(settings.defects.contains(&Defect::LeaderRestore)),
         // A follower whose log has shrunk has lost acknowledged entries, and must not be repaired silently.
         allow_log_reversion: Some(false),
-        ..Config::default()
+        ..workarounds::base_config()
     }
     .validate()
 }

@@ -206,8 +206,8 @@ impl<E: Env> PeerHandler<E> {
             self.node.check_log_prefix(before).map_err(to_refused_error)?;
         }
 
-        let response = self.node.raft().append_entries(request).await;
-        Ok(wire::encode(&response.map_err(|e| to_failed_error(&e))?))
+        let response = self.node.append_from_leader(request).await?;
+        Ok(wire::encode(&response))
     }
 
     /// Adds a piece to the snapshot that is being received, and returns where the next one begins. The first piece of
@@ -295,8 +295,8 @@ impl<E: Env> PeerHandler<E> {
             let late = self.node.inner.machine.install_stale_snapshot(&snapshot).await;
             late.map_err(|e| to_failed_error(&e))?;
         }
-        let installed = self.node.raft().install_full_snapshot(request.vote, snapshot).await;
-        Ok(InstallResponse::Answered(installed.map_err(|e| to_failed_error(&e))?))
+        let installed = self.node.install_from_leader(request.vote, snapshot, log_digest.last);
+        Ok(InstallResponse::Answered(installed.await?))
     }
 
     /// Planted defect `stale-snapshot-installed`: a repeated request installs the snapshot again.

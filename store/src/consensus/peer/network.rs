@@ -24,7 +24,7 @@ use crate::consensus::divergence::log_digest::{DivergedPeers, LogDigest};
 use crate::consensus::requests::read::PendingReads;
 use crate::consensus::storage::log::LogStore;
 use crate::consensus::types::{Member, Snapshot, Types, Vote};
-use crate::consensus::wire;
+use crate::consensus::{wire, workarounds};
 use crate::defect::TimingDefect;
 use crate::wal::snapshot::StoredSnapshot;
 
@@ -208,7 +208,7 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         if self.network.diverged.record_comparison(self.target.0, has_diverged) {
             return Err(unreachable_error(DIVERGED));
         }
-        Ok(answer)
+        Ok(workarounds::without_committed_flag(answer))
     }
 
     async fn full_snapshot(
