@@ -560,3 +560,25 @@ fn chunked_snapshot_is_complete_or_rejected() {
         assert_eq!(other.disk.paths(), [""; 0]);
     });
 }
+
+#[test]
+fn flush_batched_with_vote_syncs_watermark() {
+    // On one thread, both requests are in the queue before the writer runs.
+    crate::group::in_virtual_time(async {
+        let env = MemoryEnv::default();
+        let (wal, _) = Wal::open_watched(&env, settings(4096), None).await.expect("opens");
+        let before = wal.durable_batch();
+        let (voted, _vote) = callback();
+        let (flushed, flush) = callback();
+        wal.vote(ballot(1), voted).await;
+        wal.flush(flushed).await;
+        flush.await.expect("answered").expect("durable");
+        assert_eq!(wal.durable_batch(), before + 1);
+
+        let watermark = Watermark::open(&MemoryEnv::on(env.disk.after(|_, _| {}))).await;
+        assert_eq!(
+            watermark.expect("readable").expect("present").reached().batch,
+            before + 1
+        );
+    });
+}

@@ -11,12 +11,14 @@ pub(super) struct BatchEffects {
     pub evidence: Vec<Evidence>,
     pub callbacks: Vec<DurableCallback>,
     pub purged: bool,
+    /// True if a request needs the watermark to be durable too.
+    pub syncs_watermark: bool,
     pub kind: BatchKind,
 }
 
 /// The kind of a batch. A batch with mixed requests takes the kind that is declared last.
 ///
-/// The kind selects the fault points and planted defects that apply. `Flush` also syncs the watermark.
+/// The kind selects the fault points and planted defects that apply.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum BatchKind {
     /// The batch holds only entries and commit points.

@@ -450,10 +450,12 @@ impl<E: Env> Writer<E> {
                 Job::Covered(index, done) => {
                     self.covered = self.covered.max(index.0 + 1);
                     effects.kind = effects.kind.max(BatchKind::Flush);
+                    effects.syncs_watermark = true;
                     effects.callbacks.push(done);
                 }
                 Job::Flush(done) => {
                     effects.kind = effects.kind.max(BatchKind::Flush);
+                    effects.syncs_watermark = true;
                     effects.callbacks.push(done);
                 }
             }
@@ -582,7 +584,7 @@ impl<E: Env> Writer<E> {
 
         // Raise the watermark before the callbacks, so that recovery can detect the loss of an acknowledged batch.
         // The watermark is usually not synced here, so a power failure may leave an older value there.
-        if let Err(error) = self.raise_watermark(effects.kind == BatchKind::Flush).await {
+        if let Err(error) = self.raise_watermark(effects.syncs_watermark).await {
             effects.fail_callbacks(&error);
             return Err(error);
         }
