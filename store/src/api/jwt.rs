@@ -73,7 +73,16 @@ impl JwtClaims {
 
     /// Returns true unless the token was issued before a change that invalidates it.
     pub fn is_current(&self, auth_revision: u64, password_hash: &[u8]) -> bool {
-        self.revision >= auth_revision as f64 || self.credential == Some(password_fingerprint(password_hash))
+        match &self.credential {
+            // Revisions repeat after a cluster returns to a backup, but a salted hash does not.
+            Some(credential) => *credential == password_fingerprint(password_hash),
+            None => self.revision >= auth_revision as f64,
+        }
+    }
+
+    /// Returns true if the token's issuer had applied changes that a state with this revision lacks.
+    pub fn is_newer_than(&self, auth_revision: u64) -> bool {
+        self.revision > auth_revision as f64
     }
 }
 

@@ -140,7 +140,8 @@ impl Authenticator {
             RequestCredentials::Jwt(claims) if claims.is_valid_at(self.settings.credentials.as_ref()?.now()) => {
                 let (number, user) = auth.user(&claims.username)?;
                 if !claims.is_current(auth.revision(), &user.password) {
-                    return Some(Err(ApiError::auth_old_revision()));
+                    // The token may be for a new password that this member has not applied yet.
+                    return (!claims.is_newer_than(auth.revision())).then(|| Err(ApiError::auth_old_revision()));
                 }
                 number
             }

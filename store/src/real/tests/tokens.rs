@@ -103,7 +103,12 @@ async fn a_jwt_needs_the_right_signature_time_and_revision() {
         let later = claims["exp"].as_u64().expect("an expiry");
         let claims = |user: &str, revision: u64, exp: u64| json!({"username": user, "revision": revision, "exp": exp});
         let early = json!({"username": "root", "revision": 4, "nbf": later});
+        // After a return to a backup, a token for another password has a current or a future revision.
+        let for_other_password =
+            |revision: u64| json!({"username": "root", "revision": revision, "credential": "other"});
         for (token, expected) in [
+            (sign(SECRET, "HS256", for_other_password(4)), Some(OLD)),
+            (sign(SECRET, "HS256", for_other_password(9)), Some(INVALID)),
             (own, None),
             (sign(SECRET, "HS256", claims("root", 4, later)), None),
             (sign(SECRET, "HS256", claims("root", 3, later)), Some(OLD)),
