@@ -1,7 +1,7 @@
 //! Connections to other members.
 
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 
 use hyper_util::rt::TokioIo;
@@ -13,16 +13,17 @@ use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::files::{self, Reloadable, TlsError};
+use super::files::{self, TlsError};
 use super::name::host_of;
 use super::rejection_log::RejectionLog;
-use super::trusted::{AnyCertificateVerifier, CaAcceptingVerifier};
-use super::{Side, TlsFiles, TlsLimits, TlsPolicy, cert_and_key_paths, read_root_certificates};
+use super::reload::{Material, Reloadable, Sources};
+use super::trusted::AnyCertificateVerifier;
+use super::{Side, TlsFiles, TlsLimits, TlsPolicy, cert_and_key_paths};
 
 /// Opens connections to members with `https` URLs.
 #[derive(Clone)]
 pub struct TlsDialer {
-    config: Arc<Reloadable<Arc<ClientConfig>>>,
+    config: Arc<Reloadable<ClientConfig>>,
     limits: Arc<TlsLimits>,
     refusals: Arc<RejectionLog>,
 }
@@ -42,17 +43,17 @@ impl TlsDialer {
                 flags: Side::Peer.flag_prefix(),
             });
         }
-        let paths: Vec<PathBuf> = own
-            .iter()
-            .flat_map(|(cert, key)| [cert.clone(), key.clone()])
-            .chain(authorities.clone())
-            .collect();
+        let sources = Sources {
+            own,
+            authorities,
+            revocations: files.crl_file.clone(),
+        };
         let limits = Arc::new(files.limits.clone());
         let chosen = Arc::clone(&limits);
-        let read = move || build_client_config(own.as_ref(), authorities.as_deref(), &chosen, policy);
+        let build = move |material: &Material| build_client_config(material, &chosen, policy);
         Ok(Self {
             limits,
-            config: Arc::new(Reloadable::new(paths, read)?),
+            config: Arc::new(Reloadable::new(sources, build)?),
             refusals: Arc::new(RejectionLog::new(Side::Peer)),
         })
     }
@@ -70,9 +71,10 @@ impl TlsDialer {
         };
         let (_, address) = url.split_once("://").ok_or_else(invalid)?;
         let name = ServerName::try_from(host_of(url).ok_or_else(invalid)?).map_err(|_| invalid())?;
+        let config = self.config.get().map_err(io::Error::other)?;
         let tcp = TcpStream::connect(address.trim_end_matches('/')).await?;
         tcp.set_nodelay(true)?;
-        let stream = TlsConnector::from(self.config.get()).connect(name, tcp).await?;
+        let stream = TlsConnector::from(config).connect(name, tcp).await?;
         let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
         self.limits.check_allowed_names(shown).map_err(io::Error::other)?;
         Ok(TokioIo::new(stream))
@@ -84,38 +86,22 @@ impl TlsDialer {
     }
 }
 
-fn build_client_config(
-    own: Option<&(PathBuf, PathBuf)>,
-    authorities: Option<&Path>,
-    limits: &TlsLimits,
-    policy: TlsPolicy,
-) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(limits.provider()?)
+fn build_client_config(material: &Material, limits: &TlsLimits, policy: TlsPolicy) -> Result<ClientConfig, TlsError> {
+    let provider = limits.provider()?;
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(limits.versions(policy))
         .map_err(|error| files::unusable_file_error(Path::new("TLS"), &error))?;
-    let verifier: Arc<dyn ServerCertVerifier> = match authorities {
-        Some(path) => {
-            let verifier =
-                WebPkiServerVerifier::builder_with_provider(read_root_certificates(path)?, limits.provider()?).build();
-            let verifier: Arc<dyn ServerCertVerifier> =
-                verifier.map_err(|error| files::unusable_file_error(path, &error))?;
-            Arc::new(CaAcceptingVerifier {
-                authorities: files::read_certificates(path)?,
-                verifier,
-            })
-        }
+    let verifier = material.verifier::<dyn ServerCertVerifier>(|roots| {
+        Ok(WebPkiServerVerifier::builder_with_provider(roots, provider).build()?)
+    })?;
+    let verifier: Arc<dyn ServerCertVerifier> = match verifier {
+        Some(verifier) => Arc::new(verifier),
         None => Arc::new(AnyCertificateVerifier),
     };
     let builder = builder.dangerous().with_custom_certificate_verifier(verifier);
-    let mut config = match own {
-        None => builder.with_no_client_auth(),
-        Some((cert, key)) => {
-            let (chain, private) = files::read_cert_and_key(cert, key)?;
-            builder
-                .with_client_auth_cert(chain, private)
-                .map_err(|error| files::key_mismatch_error(cert, key, &error))?
-        }
-    };
+
+    let config = material.with_certificate(|chain, key| builder.clone().with_client_auth_cert(chain, key))?;
+    let mut config = config.unwrap_or_else(|| builder.with_no_client_auth());
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok(Arc::new(config))
+    Ok(config)
 }

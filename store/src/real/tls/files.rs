@@ -5,10 +5,9 @@ use std::fs;
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Mutex, PoisonError};
 
 use rustls::pki_types::pem::PemObject as _;
-use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use super::rejection_log::{VERSION_1, is_x509_v1_error};
 
@@ -101,17 +100,6 @@ pub(super) fn read_certificates(path: &Path) -> Result<Vec<CertificateDer<'stati
     }
 }
 
-/// Reads the certificate revocation lists in a file; a file without PEM is one list, as in etcd.
-pub(super) fn read_revocation_lists(path: &Path) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
-    let text = read(path)?;
-    let lists: Result<Vec<_>, _> = CertificateRevocationListDer::pem_slice_iter(&text).collect();
-    match lists {
-        Ok(lists) if lists.is_empty() => Ok(vec![text.into()]),
-        Ok(lists) => Ok(lists),
-        Err(error) => Err(unusable_file_error(path, &error)),
-    }
-}
-
 /// Reads a certificate with its chain, and its key.
 pub(super) fn read_cert_and_key(
     cert: &Path,
@@ -125,7 +113,7 @@ pub(super) fn read_cert_and_key(
     Ok((chain, private))
 }
 
-fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
+pub(super) fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
     fs::read(path).map_err(|source| read_error(path, source))
 }
 
@@ -143,62 +131,4 @@ pub(super) fn readable_key_warning(key: &Path) -> Option<TlsError> {
         path: key.to_owned(),
         mode,
     })
-}
-
-/// A value that is read from files, and again when they have changed.
-pub(super) struct Reloadable<T> {
-    paths: Vec<PathBuf>,
-    read: Box<dyn Fn() -> Result<T, TlsError> + Send + Sync>,
-    present: Mutex<(Vec<Option<FileVersion>>, T)>,
-}
-
-/// Distinguishes versions of a file: its modification time, length and inode number.
-type FileVersion = (i64, i64, u64, u64);
-
-impl<T: Clone> Reloadable<T> {
-    pub fn new(
-        paths: Vec<PathBuf>,
-        read: impl Fn() -> Result<T, TlsError> + Send + Sync + 'static,
-    ) -> Result<Self, TlsError> {
-        // Taken before the files are read, so that a concurrent change is noticed later.
-        let stamps = file_versions(&paths);
-        let value = read()?;
-        Ok(Self {
-            paths,
-            read: Box::new(read),
-            present: Mutex::new((stamps, value)),
-        })
-    }
-
-    /// Returns the current value, or the last usable one. The files are checked on each call, which costs a
-    /// microsecond, little compared with the cryptography of a connection.
-    pub fn get(&self) -> T {
-        let mut present = self.present.lock().unwrap_or_else(PoisonError::into_inner);
-        let stamps = file_versions(&self.paths);
-        if stamps != present.0 {
-            match (self.read)() {
-                Ok(value) => {
-                    present.1 = value;
-                    tracing::info!("read again: {}", self.format_paths());
-                }
-                // They may not match while both are being replaced.
-                Err(error) => tracing::warn!("the certificate before stays in use: {error}"),
-            }
-            present.0 = stamps;
-        }
-        present.1.clone()
-    }
-
-    fn format_paths(&self) -> String {
-        let names = self.paths.iter().map(|path| path.display().to_string());
-        names.collect::<Vec<_>>().join(", ")
-    }
-}
-
-fn file_versions(paths: &[PathBuf]) -> Vec<Option<FileVersion>> {
-    let stamp = |path: &PathBuf| {
-        let metadata = fs::metadata(path).ok()?;
-        Some((metadata.mtime(), metadata.mtime_nsec(), metadata.len(), metadata.ino()))
-    };
-    paths.iter().map(stamp).collect()
 }

@@ -82,7 +82,7 @@ async fn handshake(acceptor: &Acceptor, mut socket: Socket) -> io::Result<TlsStr
             InvalidMessage::InvalidContentType,
         )));
     }
-    let stream = TlsAcceptor::from(acceptor.config()).accept(socket).await?;
+    let stream = TlsAcceptor::from(acceptor.config()?).accept(socket).await?;
     let shown = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
     acceptor.limits.check_allowed_names(shown).map_err(io::Error::other)?;
     if let Some(certificate) = shown.filter(|_| acceptor.checks_address) {

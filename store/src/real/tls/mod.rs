@@ -1,8 +1,8 @@
 //! TLS for clients, and between members.
 //!
 //! Each side has a certificate with its key, and optionally authorities that must have signed the other side's
-//! certificate. The files are read again when they have changed, so a certificate is renewed without a restart. If they
-//! cannot be read, the previous certificate stays in use, and the log says why. A refused connection is logged too.
+//! certificate. The files are read again when they have changed, so a certificate is renewed without a restart.
+//! A refused connection is logged with the reason.
 //!
 //! Source: etcd's documentation, "Transport security model"; `client/pkg/transport/listener.go`.
 
@@ -15,19 +15,19 @@ mod incoming;
 mod limits;
 mod name;
 mod rejection_log;
+mod reload;
+mod revocation;
 mod trusted;
 
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use rustls::RootCertStore;
 use rustls::crypto::{CryptoProvider, ring};
-use rustls::server::danger::ClientCertVerifier;
 use rustls::server::{NoServerSessionStorage, WebPkiClientVerifier};
 
-use files::Reloadable;
 use name::host_of;
-use trusted::CaAcceptingVerifier;
+use reload::{Material, Reloadable, Sources};
 
 pub use connection::Connection;
 pub use dial::TlsDialer;
@@ -84,7 +84,7 @@ impl Side {
 /// The TLS configuration of a listener.
 #[derive(Clone)]
 pub struct Acceptor {
-    config: Arc<Reloadable<Arc<rustls::ServerConfig>>>,
+    config: Arc<Reloadable<rustls::ServerConfig>>,
     limits: Arc<TlsLimits>,
     /// True if a certificate must name the address that its connection comes from.
     checks_address: bool,
@@ -117,67 +117,52 @@ impl Acceptor {
                 });
             }
         };
-        let authorities = files.trusted_ca_file.clone();
-        let revoked = files.crl_file.clone();
-        if (files.client_cert_auth || revoked.is_some()) && authorities.is_none() {
+        let sources = Sources {
+            own: Some((cert.clone(), key)),
+            authorities: files.trusted_ca_file.clone(),
+            revocations: files.crl_file.clone(),
+        };
+        if (files.client_cert_auth || sources.revocations.is_some()) && sources.authorities.is_none() {
             return Err(TlsError::NoAuthority {
                 flags: side.flag_prefix(),
             });
         }
-        let paths = [Some(&cert), Some(&key), authorities.as_ref(), revoked.as_ref()];
-        let paths: Vec<PathBuf> = paths.into_iter().flatten().cloned().collect();
+
         let limits = Arc::new(files.limits.clone());
         let provider = limits.provider()?;
         let versions = limits.versions(policy);
-        let read = move || {
-            let (chain, private) = files::read_cert_and_key(&cert, &key)?;
+        let build = move |material: &Material| {
             let builder = rustls::ServerConfig::builder_with_provider(Arc::clone(&provider))
                 .with_protocol_versions(versions)
                 .map_err(|error| files::unusable_file_error(&cert, &error))?;
+            let verifier = material
+                .verifier(|roots| WebPkiClientVerifier::builder_with_provider(roots, Arc::clone(&provider)).build())?;
             // Authorities alone make a certificate mandatory, as in etcd.
-            let builder = match &authorities {
+            let builder = match verifier {
                 None => builder.with_no_client_auth(),
-                Some(path) => {
-                    // As in etcd, only certificates on a revocation list are refused.
-                    let verifier = WebPkiClientVerifier::builder_with_provider(
-                        read_root_certificates(path)?,
-                        Arc::clone(&provider),
-                    )
-                    .with_crls(
-                        revoked
-                            .as_deref()
-                            .map_or(Ok(Vec::new()), files::read_revocation_lists)?,
-                    )
-                    .only_check_end_entity_revocation()
-                    .allow_unknown_revocation_status()
-                    .build();
-                    let verifier: Arc<dyn ClientCertVerifier> =
-                        verifier.map_err(|error| files::unusable_file_error(path, &error))?;
-                    builder.with_client_cert_verifier(Arc::new(CaAcceptingVerifier {
-                        authorities: files::read_certificates(path)?,
-                        verifier,
-                    }))
-                }
+                Some(verifier) => builder.with_client_cert_verifier(Arc::new(verifier)),
             };
-            let mut config = builder
-                .with_single_cert(chain, private)
-                .map_err(|error| files::key_mismatch_error(&cert, &key, &error))?;
+
+            let config = material.with_certificate(|chain, key| builder.with_single_cert(chain, key))?;
+            let mut config = config.ok_or(TlsError::NoCertificate {
+                flags: side.flag_prefix(),
+            })?;
             config.alpn_protocols = PROTOCOLS.map(<[u8]>::to_vec).into();
             // A resumed session would not check again whether the client's certificate is still valid.
             config.session_storage = Arc::new(NoServerSessionStorage {});
             config.send_tls13_tickets = 0;
-            Ok(Arc::new(config))
+            Ok(config)
         };
         Ok(Self {
-            config: Arc::new(Reloadable::new(paths, read)?),
+            config: Arc::new(Reloadable::new(sources, build)?),
             limits,
             checks_address: side == Side::Peer && !policy.skips_address_check,
         })
     }
 
     /// Returns the configuration for the next connection.
-    fn config(&self) -> Arc<rustls::ServerConfig> {
-        self.config.get()
+    fn config(&self) -> io::Result<Arc<rustls::ServerConfig>> {
+        self.config.get().map_err(io::Error::other)
     }
 }
 
@@ -190,17 +175,6 @@ fn cert_and_key_paths(side: Side, files: &TlsFiles) -> Result<Option<(PathBuf, P
             flags: side.flag_prefix(),
         }),
     }
-}
-
-/// Reads the authorities in a file.
-fn read_root_certificates(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in files::read_certificates(path)? {
-        roots
-            .add(certificate)
-            .map_err(|error| files::unusable_file_error(path, &error))?;
-    }
-    Ok(Arc::new(roots))
 }
 
 #[expect(deprecated, reason = "the other provider needs a C++ compiler")]

@@ -137,7 +137,7 @@ fn describe_tls_error(cause: &Error, side: Side) -> String {
             CertificateError::ApplicationVerificationFailure => {
                 "its certificate has none of the names that are allowed".to_owned()
             }
-            CertificateError::Revoked => "its certificate was revoked".to_owned(),
+            CertificateError::Revoked => "its certificate was revoked, or an authority above it was".to_owned(),
             // A bad signature means another authority with the same name as a known one.
             CertificateError::UnknownIssuer | CertificateError::BadSignature => {
                 format!("its certificate is signed by none of the authorities in {flags}trusted-ca-file")

@@ -25,13 +25,23 @@ struct Authority {
 
 impl Authority {
     fn new() -> Self {
+        Self::named("an authority", None)
+    }
+
+    fn named(name: &str, parent: Option<&Self>) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let mut params = CertificateParams::new(Vec::new()).expect("no names");
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        params.distinguished_name.push(DnType::CommonName, "an authority");
+        params.distinguished_name.push(DnType::CommonName, name);
+        params.serial_number = Some(SerialNumber::from_slice(name.as_bytes()));
         let key = KeyPair::generate().expect("a key");
-        let own = params.self_signed(&key).expect("signed");
+        let own = parent
+            .map_or_else(
+                || params.self_signed(&key),
+                |parent| params.signed_by(&key, &parent.issuer),
+            )
+            .expect("signed");
         fs::write(folder.path().join("ca.pem"), own.pem()).expect("written");
         Self {
             folder,
@@ -100,12 +110,12 @@ async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName
     let url = format!("https://{}", listener.local_addr().expect("an address"));
     let serve = async {
         let socket = crate::real::listener::Listener::unlimited(listener).accept().await;
-        let mut stream = tokio_rustls::TlsAcceptor::from(acceptor.config())
+        let mut stream = tokio_rustls::TlsAcceptor::from(acceptor.config()?)
             .accept(socket)
             .await?;
         stream.write_all(b"x").await?;
         stream.flush().await?;
-        std::io::Result::Ok(Connection::Secure(Box::new(stream)).connect_info())
+        io::Result::Ok(Connection::Secure(Box::new(stream)).connect_info())
     };
     let dial = async {
         let mut stream = dialer.connect(&url).await?.into_inner();
@@ -116,7 +126,7 @@ async fn meet(acceptor: &Acceptor, dialer: &TlsDialer) -> Result<CertificateName
     match (served, dialled) {
         (Ok(name), Ok(_)) => Ok(name),
         (served, dialled) => {
-            let describe = |error: std::io::Error| rejection_log::describe_handshake_error(&error, Side::Peer);
+            let describe = |error: io::Error| rejection_log::describe_handshake_error(&error, Side::Peer);
             let [here, there] = [served.map(drop), dialled.map(drop)].map(|end| end.err().map(describe));
             Err(format!("{} | {}", here.unwrap_or_default(), there.unwrap_or_default()))
         }
@@ -378,8 +388,7 @@ fn rejects_x509_v1_certificate_with_reissue_hint() {
 
     let own = open(&authority.files("old")).map(drop).expect_err("version 1");
     let shown = rustls::server::ParsedCertificate::try_from(&certificate).map(drop);
-    let shown =
-        rejection_log::describe_handshake_error(&std::io::Error::other(shown.expect_err("version 1")), Side::Client);
+    let shown = rejection_log::describe_handshake_error(&io::Error::other(shown.expect_err("version 1")), Side::Client);
     for message in [own.to_string(), shown] {
         assert!(
             message.contains("version 1") && message.contains("-extfile"),
@@ -405,4 +414,117 @@ async fn maximum_tls_version_is_configurable() {
     meet(&server, &open_dialler(&files).expect("good files"))
         .await
         .expect_err("no common version");
+}
+
+#[tokio::test]
+async fn rejects_certificates_below_revoked_authority() {
+    for is_in_trusted_file in [false, true] {
+        let root = Authority::new();
+        let team = Authority::named("team", Some(&root));
+        let project = Authority::named("project", Some(&team));
+        root.sign("server", 2999);
+        project.sign("app", 2999);
+        let bundle = if is_in_trusted_file {
+            root.path("ca.pem")
+        } else {
+            project.path("app.pem")
+        };
+        let parts = [bundle.clone(), project.path("ca.pem"), team.path("ca.pem")];
+        fs::write(bundle, parts.map(|path| fs::read(path).expect("read")).concat()).expect("written");
+
+        let server = TlsFiles {
+            crl_file: Some(root.revoke("unrelated")),
+            ..root.files("server")
+        };
+        let app = TlsFiles {
+            trusted_ca_file: server.trusted_ca_file.clone(),
+            ..project.files("app")
+        };
+        let directions = [(&server, &app), (&app, &server)]
+            .map(|(to, from)| (open(to).expect("good"), open_dialler(from).expect("good")));
+        for (acceptor, dialer) in &directions {
+            meet(acceptor, dialer).await.expect("not revoked yet");
+        }
+
+        root.revoke("team");
+        for (acceptor, dialer) in &directions {
+            meet(acceptor, dialer).await.expect_err("revoked");
+        }
+        meet(&directions[0].0, &directions[1].1)
+            .await
+            .expect("directly below the root");
+    }
+}
+
+#[tokio::test]
+async fn unusable_revocation_list_rejects_connections_until_replaced() {
+    let authority = Authority::new();
+    authority.sign("server", 2999);
+    authority.sign("alice", 2999);
+    let list = authority.revoke("an unrelated one");
+    let server = open(&TlsFiles {
+        crl_file: Some(list.clone()),
+        ..authority.files("server")
+    })
+    .expect("good files");
+    let alice = open_dialler(&authority.files("alice")).expect("good files");
+
+    for content in [Some("nonsense"), Some(""), Some("-----BEGIN X509 CRL-----\nAAAA"), None] {
+        content
+            .map_or_else(|| fs::remove_file(&list), |content| fs::write(&list, content))
+            .expect("changed");
+        for _ in 0..2 {
+            let why = meet(&server, &alice).await.expect_err("the list may name her");
+            assert!(why.contains("revoked.pem"), "{why}");
+        }
+        authority.revoke("an unrelated one");
+        meet(&server, &alice).await.expect("the list is usable again");
+    }
+
+    // A half-renewed certificate must not keep the old list in use.
+    fs::write(authority.path("server.pem"), "nonsense").expect("written");
+    authority.revoke("alice");
+    let why = meet(&server, &alice).await.expect_err("revoked");
+    assert!(why.starts_with("its certificate was revoked"), "{why}");
+}
+
+#[test]
+fn revocation_file_is_read_whole_or_rejected() {
+    use revocation::Revocations;
+    use rustls::pki_types::CertificateRevocationListDer;
+
+    let authority = Authority::new();
+    let certificates = ["alice", "bob", "carol"].map(|name| authority.sign(name, 2999));
+    let [first, second] = ["alice", "bob"].map(|name| {
+        let pem = fs::read_to_string(authority.revoke(name)).expect("read");
+        let der = CertificateRevocationListDer::from_pem_slice(pem.as_bytes()).expect("a list");
+        let texts = [
+            pem.trim_end().to_owned(),
+            format!("\u{feff}{}", pem.replace('\n', "\r\n")),
+            format!("Issuer: CN = 0\n  {}", pem.replace('\n', "\n  ")),
+            certificates[2].pem() + &pem,
+        ];
+        let mut forms = vec![der.to_vec(), [&der[..], b"\n"].concat()];
+        forms.extend(texts.map(String::into_bytes));
+        forms
+    });
+
+    for one in &first {
+        for other in &second {
+            let revocations = Revocations::parse(&[&one[..], other].concat()).expect("two lists");
+            let revoked = certificates
+                .each_ref()
+                .map(|made| revocations.check(made.der(), &[]).is_err());
+            assert_eq!(revoked, [true, true, false]);
+        }
+    }
+    for whole in [&second[0], &second[2]] {
+        for cut in 20..whole.len() - 20 {
+            assert!(
+                Revocations::parse(&[&first[2], &whole[..cut]].concat()).is_none(),
+                "cut at {cut}"
+            );
+        }
+        assert!(Revocations::parse(&[&first[2], &whole[1..]].concat()).is_none());
+    }
 }

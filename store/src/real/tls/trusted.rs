@@ -15,6 +15,7 @@ use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
 
 use super::provider;
+use super::revocation::Revocations;
 
 /// The supported signature algorithms. [`TlsLimits`](super::TlsLimits) does not restrict them.
 static ALGORITHMS: LazyLock<WebPkiSupportedAlgorithms> = LazyLock::new(|| provider().signature_verification_algorithms);
@@ -46,10 +47,11 @@ macro_rules! verify_signatures {
     };
 }
 
-/// Accepts the certificates that another verifier accepts, and those of the authorities.
+/// Accepts the certificates that another verifier accepts, and those of the authorities, unless they are revoked.
 #[derive(Debug)]
 pub(super) struct CaAcceptingVerifier<V: ?Sized> {
     pub authorities: Vec<CertificateDer<'static>>,
+    pub revocations: Revocations,
     pub verifier: Arc<V>,
 }
 
@@ -73,6 +75,7 @@ impl ClientCertVerifier for CaAcceptingVerifier<dyn ClientCertVerifier> {
         between: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
+        self.revocations.check(shown, between)?;
         match self.verifier.verify_client_cert(shown, between, now) {
             Err(error) if self.trusts(shown, &error) => Ok(ClientCertVerified::assertion()),
             verified => verified,
@@ -91,6 +94,7 @@ impl ServerCertVerifier for CaAcceptingVerifier<dyn ServerCertVerifier> {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        self.revocations.check(shown, between)?;
         match self.verifier.verify_server_cert(shown, between, name, ocsp, now) {
             Err(error) if self.trusts(shown, &error) => {
                 verify_server_name(&ParsedCertificate::try_from(shown)?, name)?;
