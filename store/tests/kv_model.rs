@@ -94,7 +94,8 @@ fn step(kv: &mut Kv, model: &mut Model, call: Call) -> Result<(), TestCaseError>
         command::Request::LeaseGrant(_)
         | command::Request::LeaseRevoke(_)
         | command::Request::Auth(_)
-        | command::Request::Alarm(_) => {
+        | command::Request::Alarm(_)
+        | command::Request::Publish(_) => {
             unreachable!("no call is one")
         }
     };

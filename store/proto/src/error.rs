@@ -144,7 +144,7 @@ errors! {
     timed_out_connection_lost: Unavailable, "etcdserver: request timed out, possibly due to connection lost";
     /// The leader did not change within the time that a transfer may take.
     timed_out_leader_transfer: Unavailable, "etcdserver: request timed out, leader transfer took too long";
-    /// The member that should lead is not a voter.
+    /// The member that should lead is not a voter, or cannot take over now.
     bad_leader_transferee: FailedPrecondition, "etcdserver: bad leader transferee";
     /// The member does not exist, or was removed.
     member_not_found: NotFound, "etcdserver: member not found";

@@ -1,5 +1,7 @@
 //! The names of the methods: gRPC paths without the leading slash.
 
+include!("generated/rpc.rs");
+
 /// Reads keys.
 pub const RANGE: &str = "etcdserverpb.KV/Range";
 /// Writes a key.

@@ -5,12 +5,13 @@ use std::time::Duration;
 
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
+use tribunal_proto::method::Rpc;
 
 use super::denials::DenialLog;
 use super::to_grpc_status;
 use super::users::{Authenticator, RequestCredentials};
 use crate::auth::Caller;
-use crate::service::{ApiError, Code, Consensus, Context};
+use crate::service::{ApiError, Code, Consensus, Context, admit};
 
 /// Metadata key of the number that identifies an operation in evidence: decimal, 64 bits, unsigned.
 pub const OPERATION_KEY: &str = "tribunal-operation";
@@ -39,6 +40,18 @@ impl<C: Consensus> RequestGate<C> {
             denials: Arc::default(),
             now: Arc::new(now),
         }
+    }
+
+    /// Waits until the member's state allows a request with this metadata.
+    pub async fn wait_for_admission(&self, rpc: Rpc, metadata: &MetadataMap) -> Result<(), ApiError> {
+        let mut context = self.context_from_metadata(metadata)?;
+
+        // Give up just before the client does, so that it learns the reason.
+        let now = (self.now)();
+        context.deadline = context
+            .deadline
+            .map(|deadline| deadline - deadline.saturating_sub(now) / 10);
+        admit(&self.consensus, context, rpc).await
     }
 
     /// Returns the request and its context.

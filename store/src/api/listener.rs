@@ -148,7 +148,7 @@ where
 }
 
 /// Returns true for a gRPC call. Anything over HTTP/1 is not one, so it cannot bypass the checks of HTTP requests.
-fn is_grpc<B>(request: &Request<B>) -> bool {
+pub(super) fn is_grpc<B>(request: &Request<B>) -> bool {
     let kind = request.headers().get(CONTENT_TYPE);
     request.version() == Version::HTTP_2 && kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
 }

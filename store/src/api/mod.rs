@@ -7,12 +7,14 @@
 //! `token` identifies the user (`users`).
 
 mod adapter;
+mod admission;
 mod auth;
 mod background_stream;
 mod claim;
 mod cluster;
 mod cors;
 mod denials;
+pub(crate) mod early;
 mod framing;
 mod gate;
 mod grpc_metrics;
@@ -56,6 +58,7 @@ pub(crate) use listener::ListenerService;
 pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::GrpcAdapter;
+use admission::AdmittingService;
 use gate::RequestGate;
 pub(crate) use grpc_metrics::GrpcMetrics;
 use grpc_metrics::MeteredService;
@@ -111,7 +114,7 @@ pub(crate) fn client_service<C: Consensus>(
 ) -> ListenerService {
     let gate = RequestGate::new(consensus.clone(), now, Authenticator::new(settings.users, settings.jwt));
     let bytes_max = consensus.request_limits().max_message_bytes();
-    let kv = MeteredService::new(&gate, KvRouter::new(&gate, bytes_max));
+    let kv = with_layers(&gate, KvRouter::new(&gate, bytes_max));
     let auth = AuthServer::new(GrpcAdapter::new(&gate, AuthService::new));
     let cluster = ClusterServer::new(GrpcAdapter::new(&gate, ClusterService::new));
     let lock = LockServer::new(GrpcAdapter::new(&gate, ClaimService::new));
@@ -120,20 +123,14 @@ pub(crate) fn client_service<C: Consensus>(
     let maintenance = MaintenanceServer::new(GrpcAdapter::new(&gate, MaintenanceService::new));
     let watch = WatchServer::new(watch::WatchAdapter::new(gate.clone(), settings.watches));
     let routes = Routes::new(kv.clone())
-        .add_service(HealthServer::new(HealthService))
-        .add_service(MeteredService::new(&gate, auth.max_decoding_message_size(bytes_max)))
-        .add_service(MeteredService::new(&gate, cluster.max_decoding_message_size(bytes_max)))
-        .add_service(MeteredService::new(&gate, lock.max_decoding_message_size(bytes_max)))
-        .add_service(MeteredService::new(
-            &gate,
-            election.max_decoding_message_size(bytes_max),
-        ))
-        .add_service(MeteredService::new(&gate, lease.max_decoding_message_size(bytes_max)))
-        .add_service(MeteredService::new(
-            &gate,
-            maintenance.max_decoding_message_size(bytes_max),
-        ))
-        .add_service(MeteredService::new(&gate, watch.max_decoding_message_size(bytes_max)));
+        .add_service(with_layers(&gate, HealthServer::new(HealthService)))
+        .add_service(with_layers(&gate, auth.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, cluster.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, lock.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, election.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, lease.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, maintenance.max_decoding_message_size(bytes_max)))
+        .add_service(with_layers(&gate, watch.max_decoding_message_size(bytes_max)));
     let grpc = routes
         .into_axum_router()
         .fallback(unknown_service_response)
@@ -154,6 +151,15 @@ pub(crate) fn client_service<C: Consensus>(
         hosts: None,
         cors: None,
     }
+}
+
+/// Makes a gRPC service count its requests, and serve only those that the member's state allows.
+fn with_layers<C: Consensus, S>(gate: &RequestGate<C>, service: S) -> MeteredService<AdmittingService<C, S>> {
+    let admitting = AdmittingService {
+        gate: gate.clone(),
+        service,
+    };
+    MeteredService::new(gate, admitting)
 }
 
 /// Creates the service of a `--listen-metrics-urls` listener: health checks and metrics only. Operators leave this

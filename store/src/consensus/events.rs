@@ -9,6 +9,7 @@ use tribunal_history::{Evidence, Term};
 use super::node::Node;
 use crate::metrics::Metrics;
 use crate::service::{Consensus as _, MemberInfo};
+use crate::wal::Position;
 
 /// The last reported state.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,7 +30,7 @@ impl<E: Env> Node<E> {
             let now = self.current_state();
             describe_changes(&before, &now).into_iter().for_each(&mut report);
             before = now;
-            // New snapshots do not wake this watch, so it also polls.
+            // New snapshots and a loss of contact do not wake this watch, so it also polls.
             let changed = async { metrics.changed().await.is_ok() };
             let goes_on = E::Runtime::select2(changed, E::Runtime::sleep(self.inner.settings.election)).await;
             if matches!(goes_on, Select2::First(false)) {
@@ -72,6 +73,11 @@ impl<E: Env> Node<E> {
         }
     }
 
+    /// Returns the last entry in this member's log, committed or not.
+    pub(crate) fn log_end(&self) -> Option<Position> {
+        self.inner.log.position(self.inner.log.next_index().checked_sub(1)?)
+    }
+
     pub(crate) fn own_metrics(&self) -> &Metrics {
         &self.inner.metrics
     }
@@ -86,7 +92,7 @@ impl<E: Env> Node<E> {
         let metrics = metrics.borrow_watched();
         ReportedState {
             term: metrics.current_term,
-            leader: metrics.current_leader.map(name),
+            leader: self.inner.contact.leader(&metrics).map(|leader| name(leader.0)),
             is_candidate: metrics.state == ServerState::Candidate,
             members: format_members(&all),
             snapshot: metrics.snapshot.map(|last| last.index),

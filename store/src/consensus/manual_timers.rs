@@ -16,6 +16,11 @@ impl<E: Env> Node<E> {
         let _ = self.raft().trigger().elect(true).await;
     }
 
+    /// Returns true if this member has won the latest term that it knows, however long ago a quorum responded.
+    pub fn is_elected(&self) -> bool {
+        self.leader() == Some(self.id())
+    }
+
     /// Acts as if a heartbeat were due; only a leader sends any.
     pub async fn send_heartbeat(&self) {
         let _ = self.raft().trigger().heartbeat().await;

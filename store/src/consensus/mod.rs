@@ -14,7 +14,8 @@
 //! - No response is sent before the evidence for it is handed to the operating system ([`tribunal_env::Env::settle`]).
 //!
 //! The state machine is in memory. A restart loads the last snapshot and replays the log up to the last commit point
-//! that was written; the leader reports how much more is committed.
+//! that was written; the leader reports how much more is committed. Until its first read barrier, the member is
+//! [starting](crate::service::MemberState), and serves no client.
 //!
 //! Evidence of votes, persistence, truncation and purges is recorded by the writer of the log, that of commits by the
 //! log's adapter, that of application by the state machine, and that of responses by this module. Only `Role` comes from
@@ -25,6 +26,7 @@
 //! their data.
 
 mod cluster;
+mod contact;
 mod divergence;
 mod events;
 mod manual_timers;

@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -22,6 +23,7 @@ use super::cluster::admission::{
 use super::cluster::capability;
 use super::cluster::force_new::force_new_cluster;
 use super::cluster::identity::{Identity, Peer, member_id};
+use super::contact::LeaderContact;
 use super::divergence::log_digest::DivergedPeers;
 use super::peer::assembly::MessageAssembler;
 use super::peer::network::Network;
@@ -44,7 +46,8 @@ use crate::folder::{DirectoryFault, Folder, OpenError};
 use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
 use crate::service::{
-    ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, NodeStatus, RequestLimits,
+    ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, MemberState, NodeStatus,
+    RequestLimits,
 };
 use crate::wal::snapshot::{ContentId, SnapshotReceiver};
 use crate::wal::{SnapshotStore, WalError};
@@ -68,13 +71,17 @@ pub(super) struct NodeState<E: Env> {
     pub(super) log: LogStore<E>,
     pub(super) machine: Machine<E>,
     pub(super) reads: Arc<PendingReads>,
+    pub(super) contact: Arc<LeaderContact<E>>,
+    /// True once a read barrier has succeeded since the start.
+    pub(super) has_caught_up: AtomicBool,
+    is_stopping: AtomicBool,
     pub(super) waiting: PendingWrites,
     pub(super) settings: Arc<NodeSettings>,
     pub(super) limits: RequestLimits,
     /// The capability level that this member reports.
     pub(super) capability: u32,
     /// The info that other members sent about themselves, and their capability levels.
-    known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
+    pub(super) known_details: Mutex<BTreeMap<u64, (MemberDetails, u32)>>,
     /// For the defect `ack-before-quorum`: the last entry that was acknowledged before a quorum had it.
     acknowledged: Mutex<(Term, LogIndex)>,
     /// The snapshot that is being received, and the id of its content.
@@ -229,10 +236,12 @@ impl<E: Env> Node<E> {
         }
         let reads = Arc::new(PendingReads::default());
         let diverged = DivergedPeers::default();
+        let contact = Arc::new(LeaderContact::new(&settings));
         let network = Network {
             env: env.clone(),
             own,
             reads: Arc::clone(&reads),
+            contact: Arc::clone(&contact),
             log: log.clone(),
             diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
@@ -248,6 +257,7 @@ impl<E: Env> Node<E> {
                 remedy: settings.unusable_data_advice(Some(own)),
             },
         })?;
+        contact.follow(raft.metrics());
         let begins_alone =
             folder.as_ref().is_none_or(Folder::had_begun) || settings.joining.is_none() && settings.peers.len() == 1;
         let node = Self {
@@ -259,6 +269,9 @@ impl<E: Env> Node<E> {
                 log,
                 machine,
                 reads,
+                contact,
+                has_caught_up: AtomicBool::new(false),
+                is_stopping: AtomicBool::new(false),
                 waiting: PendingWrites::default(),
                 settings,
                 limits,
@@ -317,13 +330,15 @@ impl<E: Env> Node<E> {
 
     /// Waits until the member cannot go on, and returns the reason.
     pub async fn failed(&self) -> String {
-        match E::Runtime::select3(
+        let ended = E::Runtime::select3(
             self.wait_for_fatal_error(),
             self.wait_until_removed(),
             self.wait_until_refused(),
         )
-        .await
-        {
+        .await;
+        self.begin_stopping();
+
+        match ended {
             openraft_rt::Select3::First(why) | openraft_rt::Select3::Third(why) => why,
             openraft_rt::Select3::Second(()) => REMOVED.to_owned(),
         }
@@ -347,8 +362,14 @@ impl<E: Env> Node<E> {
         }
     }
 
+    /// Rejects all further requests from clients.
+    pub(super) fn begin_stopping(&self) {
+        self.inner.is_stopping.store(true, Ordering::Release);
+    }
+
     /// Stops consensus and writes everything that is pending.
     pub async fn stop(&self) {
+        self.begin_stopping();
         // Consensus ends either way; an error means that its task panicked, which `failed` has reported.
         let _ = self.inner.raft.shutdown().await;
         let (sender, answer) = <<E::Runtime as AsyncRuntime>::Oneshot as openraft_rt::Oneshot>::channel::<()>();
@@ -389,7 +410,7 @@ impl<E: Env> Node<E> {
         (last.0 == term).then_some(last.1)
     }
 
-    /// The leader, as far as this member knows.
+    /// The winner of the latest known term. Requests go there even without recent contact.
     pub(super) fn leader(&self) -> Option<MemberId> {
         let metrics = self.inner.raft.metrics();
         let leader = metrics.borrow_watched().current_leader;
@@ -422,35 +443,6 @@ impl<E: Env> Node<E> {
         }
         E::Runtime::sleep(pause).await;
         true
-    }
-
-    /// The info that this member sends about itself.
-    pub(super) fn own_details(&self) -> MemberDetails {
-        MemberDetails {
-            member: self.inner.own.0,
-            name: self.inner.settings.name.clone(),
-            client_urls: self.inner.settings.client_urls.clone(),
-        }
-    }
-
-    /// Keeps the info that another member sent about itself.
-    pub(super) fn store_member_details(&self, details: MemberDetails, level: u32) {
-        self.known_details().insert(details.member, (details, level));
-        self.promote_provisional_alarm();
-    }
-
-    pub(super) fn forget_member_details(&self, member: u64) {
-        self.known_details().remove(&member);
-    }
-
-    /// Returns whether all of these members have sent their info.
-    pub(super) fn has_details_of_all<'a>(&self, mut members: impl Iterator<Item = &'a u64>) -> bool {
-        let known_details = self.known_details();
-        members.all(|member| known_details.contains_key(member))
-    }
-
-    pub(super) fn known_details(&self) -> MutexGuard<'_, BTreeMap<u64, (MemberDetails, u32)>> {
-        self.inner.known_details.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Answers a request for the member with these peer URLs.
@@ -624,13 +616,25 @@ impl<E: Env> Consensus for Node<E> {
         self.inner.env.offload(work)
     }
 
+    fn state(&self) -> MemberState {
+        if self.inner.is_stopping.load(Ordering::Acquire) {
+            MemberState::Stopping
+        } else if !self.inner.has_caught_up.load(Ordering::Acquire) {
+            MemberState::Starting
+        } else if self.inner.contact.has_leader() {
+            MemberState::Serving
+        } else {
+            MemberState::WithoutQuorum
+        }
+    }
+
     fn status(&self) -> NodeStatus {
         let metrics = self.inner.raft.metrics();
         let metrics = metrics.borrow_watched();
         NodeStatus {
             cluster: self.inner.cluster,
             member: self.inner.own,
-            leader: metrics.current_leader.map(MemberId),
+            leader: self.inner.contact.leader(&metrics),
             term: Term(metrics.current_term),
             applied: LogIndex(metrics.last_applied.map_or(0, |last| last.index)),
             committed: LogIndex(metrics.local_committed.map_or(0, |last| last.index)),
@@ -654,28 +658,19 @@ impl<E: Env> Consensus for Node<E> {
             (*metrics.membership_config).clone()
         });
         let voters: Vec<u64> = membership.voter_ids().collect();
-        let known_details = self.known_details();
-        let own = self.own_details();
         let mut members: Vec<_> = membership
             .nodes()
             .map(|(id, member)| {
-                let details = if *id == own.member {
-                    Some(&own)
-                } else {
-                    known_details.get(id).map(|(details, _)| details)
-                };
-                let reported = |name: &String| {
-                    if name.is_empty() {
-                        member.name.to_string()
-                    } else {
-                        name.clone()
-                    }
-                };
+                let details = self.details_of(*id).unwrap_or_default();
                 MemberInfo {
                     id: MemberId(*id),
-                    name: details.map_or_else(|| member.name.to_string(), |details| reported(&details.name)),
+                    name: if details.name.is_empty() {
+                        member.name.to_string()
+                    } else {
+                        details.name
+                    },
                     peer_urls: member.peer_urls.to_vec(),
-                    client_urls: details.map(|details| details.client_urls.clone()).unwrap_or_default(),
+                    client_urls: details.client_urls,
                     is_learner: !voters.contains(id),
                 }
             })

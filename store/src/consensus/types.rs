@@ -154,7 +154,7 @@ impl<'de> Deserialize<'de> for Reply {
     }
 }
 
-/// A member in the log's membership. Its client URLs are not here: members exchange them when they meet. Clones share
+/// A member in the log's membership. Its client URLs are not here: see `cluster::details`. Clones share
 /// the strings, since openraft makes one for each response that names the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {

@@ -16,7 +16,8 @@ pub use self::JoinResponse as Welcome;
 #[doc(hidden)]
 pub use self::decode_join_response as read_welcome;
 
-/// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows.
+/// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows, and then
+/// whether the leader lacks a quorum.
 pub const APPEND: Method = "raft/append";
 pub(super) const APPEND_PIECE: Method = "raft/append-piece";
 /// A candidate's request for a vote.
@@ -166,7 +167,7 @@ pub(super) enum InstallResponse<A> {
 
 /// The info that members exchange when they meet. Their [capability level](super::cluster::capability) follows, except
 /// from versions without users.
-#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct MemberDetails {
     /// The member's id.
     pub member: u64,
@@ -176,7 +177,7 @@ pub(super) struct MemberDetails {
     pub client_urls: Vec<String>,
 }
 
-/// A change of the membership that a follower forwards.
+/// A change of the membership that a follower forwards. The number of its caller follows, except from earlier versions.
 #[derive(Serialize, Deserialize)]
 pub(super) struct ForwardedChange {
     /// Time in milliseconds that the follower will wait.
@@ -185,7 +186,8 @@ pub(super) struct ForwardedChange {
     pub change: MemberChange,
 }
 
-/// The leader's response to a forwarded change.
+/// The leader's response to a forwarded change. The index after its last applied entry follows, except from earlier
+/// versions.
 #[derive(Serialize, Deserialize)]
 pub(super) enum ChangeResponse {
     /// The change is committed and applied.
@@ -299,15 +301,34 @@ pub(super) fn decode_with_trailer<T: DeserializeOwned, M: DeserializeOwned + Def
     method: &str,
     bytes: &[u8],
 ) -> Result<(T, M), MalformedMessage> {
-    let malformed = |error| MalformedMessage {
+    decode_with_trailers(method, bytes).map(|(message, trailer, ())| (message, trailer))
+}
+
+/// Like [`decode_with_trailer`], for a message that has been extended twice.
+pub(super) fn decode_with_trailers<
+    T: DeserializeOwned,
+    M: DeserializeOwned + Default,
+    N: DeserializeOwned + Default,
+>(
+    method: &str,
+    bytes: &[u8],
+) -> Result<(T, M, N), MalformedMessage> {
+    let decoded = postcard::take_from_bytes(bytes)
+        .and_then(|(message, mut rest)| Ok((message, take_trailer(&mut rest)?, take_trailer(&mut rest)?)));
+    decoded.map_err(|error| MalformedMessage {
         method: method.to_owned(),
         error,
-    };
-    let (message, rest) = postcard::take_from_bytes(bytes).map_err(malformed)?;
-    match rest {
-        [] => Ok((message, M::default())),
-        rest => Ok((message, postcard::from_bytes(rest).map_err(malformed)?)),
+    })
+}
+
+/// Takes the next value from `rest`, or returns the default if an earlier version wrote none.
+pub(super) fn take_trailer<T: DeserializeOwned + Default>(rest: &mut &[u8]) -> Result<T, postcard::Error> {
+    if rest.is_empty() {
+        return Ok(T::default());
     }
+    let (value, after) = postcard::take_from_bytes(rest)?;
+    *rest = after;
+    Ok(value)
 }
 
 /// Decodes a message; an error names the method.

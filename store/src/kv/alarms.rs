@@ -53,7 +53,7 @@ impl Kv {
         }
         let is_active = |kind| self.alarms.iter().any(|alarm| alarm.alarm() == kind);
         match command.request.as_ref()? {
-            Request::Auth(_) | Request::Alarm(_) => None,
+            Request::Auth(_) | Request::Alarm(_) | Request::Publish(_) => None,
             _ if is_active(AlarmType::Corrupt) => Some(ApiError::corrupt()),
             _ => (is_active(AlarmType::Nospace) && needs_space(command)).then(ApiError::no_space),
         }
@@ -70,7 +70,8 @@ fn needs_space(command: &Command) -> bool {
             | Request::Compact(_)
             | Request::LeaseRevoke(_)
             | Request::Auth(_)
-            | Request::Alarm(_),
+            | Request::Alarm(_)
+            | Request::Publish(_),
         )
         | None => false,
     }

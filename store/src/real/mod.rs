@@ -15,6 +15,7 @@ mod clock;
 mod compactor;
 mod config;
 mod credentials;
+mod deferred;
 mod descriptors;
 mod disk;
 mod env;

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::TryStreamExt as _;
+use futures_util::future::join;
 use tonic::transport::Server;
 use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
@@ -19,6 +20,7 @@ use super::authority::AuthorityRepair;
 use super::compactor::run_auto_compaction;
 use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
+use super::deferred::DeferredService;
 use super::descriptors::{Budget, Budgets};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
@@ -54,6 +56,8 @@ const JOIN_ELECTIONS_MAX: u32 = 8;
 /// Time after which a member with an empty directory reports that it waits for the others.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(3);
 
+type Servers = tokio::task::JoinSet<Result<(), tonic::transport::Error>>;
+
 /// Runs a member until `shutdown` completes or it cannot go on.
 pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
     run_with(config, ServerSettings::default(), shutdown).await
@@ -84,12 +88,19 @@ fn run_until<'a>(
     options: NodeOptions,
     shutdown: Pin<Box<dyn Future<Output = ()> + 'a>>,
 ) -> Pin<Box<dyn Future<Output = Result<(), NodeError>> + 'a>> {
-    Box::pin(serve_until(config, options, shutdown))
+    Box::pin(async move {
+        let mut servers = Servers::new();
+        let ended = serve_until(config, options, &mut servers, shutdown).await;
+        // A start that fails must free its ports too.
+        servers.shutdown().await;
+        ended
+    })
 }
 
 async fn serve_until(
     config: NodeConfig,
     options: NodeOptions,
+    servers: &mut Servers,
     mut shutdown: Pin<Box<dyn Future<Output = ()> + '_>>,
 ) -> Result<(), NodeError> {
     let server = &options.server;
@@ -105,6 +116,10 @@ async fn serve_until(
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref(), &budgets.clients).await?;
     let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
     let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref(), &budgets.monitoring).await?;
+    let client_listeners = serve_clients(client_listeners, &options, servers);
+    let http_listeners = serve_clients(http_listeners, &options, servers);
+    let metrics_listeners = serve_clients(metrics_listeners, &options, servers);
+
     let evidence = match &config.evidence {
         None => None,
         Some(path) => Some(EvidenceFile::create(path).map_err(|source| NodeError::Evidence {
@@ -147,7 +162,6 @@ async fn serve_until(
         .concat()
     });
     let handler = Arc::new(PeerHandler::new(node.clone()));
-    let mut servers = tokio::task::JoinSet::new();
     for (listener, acceptor) in peer_listeners {
         servers.spawn(serve_peers_with(listener, acceptor, own, Arc::clone(&handler)));
     }
@@ -178,20 +192,9 @@ async fn serve_until(
         (http_listeners, api.without_grpc(), &options.host_whitelist),
         (metrics_listeners, api::monitoring_service(node.clone()), &[]),
     ] {
-        for (listener, acceptor) in listeners {
+        for (deferred, is_secure) in listeners {
             // With TLS, the client checks the server's name itself.
-            let service = service
-                .clone()
-                .with_host_whitelist(if acceptor.is_some() { &[] } else { hosts });
-            let connections = accept_connections(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
-            servers.spawn(
-                Server::builder()
-                    .accept_http1(true)
-                    .max_concurrent_streams(options.concurrent_streams_max)
-                    .http2_keepalive_interval(options.keepalive.map(|(interval, _)| interval))
-                    .http2_keepalive_timeout(options.keepalive.map(|(_, timeout)| timeout))
-                    .serve_with_incoming(service, connections),
-            );
+            deferred.provide(service.clone().with_host_whitelist(if is_secure { &[] } else { hosts }));
         }
     }
     let flusher = env.clone();
@@ -240,7 +243,31 @@ async fn serve_until(
     ended
 }
 
-/// Reports what the member waits for, and when it is ready. Never returns.
+/// Starts a server on each listener. Returns its service, and whether it uses TLS.
+fn serve_clients(
+    listeners: Vec<(Listener, Option<Acceptor>)>,
+    options: &NodeOptions,
+    servers: &mut Servers,
+) -> Vec<(DeferredService, bool)> {
+    let mut services = Vec::new();
+    for (listener, acceptor) in listeners {
+        let service = DeferredService::default();
+        services.push((service.clone(), acceptor.is_some()));
+
+        let connections = accept_connections(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
+        servers.spawn(
+            Server::builder()
+                .accept_http1(true)
+                .max_concurrent_streams(options.concurrent_streams_max)
+                .http2_keepalive_interval(options.keepalive.map(|(interval, _)| interval))
+                .http2_keepalive_timeout(options.keepalive.map(|(_, timeout)| timeout))
+                .serve_with_incoming(service, connections),
+        );
+    }
+    services
+}
+
+/// Reports what the member waits for, and when it is ready. Then publishes its name. Never returns.
 async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: bool) -> Infallible {
     let mut reported = None;
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
@@ -256,7 +283,20 @@ async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_sy
     }
     let ready = async {
         // A member remembers its last leader across a restart. Only a read proves that a leader has a quorum now.
-        while node.read_barrier(Context::default()).await.is_err() {
+        let mut failures = 0_u32;
+        while let Err(error) = node.read_barrier(Context::default()).await {
+            failures = failures.saturating_add(1);
+            if failures.is_power_of_two() {
+                // With no status to ask, these fields are how an operator finds the survivor with the most data.
+                let last = node.log_end();
+                tracing::warn!(
+                    last_term = last.map(|last| last.term.0),
+                    last_index = last.map(|last| last.index.0),
+                    %error,
+                    "not serving clients until this member has caught up with a leader; if a majority is permanently \
+                     lost, restart one member with --force-new-cluster"
+                );
+            }
             tokio::time::sleep(JOIN_PAUSE).await;
         }
         tracing::info!(
@@ -268,9 +308,9 @@ async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_sy
         if notifies_systemd && let Err(error) = systemd::notify_ready() {
             tracing::warn!(%error, "cannot notify systemd through NOTIFY_SOCKET");
         }
+        node.publish_details().await
     };
-    tokio::join!(node.follow(|line| tracing::info!("{line}")), ready);
-    std::future::pending().await
+    join(node.follow(|line| tracing::info!("{line}")), ready).await.1
 }
 
 /// Returns this member's identity, and the other members if it joins. Returns `None` if it was shut down before.

@@ -13,8 +13,8 @@ use crate::bolt::Pages;
 use crate::defect::Defect;
 use crate::kv::{Kv, Record, StateAccess};
 use crate::metrics::Metrics;
-use crate::service::RequestLimits;
 use crate::service::error::ApiError;
+use crate::service::{MemberState, RequestLimits};
 
 /// The origin and the deadline of a request, which are forwarded with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -68,7 +68,7 @@ pub struct NodeStatus {
     pub cluster: u64,
     /// The member's id.
     pub member: MemberId,
-    /// The leader known to this member.
+    /// The leader, if this member has recently heard from it and it has a quorum.
     pub leader: Option<MemberId>,
     /// The member's term.
     pub term: Term,
@@ -140,7 +140,7 @@ pub struct ChangedMembers {
 
 /// Consensus as the services use it; implemented by `crate::consensus`.
 pub trait Consensus: Clone + Send + Sync + 'static {
-    /// Proposes a command and waits until it is committed and applied by the leader.
+    /// Proposes a command and waits until it is committed, and applied by this member.
     ///
     /// A follower forwards the command once, and again only if it was certainly not appended. An error does not say
     /// whether the command takes effect, unless it was refused before it was appended. A command that is applied but
@@ -302,6 +302,11 @@ pub trait Consensus: Clone + Send + Sync + 'static {
     /// The limit on the size of this member's database in bytes. 0, for unknown, by default.
     fn quota_bytes(&self) -> u64 {
         0
+    }
+
+    /// Returns the state of this member. Always serving by default.
+    fn state(&self) -> MemberState {
+        MemberState::Serving
     }
 
     /// Returns the status of this member.

@@ -9,7 +9,7 @@ pub use tribunal_proto::method;
 
 use super::consensus::{Consensus, Context};
 use super::error::{ApiError, Code};
-use super::{ClaimService, ClusterService, KvService, LeaseService, MaintenanceService};
+use super::{ClaimService, ClusterService, KvService, LeaseService, MaintenanceService, admit};
 
 /// Answers one request.
 ///
@@ -21,6 +21,9 @@ pub async fn dispatch<C: Consensus>(
     method: &str,
     message: Bytes,
 ) -> Result<Bytes, ApiError> {
+    let rpc = method::Rpc::from_path(method).ok_or_else(|| ApiError::unimplemented(method))?;
+    admit(consensus, context, rpc).await?;
+
     let kv = || KvService::new(consensus.clone());
     let lease = || LeaseService::new(consensus.clone());
     let claim = || ClaimService::new(consensus.clone());

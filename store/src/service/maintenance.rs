@@ -93,7 +93,7 @@ impl<C: Consensus> MaintenanceService<C> {
     /// Transfers leadership to another voter; only the leader can do this.
     ///
     /// # Errors
-    /// This member does not lead; the other one is not a voter, or did not take over in time.
+    /// This member does not lead; the other one is not a voter, lags behind, or did not take over in time.
     pub async fn move_leader(
         &self,
         context: Context,

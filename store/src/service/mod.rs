@@ -17,6 +17,7 @@ mod maintenance;
 mod planted;
 mod range_stream;
 mod snapshot;
+mod state;
 pub mod validate;
 mod watch;
 
@@ -33,4 +34,6 @@ pub use limits::RequestLimits;
 pub use maintenance::{ETCD_VERSION, MaintenanceService};
 pub use range_stream::range_stream;
 pub use snapshot::SnapshotFile;
+pub(crate) use state::Admission;
+pub use state::{MemberState, admit};
 pub use watch::{WatchService, WatchSettings};

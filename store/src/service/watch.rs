@@ -143,6 +143,12 @@ impl<C: Consensus> WatchService<C> {
             subscription: self.interests.subscribe(&consensus),
             has_unread: true,
             progress_due: sleep(&consensus, settings.progress_period),
+            leader_check_due: if settings.requires_leader {
+                sleep(&consensus, LEADER_PERIOD)
+            } else {
+                Box::pin(std::future::pending())
+            },
+            lacked_leader: false,
             consensus,
             settings,
             next_id: 0,
@@ -200,6 +206,10 @@ struct StreamWatches<C> {
     period_ended: bool,
     /// Completes when quiet watches should receive a progress notification.
     progress_due: Pin<Box<dyn Future<Output = ()> + Send>>,
+    /// Completes when the stream should check for a leader, however often it has woken up meanwhile.
+    leader_check_due: Pin<Box<dyn Future<Output = ()> + Send>>,
+    /// True if the last check found no leader.
+    lacked_leader: bool,
     ready: VecDeque<WatchResponse>,
 }
 
@@ -280,10 +290,15 @@ impl<C: Consensus> StreamWatches<C> {
                     self.read_up_to_now();
                     self.progress_due = sleep(&self.consensus, self.settings.progress_period);
                 }
-                WakeReason::Leader if self.consensus.status().leader.is_none() => {
-                    return Some(Err(ApiError::no_leader()));
+                WakeReason::Leader => {
+                    self.leader_check_due = sleep(&self.consensus, LEADER_PERIOD);
+
+                    // One check may fall into an ordinary election, which should not end the stream.
+                    let lacks_leader = self.consensus.status().leader.is_none();
+                    if std::mem::replace(&mut self.lacked_leader, lacks_leader) && lacks_leader {
+                        return Some(Err(ApiError::no_leader()));
+                    }
                 }
-                WakeReason::Leader => {}
             }
         }
     }
@@ -295,17 +310,14 @@ impl<C: Consensus> StreamWatches<C> {
                 None => std::future::pending().await,
             }
         };
-        let leader = async {
-            if self.settings.requires_leader {
-                self.consensus.sleep(LEADER_PERIOD).await;
-            } else {
-                std::future::pending::<()>().await;
-            }
-        };
         let request = pin!(request);
         let changed = pin!(self.subscription.wait_for_change());
-        let leader = pin!(leader);
-        match select(request, select(changed, select(&mut self.progress_due, leader))).await {
+        match select(
+            request,
+            select(changed, select(&mut self.progress_due, &mut self.leader_check_due)),
+        )
+        .await
+        {
             Either::Left((request, _)) => WakeReason::Request(request),
             Either::Right((Either::Left(_), _)) => WakeReason::Changed,
             Either::Right((Either::Right((Either::Left(_), _)), _)) => WakeReason::Progress,

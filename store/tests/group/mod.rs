@@ -72,6 +72,13 @@ pub async fn at_last<T, F: Future<Output = Result<T, ApiError>>>(mut ask: impl F
     }
 }
 
+/// Waits until a condition holds.
+pub async fn until(condition: impl Fn() -> bool) {
+    while !condition() {
+        TokioRuntime::sleep(Duration::from_millis(10)).await;
+    }
+}
+
 fn peer(name: &str) -> Peer {
     Peer {
         name: name.to_owned(),
@@ -578,6 +585,21 @@ impl Group {
     /// Returns the number of calls of this method so far.
     pub fn calls(&self, method: &str) -> usize {
         lock(&self.network.calls).iter().filter(|made| **made == method).count()
+    }
+
+    /// Returns all members except `leader`.
+    pub fn followers(&self, leader: &Node<MemberEnv>) -> Vec<Node<MemberEnv>> {
+        self.nodes
+            .iter()
+            .filter(|node| node.id() != leader.id())
+            .cloned()
+            .collect()
+    }
+
+    /// The members' monotonic clock.
+    pub fn clock(&self) -> impl Fn() -> Duration + use<> {
+        let began = self.began;
+        move || began.elapsed()
     }
 
     /// A request that may take this long from now.

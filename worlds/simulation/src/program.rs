@@ -7,7 +7,8 @@ use tribunal_env::{CallError, Clock as _, Env as _};
 use tribunal_history::{Incarnation, NodeId};
 use tribunal_simulation::{Host, SimEnv};
 use tribunal_store::consensus::{HandlerError, Node, NodeSettings, PeerHandler, StartError};
-use tribunal_store::service::{ApiError, Code, Context, WatchService, dispatch};
+use tribunal_store::service::method::Rpc;
+use tribunal_store::service::{ApiError, Code, Context, WatchService, admit, dispatch};
 
 use super::client::watch;
 use super::lifecycle::Lifecycles;
@@ -48,7 +49,17 @@ pub(super) async fn run_incarnation(env: SimEnv, node: NodeId, settings: NodeSet
     });
     env.serve_streams({
         let watches = WatchService::new(member.clone());
-        move |_, _, stream| watch::serve(watches.clone(), stream)
+        let member = member.clone();
+        move |_, _, stream| {
+            let watches = watches.clone();
+            let member = member.clone();
+            async move {
+                // Otherwise the stream closes, and the client opens another one.
+                if admit(&member, Context::default(), Rpc::Watch).await.is_ok() {
+                    watch::serve(watches, stream).await;
+                }
+            }
+        }
     });
     lifecycles.mark_ready(node, incarnation);
     let why = member.failed().await;

@@ -379,7 +379,7 @@ async fn handle_control(node: &Node<SimEnv>, what: Method) -> Bytes {
         _ => {}
     }
     let status = node.status();
-    let mut answer = vec![u8::from(status.leader == Some(status.member))];
+    let mut answer = vec![u8::from(node.is_elected())];
     answer.extend_from_slice(&status.committed.0.to_le_bytes());
     answer.into()
 }

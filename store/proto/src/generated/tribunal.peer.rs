@@ -48,7 +48,7 @@ pub struct Command {
     /// while users are not in force.
     #[prost(uint64, tag = "15")]
     pub caller: u64,
-    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9")]
+    #[prost(oneof = "command::Request", tags = "2, 3, 4, 5, 6, 7, 8, 9, 10")]
     pub request: ::core::option::Option<command::Request>,
 }
 /// Nested message and enum types in `Command`.
@@ -71,6 +71,9 @@ pub mod command {
         Auth(super::AuthChange),
         #[prost(message, tag = "9")]
         Alarm(super::super::super::etcdserverpb::AlarmRequest),
+        /// The name and the client URLs of a member. To earlier versions this is an empty command, which changes nothing.
+        #[prost(message, tag = "10")]
+        Publish(super::super::super::etcdserverpb::Member),
     }
 }
 /// A change of users and roles. Passwords are hashed.

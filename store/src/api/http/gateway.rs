@@ -26,7 +26,7 @@ use tower::ServiceExt as _;
 
 use super::http_response;
 use crate::api::CertificateName;
-use crate::service::{Code, Consensus};
+use crate::service::{ApiError, Code, Consensus};
 
 /// Size from which a message is converted to JSON on another thread. Reflection makes that far slower than encoding it.
 const OFFLOAD_BYTES: usize = 64 << 10;
@@ -141,6 +141,10 @@ fn relies_on_certificate(request: &Request<Body>) -> bool {
 
 fn metadata_header<'a>(headers: &'a HeaderMap, key: &str) -> Option<&'a HeaderValue> {
     headers.get(key).or_else(|| headers.get(format!("grpc-metadata-{key}")))
+}
+
+pub(in crate::api) fn error_response(error: ApiError) -> Response<Body> {
+    GatewayError::new(error.code as u32, error.text).into_http_response()
 }
 
 /// An error in the gateway's format.

@@ -2,16 +2,19 @@
 //!
 //! Source: etcd, `server/etcdserver/api/etcdhttp/health.go`.
 
+use std::time::Duration;
+
 use axum::Router;
 use axum::body::Body;
 use axum::http::{Response, StatusCode, Uri};
 use axum::routing::get;
 use futures_util::TryFutureExt as _;
 use tribunal_proto::etcdserverpb::{AlarmType, RangeRequest};
+use tribunal_proto::method::Rpc;
 
 use super::http_response;
 use crate::auth::Caller;
-use crate::service::{ApiError, Consensus, Context, KvService, MaintenanceService};
+use crate::service::{ApiError, Consensus, Context, KvService, MaintenanceService, MemberState, admit};
 
 /// A condition for a healthy member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -20,6 +23,8 @@ enum HealthCheck {
     DataCorruption,
     /// The member can read its own state.
     SerializableRead,
+    /// The member also lets clients read it. A starting member does not, but a liveness probe must not restart it.
+    ServesSerializableRead,
     /// The member can read with a quorum, and pending writes are being committed.
     LinearizableRead,
 }
@@ -28,7 +33,7 @@ impl HealthCheck {
     fn name(self) -> &'static str {
         match self {
             Self::DataCorruption => "data_corruption",
-            Self::SerializableRead => "serializable_read",
+            Self::SerializableRead | Self::ServesSerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
         }
     }
@@ -42,6 +47,16 @@ impl HealthCheck {
                 is_corrupt.then(|| "alarm activated: CORRUPT".to_owned())
             }
             Self::SerializableRead => probe_read(consensus, true).await.err().map(|error| error.text),
+            Self::ServesSerializableRead => {
+                // A probe wants a response now, and does not wait for a leader.
+                let context = Context {
+                    deadline: consensus.status().leader.is_none().then_some(Duration::ZERO),
+                    ..Context::default()
+                };
+                let admitted = admit(consensus, context, Rpc::KvRange);
+                let checked = admitted.and_then(|()| probe_read(consensus, true));
+                checked.await.err().map(|error| error.text)
+            }
             Self::LinearizableRead => {
                 let checked = probe_read(consensus, false).and_then(|()| consensus.await_commit_progress());
                 checked.await.err().map(|error| error.text)
@@ -64,13 +79,13 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
             "/readyz",
             &[
                 HealthCheck::DataCorruption,
-                HealthCheck::SerializableRead,
+                HealthCheck::ServesSerializableRead,
                 HealthCheck::LinearizableRead,
             ],
         ),
         checks("/livez/serializable_read", &[HealthCheck::SerializableRead]),
         checks("/readyz/data_corruption", &[HealthCheck::DataCorruption]),
-        checks("/readyz/serializable_read", &[HealthCheck::SerializableRead]),
+        checks("/readyz/serializable_read", &[HealthCheck::ServesSerializableRead]),
         checks("/readyz/linearizable_read", &[HealthCheck::LinearizableRead]),
     ];
     let health = get(move |uri: Uri| async move { legacy_health_response(&consensus, &uri).await });
@@ -152,6 +167,10 @@ fn alarms(consensus: &impl Consensus) -> Vec<AlarmType> {
 
 /// Reads a key that probably does not exist, as etcd does.
 async fn probe_read(consensus: &impl Consensus, serializable: bool) -> Result<(), ApiError> {
+    if !serializable && consensus.state() == MemberState::Stopping {
+        return Err(ApiError::stopped());
+    }
+
     let request = RangeRequest {
         key: "health".into(),
         limit: 1,

@@ -26,6 +26,7 @@ pub(in crate::consensus) async fn force_new_cluster<E: Env>(
     own: MemberId,
     initial_member: Member,
 ) -> Result<(), io::Error> {
+    tracing::warn!("--force-new-cluster removes all other members; omit it at the next start");
     if let Some(end) = machine.snapshot_end()? {
         let last = log.get_log_state().await?.last_log_id;
         if last.is_none_or(|last| last.index < end.index.0) {

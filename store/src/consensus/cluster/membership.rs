@@ -28,9 +28,10 @@ use openraft::raft::Precondition;
 use openraft::{ChangeMembers, ServerState};
 use openraft_rt::{AsyncRuntime, Instant as _, Select2, WatchReceiver as _};
 use tribunal_env::{CallError, Env, Transport as _};
-use tribunal_history::MemberId;
+use tribunal_history::{LogIndex, MemberId};
 
 use super::identity::joining_member_id;
+use crate::auth::Caller;
 use crate::consensus::node::Node;
 use crate::consensus::types::{Member, Membership, Payload, StoredMembership, Types};
 use crate::consensus::wire::{self, ChangeResponse, ForwardedChange, MemberDetails, MemberStatus};
@@ -65,8 +66,12 @@ impl<E: Env> Node<E> {
         let deadline = self.deadline(context);
         loop {
             let attempt = match self.leader() {
-                Some(leader) if leader == self.id() => self.change_as_leader(&change, deadline).await,
-                Some(leader) if !context.forwarded => self.forward_change(leader, &change, deadline).await,
+                Some(leader) if leader == self.id() => {
+                    self.authorize_and_change(&change, context.caller, deadline).await
+                }
+                Some(leader) if !context.forwarded => {
+                    self.forward_change(leader, &change, context.caller, deadline).await
+                }
                 _ => ChangeAttemptOutcome::NotAppended,
             };
             match attempt {
@@ -82,11 +87,15 @@ impl<E: Env> Node<E> {
     }
 
     /// Answers a follower that forwarded a change, which is not forwarded again.
-    pub(in crate::consensus) async fn handle_forwarded_change(&self, forwarded: ForwardedChange) -> ChangeResponse {
+    pub(in crate::consensus) async fn handle_forwarded_change(
+        &self,
+        forwarded: ForwardedChange,
+        caller: Caller,
+    ) -> ChangeResponse {
         let deadline = self.now() + Duration::from_millis(forwarded.within_ms);
         let began = self.now();
         let attempt = loop {
-            match self.change_as_leader(&forwarded.change, deadline).await {
+            match self.authorize_and_change(&forwarded.change, caller, deadline).await {
                 ChangeAttemptOutcome::NotAppended if self.wait_for_quorum_contact(began, deadline).await => {}
                 attempt => break attempt,
             }
@@ -106,27 +115,63 @@ impl<E: Env> Node<E> {
         &self,
         leader: MemberId,
         change: &MemberChange,
+        caller: Caller,
         deadline: Duration,
     ) -> ChangeAttemptOutcome {
         let left = deadline.saturating_sub(self.now());
-        let forwarded = wire::encode(&ForwardedChange {
+        let forwarded = ForwardedChange {
             within_ms: u64::try_from(left.as_millis()).unwrap_or(u64::MAX),
             change: change.clone(),
-        });
+        };
+        let forwarded = wire::encode(&(forwarded, Some(caller.number())));
         let answer = self.env().transport().call(leader, wire::CHANGE, forwarded, left).await;
         let answer = match answer {
-            Ok(bytes) => wire::decode(wire::CHANGE, &bytes),
+            Ok(bytes) => wire::decode_with_trailer::<_, u64>(wire::CHANGE, &bytes),
             // The change was not executed, so it may be sent again.
             Err(CallError::Refused(_)) => return ChangeAttemptOutcome::NotAppended,
             Err(CallError::TimedOut(_)) => return ChangeAttemptOutcome::Failed(ApiError::timed_out()),
         };
         match answer {
-            Ok(ChangeResponse::Changed(changed)) => ChangeAttemptOutcome::Changed(changed),
-            Ok(ChangeResponse::NotAppended) => ChangeAttemptOutcome::NotAppended,
-            Ok(ChangeResponse::Failed { code, text }) => {
+            Ok((ChangeResponse::Changed(changed), next)) => {
+                // The client may list the members here next. A member that was removed receives nothing more.
+                let is_member = changed.members.iter().any(|member| member.id == self.id());
+                if let Some(index) = next.checked_sub(1).filter(|_| is_member)
+                    && let Err(error) = self.wait_until_applied(LogIndex(index), deadline).await
+                {
+                    return ChangeAttemptOutcome::Failed(error);
+                }
+                ChangeAttemptOutcome::Changed(changed)
+            }
+            Ok((ChangeResponse::NotAppended, _)) => ChangeAttemptOutcome::NotAppended,
+            Ok((ChangeResponse::Failed { code, text }, _)) => {
                 ChangeAttemptOutcome::Failed(ApiError::new(Code::from_number(code), text))
             }
             Err(error) => ChangeAttemptOutcome::Failed(ApiError::new(Code::Unknown, error.to_string())),
+        }
+    }
+
+    /// Makes a client's change as the leader. The member that received it may not know the current permissions.
+    async fn authorize_and_change(
+        &self,
+        change: &MemberChange,
+        caller: Caller,
+        deadline: Duration,
+    ) -> ChangeAttemptOutcome {
+        if self.leader() != Some(self.id()) {
+            return ChangeAttemptOutcome::NotAppended;
+        }
+
+        // A new leader may not have applied them yet either.
+        let context = Context {
+            deadline: Some(deadline),
+            ..Context::default()
+        };
+        if let Err(error) = self.read_barrier(context).await {
+            return ChangeAttemptOutcome::Failed(error);
+        }
+        match self.with_state(|kv| kv.auth().check_admin(caller)) {
+            Ok(()) => self.change_as_leader(change, deadline).await,
+            Err(error) => ChangeAttemptOutcome::Failed(error.into()),
         }
     }
 
@@ -400,54 +445,6 @@ impl<E: Env> Node<E> {
             MemberStatus::Removed
         } else {
             MemberStatus::NotRemoved
-        }
-    }
-
-    /// Transfers leadership to another voter and waits until this member follows it.
-    pub(in crate::consensus) async fn transfer_leadership(
-        &self,
-        context: Context,
-        to: MemberId,
-    ) -> Result<(), ApiError> {
-        let deadline = self.deadline(context);
-        if self.leader() == Some(to) {
-            return Ok(());
-        }
-        self.raft()
-            .trigger()
-            .transfer_leader(to.0)
-            .await
-            .map_err(|_| ApiError::stopped())?;
-        while self.leader() != Some(to) {
-            if !self.pause_before_retry(deadline).await {
-                return Err(ApiError::timed_out_leader_transfer());
-            }
-        }
-        Ok(())
-    }
-
-    /// Transfers leadership before this member ends, if it leads and another voter can take over. The others then need
-    /// no election timeout to notice that the leader is gone.
-    pub async fn leave(&self) {
-        let successor = {
-            let metrics = self.raft().metrics();
-            let metrics = metrics.borrow_watched();
-            if metrics.state != ServerState::Leader {
-                return;
-            }
-            let others = metrics
-                .membership_config
-                .voter_ids()
-                .filter(|id| *id != self.inner.own.0);
-            others.max_by_key(|id| match_index(&metrics, *id))
-        };
-        if let Some(successor) = successor {
-            let context = Context {
-                deadline: Some(self.now() + self.inner.settings.election),
-                ..Context::default()
-            };
-            // If this fails, the others elect a leader once they miss this one.
-            let _ = self.transfer_leadership(context, MemberId(successor)).await;
         }
     }
 

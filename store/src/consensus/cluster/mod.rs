@@ -2,6 +2,8 @@
 
 pub(super) mod admission;
 pub(super) mod capability;
+mod details;
 pub(super) mod force_new;
 pub(super) mod identity;
 mod membership;
+mod transfer;

@@ -9,7 +9,8 @@ use super::assembly::AssemblyProgress;
 use crate::auth::Caller;
 use crate::consensus::node::Node;
 use crate::consensus::requests::lease;
-use crate::consensus::storage::machine::{log_digest_of, to_raft_snapshot};
+use crate::consensus::storage::header::log_digest_of;
+use crate::consensus::storage::machine::to_raft_snapshot;
 use crate::consensus::types::Types;
 use crate::consensus::wire::{
     self, AppendPiece, AppendPieceResponse, CompareRequest, ForwardedChange, ForwardedCommand, HandshakeRequest,
@@ -145,10 +146,15 @@ impl<E: Env> PeerHandler<E> {
                 Ok(wire::encode(&(self.node.own_details(), self.node.inner.capability)))
             }
             wire::CHANGE => {
-                let forwarded: ForwardedChange = decode_request(method, &body)?;
-                Ok(wire::encode(
-                    &Box::pin(self.node.handle_forwarded_change(forwarded)).await,
-                ))
+                let (forwarded, caller): (ForwardedChange, Option<u64>) =
+                    wire::decode_with_trailer(method, &body).map_err(to_refused_error)?;
+                // An earlier version names no caller, so its own check of the permission has to do.
+                let caller = caller.map_or(Caller::Member, Caller::from_number);
+                let response = Box::pin(self.node.handle_forwarded_change(forwarded, caller)).await;
+                Ok(wire::encode(&(
+                    response,
+                    self.node.inner.machine.applied_progress().get(),
+                )))
             }
             wire::STANDING => {
                 let member: u64 = decode_request(method, &body)?;
@@ -186,11 +192,16 @@ impl<E: Env> PeerHandler<E> {
     }
 
     async fn handle_append(&self, body: &[u8], is_assembled: bool) -> Result<Bytes, HandlerError> {
-        let (request, before): (AppendEntriesRequest<Types<E>>, Option<Position>) =
-            wire::decode_with_trailer(wire::APPEND, body).map_err(to_refused_error)?;
+        let (request, before, lacks_quorum): (AppendEntriesRequest<Types<E>>, Option<Position>, Option<bool>) =
+            wire::decode_with_trailers(wire::APPEND, body).map_err(to_refused_error)?;
         if !is_assembled && !request.entries.is_empty() {
             self.node.inner.assembly.release_complete();
         }
+
+        self.node
+            .inner
+            .contact
+            .note_append(request.vote.leader_id.term, lacks_quorum);
 
         // openraft assumes that committed entries never conflict, so check that before it sees the request.
         self.node

@@ -20,6 +20,7 @@ use tribunal_env::{CallError, Clock as _, Env, Method, Transport};
 use tribunal_history::{Evidence, MemberId, Term};
 
 use super::channel::{Channel, SnapshotError};
+use crate::consensus::contact::LeaderContact;
 use crate::consensus::divergence::log_digest::{DivergedPeers, LogDigest};
 use crate::consensus::requests::read::PendingReads;
 use crate::consensus::storage::log::LogStore;
@@ -43,6 +44,7 @@ pub(in crate::consensus) struct Network<E: Env> {
     pub env: E,
     pub own: MemberId,
     pub reads: Arc<PendingReads>,
+    pub contact: Arc<LeaderContact<E>>,
     pub log: LogStore<E>,
     /// Members with a contradictory log: their votes do not count.
     pub diverged: DivergedPeers,
@@ -159,7 +161,9 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         let vote = request.vote;
         let log = &self.network.log;
         let before = request.prev_log_id.and_then(|before| log.position(before.index));
-        let body = wire::encode(&(&request, before));
+        // A message with entries must not change when it is repeated, or its transfer would start over.
+        let lacks_quorum = request.entries.is_empty().then(|| !self.network.contact.has_leader());
+        let body = wire::encode(&(&request, before, lacks_quorum));
 
         let response = if self.is_for_heartbeats {
             let is_leader = || log.vote().is_none_or(|own| own.leader_id.term <= vote.leader_id.term);
@@ -186,10 +190,13 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         if self.network.diverged.contains(self.target.0) {
             return Err(unreachable_error(DIVERGED));
         }
-        decode(
-            wire::VOTE,
-            &self.send_election_rpc(wire::VOTE, RPCTypes::Vote, &request).await?,
-        )
+
+        let bytes = self.send_election_rpc(wire::VOTE, RPCTypes::Vote, &request).await?;
+        let response: VoteResponse<Types<E>> = decode(wire::VOTE, &bytes)?;
+        if response.vote_granted {
+            self.network.contact.note_granted_vote();
+        }
+        Ok(response)
     }
 
     async fn pre_vote(

@@ -169,11 +169,7 @@ impl<E: Env> Node<E> {
         // The client's own result is already decided, so it should not wait long for this.
         let deadline = deadline.min(self.now() + 2 * self.inner.settings.election);
         match self.replicate(Context::default(), &proposal, deadline).await {
-            Ok(applied) => {
-                // The client may check this member's health next.
-                self.wait_until_applied(applied.index, deadline).await;
-                true
-            }
+            Ok(_) => true,
             Err(error) => {
                 tracing::warn!(
                     action = action.as_str_name(),
@@ -218,7 +214,8 @@ fn command_cost(command: &Command) -> u64 {
             | Request::Compact(_)
             | Request::LeaseRevoke(_)
             | Request::Auth(_)
-            | Request::Alarm(_),
+            | Request::Alarm(_)
+            | Request::Publish(_),
         )
         | None => 0,
     }

@@ -71,13 +71,18 @@ impl<E: Env> Node<E> {
     ///
     /// The request has no side effects, so it is repeated until the deadline.
     pub(in crate::consensus) async fn await_read_barrier(&self, context: Context) -> Result<Barrier, ApiError> {
+        let barrier = self.apply_up_to_read_index(context).await?;
+        self.inner.has_caught_up.store(true, Ordering::Release);
+        Ok(barrier)
+    }
+
+    async fn apply_up_to_read_index(&self, context: Context) -> Result<Barrier, ApiError> {
         let deadline = self.deadline(context);
         let read = self.begin_read();
 
         // Get a read index from the leader.
         let barrier = loop {
-            let leader = self.leader();
-            let response = match leader {
+            let response = match self.leader() {
                 Some(leader) if leader == self.id() => self.read_index(read.number, deadline).await,
                 Some(_) if self.has_planted_defect(Defect::FollowerServesLinearizableRead) => self.local_read_index(),
                 Some(leader) => self.request_read_index(leader, deadline).await,
@@ -97,7 +102,11 @@ impl<E: Env> Node<E> {
                 ReadIndexResponse::NotLeader if self.pause_before_retry(deadline).await => {}
                 ReadIndexResponse::NotLeader => {
                     self.inner.metrics.read_index_failed();
-                    return Err(leader.map_or_else(ApiError::no_leader, |_| ApiError::timed_out()));
+                    return Err(if self.inner.contact.has_leader() {
+                        ApiError::timed_out()
+                    } else {
+                        ApiError::no_leader()
+                    });
                 }
             }
         };
@@ -108,14 +117,8 @@ impl<E: Env> Node<E> {
             return Ok(barrier);
         }
 
-        let time_left = deadline.saturating_sub(self.now());
-        // `applied()` holds the index of the next entry to apply, so it must pass the read index.
-        let applied = self.inner.machine.applied_progress();
-        match E::Runtime::timeout(time_left, applied.wait_until_at_least(barrier.index.0 + 1)).await {
-            Ok(Ok(_)) => self.verify_barrier(barrier),
-            Ok(Err(_)) => Err(ApiError::stopped()),
-            Err(_) => Err(ApiError::timed_out()),
-        }
+        self.wait_until_applied(barrier.index, deadline).await?;
+        self.verify_barrier(barrier)
     }
 
     /// Checks that the entry applied at the read index is the leader's. If it is not, the logs have diverged and this

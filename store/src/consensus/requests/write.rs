@@ -6,7 +6,7 @@
 //! ```text
 //! client -> n2   put x=1
 //! n2 -> n1       forward; n1 is no longer the leader   NotAppended: retry
-//! n2 -> n3       forward; n3 commits and applies it    Applied: respond to the client
+//! n2 -> n3       forward; n3 commits and applies it    Applied: apply it too, and respond to the client
 //! ```
 //!
 //! If n3's response were lost, n2 would return a timeout. A retry could apply the put twice.
@@ -68,8 +68,6 @@ impl<E: Env> Node<E> {
         let may_end_alarm = matches!(applied.reply.response, Some(command_reply::Response::Compact(_)))
             && !self.inner.machine.quota_alarms().is_empty();
         if may_end_alarm || is_physical_compaction(&command) {
-            // The compaction has taken effect, even if this member has not applied it by the deadline.
-            self.wait_until_applied(applied.index, deadline).await;
             self.reclaim_compacted(deadline).await;
         }
         if may_end_alarm {
@@ -79,16 +77,30 @@ impl<E: Env> Node<E> {
         Ok(applied)
     }
 
-    /// Waits until this member has applied an entry, has stopped, or has reached the deadline.
-    pub(in crate::consensus) async fn wait_until_applied(&self, index: LogIndex, deadline: Duration) {
-        // `applied()` holds the index of the next entry to apply.
-        let applied = self.inner.machine.applied_progress().wait_until_at_least(index.0 + 1);
-        let _ = E::Runtime::timeout(deadline.saturating_sub(self.now()), applied).await;
+    /// Waits until this member has applied an entry.
+    pub(in crate::consensus) async fn wait_until_applied(
+        &self,
+        index: LogIndex,
+        deadline: Duration,
+    ) -> Result<(), ApiError> {
+        // The counter holds the index of the next entry to apply.
+        let applied = self.inner.machine.applied_progress();
+        if applied.get() > index.0 {
+            return Ok(());
+        }
+
+        let time_left = deadline.saturating_sub(self.now());
+        match E::Runtime::timeout(time_left, applied.wait_until_at_least(index.0 + 1)).await {
+            Ok(Ok(_)) => Ok(()),
+            Ok(Err(_)) => Err(ApiError::stopped()),
+            Err(_) => Err(ApiError::timed_out()),
+        }
     }
 
     /// Commits a proposal through the leader, waiting for one if necessary.
     ///
-    /// A follower returns the leader's result, and may not have applied the entry yet.
+    /// A follower returns the leader's result once it has applied the entry too. Otherwise the client's next request
+    /// there could miss the write, or use a permission that the write has revoked.
     pub(in crate::consensus) async fn replicate(
         &self,
         context: Context,
@@ -104,6 +116,9 @@ impl<E: Env> Node<E> {
 
             match attempt {
                 AttemptOutcome::Applied(applied) => {
+                    if !self.acknowledges_early() {
+                        self.wait_until_applied(applied.index, deadline).await?;
+                    }
                     if let Some(revision) = acknowledged_revision(&applied.reply) {
                         self.env().record(Evidence::Ack {
                             operation: context.operation,
@@ -185,9 +200,8 @@ impl<E: Env> Node<E> {
         }
 
         // The first two branches are planted defects. A correct member always takes the last one.
-        let acks_early = self.has_planted_defect(Defect::AckBeforeQuorum)
-            || self.has_planted_defect(Defect::RemovedNodeStillCounted) && self.has_quorum_counting_removed();
-        let written = if acks_early && proposal.command().is_ok_and(|command| is_put_or_delete(&command)) {
+        let written = if self.acknowledges_early() && proposal.command().is_ok_and(|command| is_put_or_delete(&command))
+        {
             E::Runtime::timeout(time_left, self.acknowledge_before_quorum(proposal)).await
         } else if self.has_planted_defect(Defect::TxnNotAtomic)
             && let Ok(command) = proposal.command()
@@ -200,6 +214,12 @@ impl<E: Env> Node<E> {
 
         // A timeout is indeterminate: the entry may be in the log, and may still commit.
         written.unwrap_or(AttemptOutcome::Failed(ApiError::timed_out()))
+    }
+
+    /// Returns true if a planted defect acknowledges writes that are not committed.
+    fn acknowledges_early(&self) -> bool {
+        self.has_planted_defect(Defect::AckBeforeQuorum)
+            || self.has_planted_defect(Defect::RemovedNodeStillCounted) && self.has_quorum_counting_removed()
     }
 
     /// Planted defect `removed-node-still-counted`: returns whether this member and the removed ones would make a

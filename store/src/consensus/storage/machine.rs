@@ -1,6 +1,6 @@
 //! openraft's state machine: [`Kv`] in memory, snapshots on disk.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock, RwLockReadGuard, RwLockWriteGuard};
@@ -9,7 +9,6 @@ use bytes::Bytes;
 use futures_util::{Stream, TryStreamExt as _};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{OptionalSend, RaftSnapshotBuilder};
-use serde::{Deserialize, Serialize};
 use tribunal_env::Env;
 use tribunal_history::evidence::SnapshotOrigin;
 use tribunal_history::{Evidence, LogIndex, Revision, Term};
@@ -19,16 +18,20 @@ use tribunal_proto::peer::command::Request;
 use tribunal_proto::peer::command_reply::Response;
 use tribunal_proto::peer::{Command, CommandReply};
 
+use super::header::{
+    HeaderExtensions, SnapshotHeader, encode_header, invalid_snapshot_error, log_digest_of, log_id_to_position,
+    read_header,
+};
 use super::log::{LogStore, entry_bytes, to_log_id};
 use super::space::LogLimits;
 use super::{audit_log, planted};
 use crate::auth::Caller;
 use crate::consensus::divergence::digests::RecentDigests;
-use crate::consensus::divergence::log_digest::{LogCheckpoints, LogDigest};
 use crate::consensus::progress::WatchedCounter;
 use crate::consensus::types::{
     LogId, Membership, Payload, Reply, Snapshot, SnapshotMeta, StoredMembership, Types, membership_to_configuration,
 };
+use crate::consensus::wire::MemberDetails;
 use crate::defect::{Defect, Defects};
 use crate::kv::{self, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress, StateAccess, StateAccessMut};
 use crate::points;
@@ -72,68 +75,11 @@ struct AppliedState {
     removed: BTreeSet<u64>,
     /// The members whose `NOSPACE` alarm was raised by their quota and not by a client. A compaction may end these.
     quota_alarms: BTreeSet<u64>,
+    /// The names and client URLs in the log, by member.
+    published: BTreeMap<u64, MemberDetails>,
     digests: RecentDigests,
     /// Size of the state in the newest snapshot, plus that of the entries applied since.
     stored_bytes: u64,
-}
-
-/// Metadata of a snapshot; its chunks hold the state.
-#[derive(Serialize, Deserialize)]
-struct SnapshotHeader {
-    /// The log's hash chain at the last entry. It comes first, so that a reader can find it that knows no other field.
-    chain: Chain,
-    meta: SnapshotMeta,
-    /// Ids of the members that were removed.
-    removed: BTreeSet<u64>,
-}
-
-/// The metadata that later versions append to [`SnapshotHeader`]. A field is empty if the snapshot lacks it.
-#[derive(Default)]
-pub(in crate::consensus) struct HeaderExtensions {
-    pub checkpoints: LogCheckpoints,
-    /// See [`AppliedState::quota_alarms`].
-    pub quota_alarms: BTreeSet<u64>,
-}
-
-/// Reads a snapshot's metadata.
-fn read_header<E: Env>(stored: &StoredSnapshot<E>) -> Result<(SnapshotHeader, HeaderExtensions), io::Error> {
-    let malformed = |error| invalid_snapshot_error("metadata", &error);
-    let (header, mut rest) = postcard::take_from_bytes(stored.meta()).map_err(malformed)?;
-    let mut extensions = HeaderExtensions::default();
-    if !rest.is_empty() {
-        (extensions.checkpoints, rest) = postcard::take_from_bytes(rest).map_err(malformed)?;
-    }
-    if !rest.is_empty() {
-        extensions.quota_alarms = postcard::from_bytes(rest).map_err(malformed)?;
-    }
-    Ok((header, extensions))
-}
-
-/// Encodes a snapshot's metadata.
-pub(in crate::consensus) fn encode_header(
-    meta: SnapshotMeta,
-    chain: Chain,
-    removed: BTreeSet<u64>,
-    extensions: &HeaderExtensions,
-) -> Result<Vec<u8>, io::Error> {
-    let header = SnapshotHeader { chain, meta, removed };
-    let bytes = postcard::to_allocvec(&(header, &extensions.checkpoints)).map_err(io::Error::other)?;
-    // Omitted when empty, so that the snapshot is identical to the one that an earlier version writes.
-    if extensions.quota_alarms.is_empty() {
-        return Ok(bytes);
-    }
-    postcard::to_extend(&extensions.quota_alarms, bytes).map_err(io::Error::other)
-}
-
-/// Returns the committed log that a snapshot describes.
-pub(in crate::consensus) fn log_digest_of<E: Env>(stored: &StoredSnapshot<E>) -> Result<LogDigest, io::Error> {
-    let (SnapshotHeader { chain, meta, .. }, HeaderExtensions { checkpoints, .. }) = read_header(stored)?;
-    let last = meta.last_log_id.map(|last| log_id_to_position(last, chain));
-    Ok(LogDigest { checkpoints, last })
-}
-
-fn invalid_snapshot_error(what: &str, error: &dyn std::fmt::Display) -> io::Error {
-    io::Error::new(io::ErrorKind::InvalidData, format!("a snapshot's {what}: {error}"))
 }
 
 impl<E: Env> Machine<E> {
@@ -208,6 +154,11 @@ impl<E: Env> Machine<E> {
         self.lock().quota_alarms.clone()
     }
 
+    /// Returns the name and client URLs of a member, according to the entries applied here.
+    pub(in crate::consensus) fn published_details(&self, member: u64) -> Option<MemberDetails> {
+        self.lock().published.get(&member).cloned()
+    }
+
     /// Returns a copy of the applied state, and the index of the next entry.
     pub(in crate::consensus) fn clone_state(&self) -> (Kv, u64) {
         let state = self.lock();
@@ -272,7 +223,7 @@ impl<E: Env> Machine<E> {
         }
     }
 
-    /// Logs an applied change of users or alarms, and tracks which alarms come from the quota.
+    /// Logs an applied change of users or alarms, and tracks the quota's alarms and the members' details.
     fn record_admin_command(&self, index: u64, command: &Command, reply: &CommandReply) {
         match (&command.request, &reply.response) {
             (Some(Request::Alarm(request)), Some(Response::Alarm(_))) if request.alarm() == AlarmType::Nospace => {
@@ -282,6 +233,15 @@ impl<E: Env> Machine<E> {
                 } else {
                     quota_alarms.remove(&request.member_id);
                 }
+            }
+            (Some(Request::Publish(member)), _) => {
+                let details = MemberDetails {
+                    member: member.id,
+                    name: member.name.clone(),
+                    client_urls: member.client_ur_ls.clone(),
+                };
+                self.lock_mut().published.insert(member.id, details);
+                return;
             }
             (_, Some(Response::Alarm(_) | Response::Auth(_))) => {}
             _ => return,
@@ -306,6 +266,7 @@ impl<E: Env> Machine<E> {
             extensions: HeaderExtensions {
                 checkpoints: last.map(|last| self.log.checkpoints(last.index)).unwrap_or_default(),
                 quota_alarms: state.quota_alarms.clone(),
+                published: state.published.clone(),
             },
             meta: SnapshotMeta {
                 last_log_id,
@@ -406,6 +367,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
                     state
                         .removed
                         .extend(before.filter(|id| membership.get_node(id).is_none()));
+                    state.published.retain(|id, _| membership.get_node(id).is_some());
                     state.membership = StoredMembership::new(Some(log_id), membership);
                 }
                 state.applied = Some(log_id);
@@ -447,7 +409,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
     }
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, stored: StoredSnapshot<E>) -> Result<(), io::Error> {
-        let (SnapshotHeader { chain, removed, .. }, extensions) = read_header(&stored)?;
+        let (SnapshotHeader { chain, removed, .. }, mut extensions) = read_header(&stored)?;
         // Decode first: a damaged snapshot must not replace the one on disk.
         let kv = self.load_snapshot_state(&stored).await?;
 
@@ -466,7 +428,8 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
 
         if let Some(last) = meta.last_log_id {
             let last = log_id_to_position(last, chain);
-            self.log.adopt_checkpoints(last.index, extensions.checkpoints);
+            self.log
+                .adopt_checkpoints(last.index, std::mem::take(&mut extensions.checkpoints));
             self.log.note_snapshot(last);
             let origin = if is_known {
                 SnapshotOrigin::Loaded
@@ -477,7 +440,7 @@ impl<E: Env> RaftStateMachine<Types<E>> for Machine<E> {
         }
 
         self.sizes.snapshot.store(length, Ordering::Relaxed);
-        self.replace_state(meta, kv, removed, extensions.quota_alarms).await;
+        self.replace_state(meta, kv, removed, extensions).await;
         if !is_known {
             let index = meta.last_log_id.map(|last| last.index);
             tracing::info!(index, bytes = length, "installed a snapshot from the leader");
@@ -521,8 +484,7 @@ impl<E: Env> Machine<E> {
         if self.lock().applied > snapshot.meta.last_log_id {
             let kv = self.load_snapshot_state(&snapshot.snapshot).await?;
             let (header, extensions) = read_header(&snapshot.snapshot)?;
-            self.replace_state(&snapshot.meta, kv, header.removed, extensions.quota_alarms)
-                .await;
+            self.replace_state(&snapshot.meta, kv, header.removed, extensions).await;
         }
         Ok(())
     }
@@ -557,7 +519,7 @@ impl<E: Env> Machine<E> {
     }
 
     /// Replaces the current state with that of a snapshot.
-    async fn replace_state(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>, quota_alarms: BTreeSet<u64>) {
+    async fn replace_state(&self, meta: &SnapshotMeta, kv: Kv, removed: BTreeSet<u64>, extensions: HeaderExtensions) {
         let before = {
             let mut state = self.lock_mut();
             state.stored_bytes = kv.used_bytes();
@@ -565,7 +527,8 @@ impl<E: Env> Machine<E> {
             state.applied = meta.last_log_id;
             state.membership = meta.last_membership.clone();
             state.removed = removed;
-            state.quota_alarms = quota_alarms;
+            state.quota_alarms = extensions.quota_alarms;
+            state.published = extensions.published;
             state.digests = RecentDigests::default();
             if let Some(last) = meta.last_log_id {
                 state.digests.push(last.index, &kv);
@@ -759,13 +722,5 @@ impl<E: Env> Clone for Machine<E> {
             replayed_before: self.replayed_before,
             snapshot_errors: Arc::clone(&self.snapshot_errors),
         }
-    }
-}
-
-fn log_id_to_position(last: LogId, chain: Chain) -> Position {
-    Position {
-        index: LogIndex(last.index),
-        term: Term(last.leader_id.term),
-        chain,
     }
 }

@@ -2,6 +2,7 @@
 
 mod audit_log;
 mod export;
+pub(super) mod header;
 pub(super) mod log;
 pub(super) mod machine;
 pub(super) mod opening;

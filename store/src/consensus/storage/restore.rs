@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_env::Env;
 use tribunal_history::{LogIndex, Term};
 
+use super::header::{HeaderExtensions, encode_header};
 use super::log::{LogStore, to_log_id};
-use super::machine::{HeaderExtensions, encode_header};
 use crate::consensus::cluster::identity::{Identity, Peer, member_id};
 use crate::consensus::divergence::log_digest::LogCheckpoints;
 use crate::consensus::node::initial_member;

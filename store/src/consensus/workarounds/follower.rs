@@ -14,6 +14,7 @@ use openraft::LogIdOptionExt as _;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse};
 use openraft_rt::{AsyncRuntime as _, Select2, WatchReceiver as _};
 use tokio::sync::RwLock;
+use tokio::task::coop::unconstrained;
 use tribunal_env::Env;
 
 use crate::consensus::node::Node;
@@ -21,8 +22,8 @@ use crate::consensus::peer::handler::HandlerError;
 use crate::consensus::types::{LogId, Snapshot, Types, Vote};
 use crate::wal::Position;
 
-/// Shared by appends, and held exclusively while a snapshot is passed to openraft. Waiters are served in order, so a
-/// simulation stays deterministic.
+/// Shared by appends, and held exclusively while a snapshot is passed to openraft. Waiters are served in order, and
+/// outside of tokio's task budget, so a simulation stays deterministic.
 #[derive(Default)]
 pub(in crate::consensus) struct AppendLock(RwLock<()>);
 
@@ -45,7 +46,7 @@ impl<E: Env> Node<E> {
         let term = request.vote.leader_id.term;
         request.leader_commit.take_if(|commit| commit.leader_id.term > term);
 
-        let _shared = self.inner.append_lock.0.read().await;
+        let _shared = unconstrained(self.inner.append_lock.0.read()).await;
         self.raft().append_entries(request).await.map_err(stopped_error)
     }
 
@@ -57,7 +58,7 @@ impl<E: Env> Node<E> {
         end: Option<Position>,
     ) -> Result<SnapshotResponse<Types<E>>, HandlerError> {
         let last = snapshot.meta.last_log_id;
-        let exclusive = self.inner.append_lock.0.write().await;
+        let exclusive = unconstrained(self.inner.append_lock.0.write()).await;
         self.sync_and_commit(vote, None).await?;
 
         // If the log has all the entries, commit them. openraft then declines the snapshot.
