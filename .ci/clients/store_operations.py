@@ -1,6 +1,7 @@
 """Operates real members of the bundled store; see .ci/steps/44-store-operations."""
 
 import contextlib
+import functools
 import gzip
 import http.client
 import os
@@ -97,6 +98,71 @@ def slow_links(scratch: Scratch) -> None:
     members.wait_until_healthy()
 
 
-for test in single_member, slow_links:
+def waiting_to_join(scratch: Scratch) -> None:
+    with socket.create_server((HOST, 2391)):
+        cluster = f"--initial-cluster=new=http://{HOST}:2380,silent=http://{HOST}:2391"
+        scratch.start("new", [*command(2380), "--name=new", cluster, "--initial-cluster-state=existing"])
+        wait_for("a liveness probe", lambda: fetch(f"{HOST}:2381", "/livez")[0] == 200)
+        require(fetch(f"{HOST}:2379", "/readyz")[0] == 503, "a member is ready before it has joined")
+        require("\netcd_server_has_leader 0\n" in fetch(f"{HOST}:2379", "/metrics")[1], "there are no metrics")
+
+
+def lone_survivor(scratch: Scratch) -> None:
+    """Follows "If you lose a majority" in the manual. The last write is beyond the survivor's saved commit point."""
+    flags: list[str] = []
+    members = Members(scratch, "127.44.2", lambda _: flags)
+    token = members.enable_auth()
+    survivor = members.leader() % 3 + 1
+    address = f"{members.hosts[survivor]}:2379"
+    everything = {"key": encoded("a"), "range_end": encoded("z"), "serializable": True}
+
+    # Without the third member, an acknowledged write must be in the survivor's log.
+    members.kill(survivor % 3 + 1)
+    for key in "abc":
+        members.call(survivor, "kv/put", {"key": encoded(key)}, token)
+    members.kill(next(number for number in members.processes if number != survivor))
+    wait_for("noticing the loss", lambda: "\netcd_server_has_leader 0\n" in fetch(address, "/metrics")[1])
+    require("leader" not in members.call(survivor, "maintenance/status", {}, token), "the status names a leader")
+    require(members.call(survivor, "kv/range", everything, token)["count"] == "3", "a serializable read lacks keys")
+
+    members.kill(survivor)
+    members.start(survivor)
+    status, _ = wait_for("a response", lambda: fetch(address, "/v3/maintenance/snapshot", {}, token))
+    require(status == 503, "a member that has not caught up gives a backup")
+    wait_for("the end of its log", lambda: "last_index" in (scratch.path / f"n{survivor}.log").read_text())
+
+    flags.append("--force-new-cluster")
+    for _ in range(2):
+        members.kill(survivor)
+        members.start(survivor)
+        members.wait_until_healthy()
+        require(members.call(survivor, "kv/range", everything, token)["count"] == "3", "the recovery lost a write")
+        require(fetch(address, "/v3/kv/range", everything)[0] == 400, "the recovery disabled authentication")
+        flags.clear()
+
+
+def stopped_member_keeps_its_urls(scratch: Scratch) -> None:
+    members = Members(scratch, "127.44.3", lambda _: [])
+    url = f"http://{members.hosts[3]}:2379"
+    for number in 1, 2:
+        segment = next((scratch.path / f"n{number}/wal").iterdir())
+        wait_for("publishing the URL", functools.partial(head_contains, segment, url))
+    members.kill(3)
+
+    for source in "log", "snapshot":
+        members.kill(1)
+        members.start(1)
+        members.wait_until_healthy()
+        listed = members.call(1, "cluster/member/list", {})["members"]
+        require(any(member.get("clientURLs") == [url] for member in listed), f"the {source} lacks n3's URL: {listed}")
+        members.call(1, "maintenance/defragment", {})
+
+
+def head_contains(path: Path, text: str) -> bool:
+    with path.open("rb") as file:
+        return text.encode() in file.read(1 << 16)
+
+
+for test in single_member, slow_links, waiting_to_join, lone_survivor, stopped_member_keeps_its_urls:
     with scratch_directory() as directory:
         test(directory)

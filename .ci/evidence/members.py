@@ -142,7 +142,8 @@ class Members:
             f"--initial-cluster={cluster}",
             f"--listen-metrics-urls=http://{self.hosts[number]}:2381",
         ]
-        self.processes[number] = self.scratch.start(f"n{number}", [binary, "node", *flags, *self.flags(number)])
+        program = [binary] if binary.name == "etcd" else [binary, "node"]
+        self.processes[number] = self.scratch.start(f"n{number}", [*program, *flags, *self.flags(number)])
 
     def kill(self, number: int) -> None:
         require(self.processes[number].poll() is None, f"n{number} exited by itself")
