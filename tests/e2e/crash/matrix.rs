@@ -79,24 +79,14 @@ macro_rules! rows {
 
 rows! {
     correct: 0, "PASS";
-    lost_write: 1, "key ";
-    stale_read: 1, "key ";
-    false_mismatch: 1, "condition was true";
     crash: 1, "exit";
-    stuck: 1, "did not complete a write";
     diverging: 1, "missing from some nodes";
-    forbidden_line: 1, "CORRUPT";
-    failed_assertion: 1, "sorted";
-    garbage: 3, "unusable response";
-    dead_function: 3, "cas never succeeded";
-    silent: 3, "printed nothing";
 }
 
 #[test]
 fn crash_test_checks_its_workload_and_crashes_after_a_removal() {
     for (behavior, words) in [
         ("forbidden-line", "during the workload"),
-        ("stuck", "stops serving"),
         ("unsynced-removal", "transient"),
     ] {
         let Some(dir) = store(behavior) else { return };

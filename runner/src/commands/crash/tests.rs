@@ -1,4 +1,4 @@
-//! The same recorded observations get the same verdict from every command. `tests/e2e/crash/matrix.rs` has the same rows on
+//! The same recorded observations get the same verdict from every command. `tests/e2e/crash/matrix.rs` has some of these rows on
 //! processes, where it also runs the commands that only add up runs.
 
 use std::fs;
