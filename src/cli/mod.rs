@@ -108,7 +108,7 @@ enum CliCommand {
     /// Measure how many nodes a write needs, for each cluster size
     Quorum(quorum::QuorumArgs),
     /// Check a history recorded by Tribunal, Jepsen or your own tests
-    Check(check::CheckArgs),
+    Check(Box<check::CheckArgs>),
     /// Show, open or regenerate the report of a run
     Report(report::ReportArgs),
     /// Create a system file, a client and a toy store to start from
@@ -212,7 +212,7 @@ fn execute() -> CommandResult {
         CliCommand::Shrink(args) => shrink::run(args),
         CliCommand::Explore(args) => explore::run(args),
         CliCommand::Quorum(args) => quorum::run(&args),
-        CliCommand::Check(args) => check::run(args),
+        CliCommand::Check(args) => check::run(*args),
         CliCommand::Report(args) => report::run(args),
         CliCommand::Init(args) => init::run(&args),
         CliCommand::Doctor(args) => doctor::run(&args),
