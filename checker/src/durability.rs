@@ -293,6 +293,9 @@ fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -
         }
     }
 
+    // A value that no transaction wrote is not an older one. The check of the model explains such a read.
+    let attempted: HashSet<_> = operations.iter().flat_map(|txn| element_accesses(txn, true)).collect();
+
     let mut losses = LostWrites::default();
     let mut overwritten_by = HashMap::new();
     let transactions = operations.iter().enumerate();
@@ -300,7 +303,9 @@ fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -
         let mut last_seen = HashMap::new();
         let steps = fields::transaction_steps(&txn.output).unwrap_or_default();
         for (function, key, value) in steps.iter().filter_map(fields::split_step) {
-            let before = last_seen.insert(key, value);
+            let before = last_seen
+                .insert(key, value)
+                .filter(|seen| attempted.contains(&(key, *seen)));
             if function != "r" && final_values.contains_key(key) {
                 losses.due += 1;
                 let older = before.into_iter().chain([&Value::Null]).filter(|older| *older != value);
