@@ -252,18 +252,12 @@ pub const ENVIRONMENT: [(&str, &str); 14] = [
         "TRIBUNAL_NAMESPACES",
         "If off, nodes run without their own process and mount namespaces.",
     ),
-    (
-        "TRIBUNAL_COMMAND",
-        "The name of the program in the commands that it prints.",
-    ),
+    ("TRIBUNAL_COMMAND", "The program's name in printed commands."),
     (
         "DOCKER_HOST, CONTAINER_HOST",
         "The container engine for Compose files, which must be local.",
     ),
-    (
-        "TRIBUNAL_OPTION_*",
-        "The value of a secret option of a system file, such as TRIBUNAL_OPTION_PASSWORD.",
-    ),
+    ("TRIBUNAL_OPTION_*", "A system file's secret options."),
     (
         "PG*, MYSQL_*, AWS_*",
         "The usual credentials and defaults for --url, such as PGPASSWORD.",
