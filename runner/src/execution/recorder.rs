@@ -63,7 +63,7 @@ struct RecordingState {
     acknowledged: BTreeMap<NodeId, Duration>,
     /// The nodes that have been started and are not ready yet.
     starting: BTreeSet<NodeId>,
-    /// The nodes that have exited by themselves, and were not started again.
+    /// The nodes that have exited without being killed, and were not started again.
     exited: BTreeSet<NodeId>,
     first_start: Option<Duration>,
     acknowledged_writes: u64,
@@ -137,7 +137,7 @@ impl Recorder {
         Ok(Self::new(path, Some(writer), clock, processes))
     }
 
-    /// Returns true if a node has exited by itself, and is still down.
+    /// Returns true if a node has exited without being killed, and is still down.
     pub(crate) fn has_exited(&self, node: NodeId) -> bool {
         self.lock().exited.contains(&node)
     }

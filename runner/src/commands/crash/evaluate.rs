@@ -62,7 +62,7 @@ impl ClusterExecutor<'_> {
         Ok(verdict)
     }
 
-    /// Returns true if a variant of a history has a violation by itself.
+    /// Returns true if a variant of a history alone shows a violation.
     pub fn is_invalid(&self, events: &[Event]) -> anyhow::Result<bool> {
         let execution = ExecutionRecord::default();
         let verdict = evaluate_execution(
