@@ -1,5 +1,6 @@
 //! A client of a crash test, which performs one operation at a time and records it.
 
+use std::collections::BTreeSet;
 use std::num::NonZeroU32;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -143,6 +144,33 @@ impl<'a> CrashClient<'a> {
         tribunal_workload::liveness(worker, generator, bound).await
     }
 
+    /// Performs the final reads of a run through the client's node.
+    pub async fn read_all(&mut self, keys: &BTreeSet<String>) -> Result<(), Symptom> {
+        let mut keys = keys.clone();
+        let Some(first) = keys.pop_first() else { return Ok(()) };
+
+        // Most nodes recover within milliseconds, and the final reads wait much longer between two attempts.
+        self.retry("reads fail", |generator| generator.read(&first)).await?;
+        keys.extend((!self.generator.is_read_out(&first)).then_some(first));
+
+        let session = self.session;
+        let (worker, generator) = self.worker_and_generator(self.timeout().max(session.patience / 4));
+        let reads = tribunal_workload::final_reads(worker, generator, &keys, session.patience).await;
+        if reads.unread.is_empty() {
+            return Ok(());
+        }
+
+        let (kind, reason) = match self.last_error() {
+            Some(error) => ("reads fail", error),
+            None => (
+                "reads never end",
+                "it still returns data, or accepts no connection".to_owned(),
+            ),
+        };
+        let reason = session.nodes.prefix_with_node_name(reads.node, &reason);
+        Err(Symptom::timeout(kind, session.patience, &reason))
+    }
+
     fn worker_and_generator(
         &mut self,
         timeout: Duration,
@@ -166,19 +194,20 @@ impl<'a> CrashClient<'a> {
     }
 
     async fn perform_within(&mut self, op: &Op, timeout: Duration) -> Result<(), OperationError> {
-        let session = self.session;
         let connected = self.connection.connect(timeout).await;
         connected.map_err(OperationError::Connect)?;
 
         let (worker, generator) = self.worker_and_generator(timeout);
         perform_once(worker, generator, op).await;
+        self.last_error()
+            .map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error)))
+    }
 
-        let steps = lock(&session.steps);
-        let error = steps
-            .iter()
-            .rfind(|step| step.client == self.recorder.client)
-            .and_then(ClientOperation::error);
-        error.map_or(Ok(()), |error| Err(OperationError::Unsuccessful(error.to_owned())))
+    /// Returns the reason if the client's last operation did not succeed.
+    fn last_error(&self) -> Option<String> {
+        let steps = lock(&self.session.steps);
+        let last = steps.iter().rfind(|step| step.client == self.recorder.client)?;
+        last.error().map(str::to_owned)
     }
 }
 

@@ -175,7 +175,7 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         }
         if !compare_replicas(session).await? {
             for client in clients.iter_mut().skip(1) {
-                read_all(session, client, &keys).await?;
+                client.read_all(&keys).await?;
             }
         }
     }
@@ -198,7 +198,7 @@ async fn read_and_write(
     written_key: &str,
 ) -> Result<(), Symptom> {
     session.nodes.wait_until_ready(started, session.patience).await?;
-    read_all(session, client, keys).await?;
+    client.read_all(keys).await?;
     for step in lock(&session.steps).iter_mut() {
         step.is_read_back = true;
     }
@@ -227,34 +227,10 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
     loop {
         client.retry("reads fail", |generator| generator.read(key)).await?;
         if !client.generator.is_read_out(key) || began.elapsed() > session.executor.spec.checks.liveness_bound {
-            return read_all(session, client, &[key.to_owned()].into()).await;
+            return client.read_all(&[key.to_owned()].into()).await;
         }
         sleep((began.elapsed() / 4).max(WATCH_INTERVAL)).await;
     }
-}
-
-async fn read_all(
-    session: &ClusterSession<'_>,
-    client: &mut CrashClient<'_>,
-    keys: &BTreeSet<String>,
-) -> Result<(), Symptom> {
-    for key in keys {
-        let began = Instant::now();
-        loop {
-            client.retry("reads fail", |generator| generator.read(key)).await?;
-            if client.generator.is_read_out(key) {
-                break;
-            }
-            if began.elapsed() > session.patience {
-                return Err(Symptom::timeout(
-                    "reads never end",
-                    session.patience,
-                    "it still returns data",
-                ));
-            }
-        }
-    }
-    Ok(())
 }
 
 /// Waits until the replicas have caught up, and compares them. Returns false if the system offers no way to do that.
@@ -328,7 +304,7 @@ async fn await_convergence(
             step.is_provisional = is_eventual;
         }
         for client in &mut *clients {
-            read_all(session, client, keys).await?;
+            client.read_all(keys).await?;
         }
         if !is_behind() || began.elapsed() > limit {
             return Ok(());
