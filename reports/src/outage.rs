@@ -209,11 +209,6 @@ impl FailedRun<'_> {
         let mut sentence = format!("The cluster did not recover after the faults: {}.", property.detail);
         sentence.extend(began_ns.map(|ns| format!(" The outage began at {}.", moment(ns))));
 
-        let is_write = |function: &str| !["read", "list"].contains(&function);
-        if !last_success.keys().any(|(_, function)| is_write(function)) {
-            sentence += " No write succeeded in the whole run, so the faults are probably not the cause; try `tribunal doctor`.";
-        }
-
         // The fault that ends the last successful request is recorded just after it.
         let first_failure = |ns| {
             self.operations
