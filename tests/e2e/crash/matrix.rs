@@ -45,13 +45,18 @@ fn assert_crash_test(dir: &TempDir, nodes: u16, expected: i32, words: &str) {
 /// `words` tell the expected result from another with the same exit code.
 fn assert_commands_agree(behavior: &str, expected: i32, words: &str) {
     let Some(dir) = store(behavior) else { return };
+
+    // A shard leaves its coverage to the merge, because another shard may close its gaps.
+    for shard in ["1/2 --out one", "2/2 --out two"] {
+        let (code, output) = tribunal(&dir, &format!("campaign campaign.toml --shard {shard}"));
+        assert_eq!(code, i32::from(expected == 1), "{output}");
+    }
+
     for line in [
         &format!("run {CALM}"),
         "check runs/run/latest",
         &format!("run {CALM} --repeat 2"),
         "campaign campaign.toml",
-        "campaign campaign.toml --shard 1/2 --out one",
-        "campaign campaign.toml --shard 2/2 --out two",
         "merge one two --out merged",
         &format!("search {CALM} -w register --budget 1s --fail-fast"),
     ] {
@@ -79,14 +84,24 @@ macro_rules! rows {
 
 rows! {
     correct: 0, "PASS";
+    lost_write: 1, "key ";
+    stale_read: 1, "key ";
+    false_mismatch: 1, "condition was true";
     crash: 1, "exit";
+    stuck: 1, "did not complete a write";
     diverging: 1, "missing from some nodes";
+    forbidden_line: 1, "CORRUPT";
+    failed_assertion: 1, "sorted";
+    garbage: 3, "unusable response";
+    dead_function: 3, "cas never succeeded";
+    silent: 3, "printed nothing";
 }
 
 #[test]
 fn crash_test_checks_its_workload_and_crashes_after_a_removal() {
     for (behavior, words) in [
         ("forbidden-line", "during the workload"),
+        ("stuck", "stops serving"),
         ("unsynced-removal", "transient"),
     ] {
         let Some(dir) = store(behavior) else { return };

@@ -1,12 +1,12 @@
-//! The same recorded observations get the same verdict from every command. `tests/e2e/crash/matrix.rs` has some of these rows on
-//! processes, where it also runs the commands that only add up runs.
+//! The same recorded observations get the same verdict from every command. `tests/e2e/crash/matrix.rs` has the same rows on
+//! processes.
 
 use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
 use tempfile::TempDir;
-use tribunal_history::campaign::CampaignRun;
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Event, Manifest, NodeId, Outcome, PropertyClass, Record as _, Report, Schedule};
 use tribunal_workload::{Counts, NodeProgress};
 use tribunal_world_process::SystemFile;
@@ -20,6 +20,9 @@ use super::recover::replica_comparison_result;
 use super::symptom::{EXITS, Symptom};
 use super::{ADMISSION_TIME_MIN, time_needed_by_new_worker};
 use crate::batch::failure::failures;
+use crate::batch::plan::runs;
+use crate::batch::results::Results;
+use crate::batch::summary::Comparison;
 use crate::batch::summary::tests as campaign;
 use crate::checks::history::CheckedHistory;
 use crate::checks::load::MachineLoad;
@@ -27,13 +30,15 @@ use crate::checks::observations::{Measurements, Observations};
 use crate::checks::replica_dumps::tests::node_dumps;
 use crate::checks::run::FinishedRun;
 use crate::checks::streamed::HistoryCounts;
+use crate::commands::campaigns::Shards;
+use crate::commands::search::summary::SearchSummary;
 use crate::config::extensions::Extensions;
 use crate::config::resolve::tests::resolved_with;
 use crate::config::spec::RunSpec;
 use crate::output::recheck;
 use crate::output::report::build_run_report;
 use crate::verdict::BuiltInProperty;
-use crate::verdict::outcome::{ExitPolicy, exit_code, outcome};
+use crate::verdict::outcome::{ExitPolicy, PropertySum, exit_code, outcome};
 
 /// Each behavior with its exit code, and the property that fails in a run.
 const ROWS: [(&str, u8, &str); 12] = [
@@ -224,14 +229,64 @@ impl Recorded {
     }
 }
 
+fn repeat_of(run: &Report) -> u8 {
+    let mut sum = PropertySum::default();
+    for _ in 0..2 {
+        sum.add_repetition(run.verdict.outcome, &run.properties);
+    }
+    exit_code(sum.outcome())
+}
+
+/// Stores the same run under each seed of a shard.
+fn stored_results(run: &Report, shard: Shard) -> (TempDir, Results) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let plan = CampaignPlan {
+        shard,
+        ..campaign::plan(&[])
+    };
+    let mut results = Results::open(dir.path(), plan.clone()).expect("an empty directory");
+    for (_, seed) in runs(&plan) {
+        let stored = CampaignRun {
+            outcome: run.verdict.outcome,
+            properties: run.properties.clone(),
+            failures: failures(run, "none"),
+            ..campaign::run(seed, &[], Outcome::Pass)
+        };
+        results.append(&stored).expect("written");
+    }
+    (dir, results)
+}
+
+fn exit_code_of(results: &Results, search: Option<&mut SearchSummary>) -> u8 {
+    let comparison = Comparison {
+        baseline: None,
+        only_new: false,
+        today: "2026-12-21",
+        policy: &ExitPolicy::default(),
+    };
+    let summary = results.write_summary(&comparison, false, search.map(|search| search as _));
+    summary.expect("a summary").0.exit_code
+}
+
 fn campaign_of(run: &Report) -> u8 {
-    let runs = [1, 2, 3].map(|seed| CampaignRun {
-        outcome: run.verdict.outcome,
-        properties: run.properties.clone(),
-        failures: failures(run, "none"),
-        ..campaign::run(seed, &[], Outcome::Pass)
-    });
-    campaign::summary(&campaign::plan(&[]), &runs, None).exit_code
+    exit_code_of(&stored_results(run, Shard::WHOLE).1, None)
+}
+
+fn merged_shards_of(run: &Report) -> u8 {
+    let shards = [1, 2].map(|number| stored_results(run, Shard { number, of: 2 }).0);
+    let paths = shards.each_ref().map(|dir| dir.path().to_owned());
+    let out = tempfile::tempdir().expect("a directory");
+    let found = Shards::find(&paths).expect("two shards");
+    let mut merged = Results::open(out.path(), found.plan()).expect("an empty directory");
+    merged.merge(found).expect("merged");
+    exit_code_of(&merged, None)
+}
+
+fn search_of(run: &Report) -> u8 {
+    exit_code_of(
+        &stored_results(run, Shard::WHOLE).1,
+        Some(&mut SearchSummary::new(Vec::new())),
+    )
 }
 
 #[test]
@@ -247,11 +302,14 @@ fn every_command_gives_the_same_verdict() {
 
         let codes = [
             run.verdict.exit_code,
+            repeat_of(&run),
             campaign_of(&run),
+            merged_shards_of(&run),
+            search_of(&run),
             recorded.check(&run),
             recorded.crash_test(),
         ];
-        assert_eq!(codes, [code; 4], "{behavior}");
+        assert_eq!(codes, [code; 7], "{behavior}");
 
         // A single node has no replica to differ from.
         let alone = if behavior == "diverging" { 0 } else { code };
