@@ -33,7 +33,8 @@ impl Coverage {
         let mut tried: BTreeSet<u32> = BTreeSet::new();
         let mut effective: BTreeSet<u32> = BTreeSet::new();
         let nemesis = events.into_iter().filter_map(|event| match event {
-            Event::Nemesis(event) => Some(event),
+            // A walk counts as one fault, since many of its own are too short to be proved.
+            Event::Nemesis(event) if !crate::walk::INNER_STEPS.contains(&event.step) => Some(event),
             _ => None,
         });
         for NemesisEvent {

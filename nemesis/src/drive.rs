@@ -33,6 +33,7 @@
 
 mod adapt;
 mod requested;
+mod walk;
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -52,6 +53,7 @@ use crate::requests::{FaultRequests, RequestState, RequestedFault};
 use crate::resolve::{View, format_nodes, needs_leader, targets_need_leader};
 use crate::target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
 use crate::triggers::{Firing, Triggers};
+use crate::walk::{WalkLink, is_walk};
 
 /// Time between two checks of the stop flag: short enough that an interrupted run seems to end at once.
 const STOP_POLL_INTERVAL: Duration = Duration::from_millis(50);
@@ -129,7 +131,20 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
     env: &E,
     target: &mut T,
     recorder: &R,
+    schedule: (&Schedule, Option<&mut AdaptiveTiming<'_>>),
+    time_limit: Duration,
+    stop: &AtomicBool,
+) -> NemesisResult {
+    drive_with_walks(env, target, recorder, schedule, None, time_limit, stop).await
+}
+
+/// Like [`drive_with`]. With a link to the clients, the schedule may have [walks](crate::walk).
+pub async fn drive_with_walks<E: Env, T: Target, R: NemesisRecorder>(
+    env: &E,
+    target: &mut T,
+    recorder: &R,
     (schedule, timing): (&Schedule, Option<&mut AdaptiveTiming<'_>>),
+    link: Option<&WalkLink<'_>>,
     time_limit: Duration,
     stop: &AtomicBool,
 ) -> NemesisResult {
@@ -141,6 +156,8 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
         recorder,
         steps: schedule.steps.clone(),
         scheduled_count: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
+        seed: schedule.seed,
+        inner_steps: 0,
         waiting_since: None,
         timing,
         stop,
@@ -151,7 +168,7 @@ pub async fn drive_with<E: Env, T: Target, R: NemesisRecorder>(
         outcomes: BTreeMap::new(),
     };
 
-    driver.run().await;
+    driver.run(link).await;
     let healed = driver.heal().await;
     NemesisResult {
         steps: driver.outcomes.into_values().collect(),
@@ -169,6 +186,9 @@ struct Driver<'a, 't, E, T, R> {
     steps: Vec<Step>,
     /// Number of steps in the schedule.
     scheduled_count: u32,
+    seed: u64,
+    /// Number of faults that walks have started.
+    inner_steps: u32,
     /// The time since which the next step has been waiting for its event.
     waiting_since: Option<Duration>,
     timing: Option<&'a mut AdaptiveTiming<'t>>,
@@ -211,7 +231,7 @@ enum NextAction {
 
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Runs the nemesis loop, and then undoes the faults that are still active.
-    async fn run(&mut self) {
+    async fn run(&mut self, link: Option<&WalkLink<'_>>) {
         let mut next_step = 0;
         self.notify_triggers(|triggers| triggers.open(self.end.saturating_sub(self.began)));
 
@@ -259,7 +279,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     }
                     // The run may have been stopped during the wait for recovery.
                     let was_stopped = self.timing.is_some() && self.is_run_over();
-                    if !was_stopped && self.start_or_wait(number).await {
+                    if let Some(link) = link.filter(|_| !was_stopped && is_walk(&self.step(number).fault)) {
+                        next_step = self.walk(number, link).await;
+                        if link.has_found_violation() {
+                            break;
+                        }
+                    } else if !was_stopped && self.start_or_wait(number).await {
                         next_step += 1;
                     }
                 }
@@ -271,9 +296,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
         // However the loop ended, every active fault is undone and every scheduled step gets an outcome.
         self.notify_triggers(|triggers| triggers.close());
-        while !self.active.is_empty() {
-            self.finish_step(0).await;
-        }
+        self.finish_active_steps().await;
         for number in next_step..self.scheduled_count {
             let detail = "the run ended before its turn".to_owned();
             self.set_outcome(number, Vec::new(), StepEnd::NotStarted, detail);
@@ -602,6 +625,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let active = &mut self.active[index];
         active.effect = effect;
         active.next_check = next_check;
+    }
+
+    async fn finish_active_steps(&mut self) {
+        while !self.active.is_empty() {
+            self.finish_step(0).await;
+        }
     }
 
     /// Ends an active step. If it has no proof yet, checks one last time, unless the run is over.

@@ -133,6 +133,19 @@ impl Exclusion {
         self.limits_target_of(fault) && (is_too_wide || protected.is_some_and(|node| nodes.contains(&node)))
     }
 
+    /// Like [`Exclusion::forbids`], but the nodes of all active faults count together if it applies to any of them.
+    pub(crate) fn forbids_together(&self, fault: &Fault, nodes: &[NodeId], context: FaultContext<'_>) -> bool {
+        let faults = || context.active.iter().copied().chain([(fault, nodes)]);
+        let hit: BTreeSet<&NodeId> = faults().flat_map(|(_, nodes)| nodes).collect();
+        let is_too_wide = hit.len() > self.nodes_max(context.members.len() as u16).into();
+
+        // Any node may be the leader while none is known.
+        let may_hit_leader = self.is_leader() && context.leader.is_none() && self.applies_to(fault);
+        may_hit_leader
+            || self.forbids(fault, nodes, context)
+            || is_too_wide && faults().any(|(one, _)| self.applies_to(one))
+    }
+
     /// A ring has no target, and a single link is neither end.
     fn limits_target_of(&self, fault: &Fault) -> bool {
         self.applies_to(fault) && !matches!(fault, Fault::Ring { .. } | Fault::DirectedLink { .. })

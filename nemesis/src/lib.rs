@@ -31,6 +31,7 @@ pub mod script;
 pub mod sequence;
 pub mod target;
 pub mod triggers;
+pub mod walk;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
 pub use coverage::{Coverage, KindCoverage, is_certain};

@@ -5,3 +5,4 @@ mod drive;
 mod schedule;
 #[path = "../../workload/tests/support/mod.rs"]
 mod support;
+mod walk;

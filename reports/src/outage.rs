@@ -87,9 +87,6 @@ pub fn add_excerpt(finding: &mut Finding, heading: &str, lines: &[String]) {
 
 /// Splits the context of a finding into its sentences, and the heading and text of each excerpt.
 pub(crate) fn split_context(finding: &Finding) -> (&str, Vec<(&str, &str)>) {
-    if finding.class != AnomalyClass::BrokenPromise {
-        return (&finding.context, Vec::new());
-    }
     let mut parts = finding.context.split("\n\n");
     let sentences = parts.next().unwrap_or_default();
     (
@@ -206,7 +203,10 @@ impl FailedRun<'_> {
             .map(|(success_ns, _)| *success_ns)
             .filter(|ns| *ns > 0 && property.id == RECOVERY);
 
-        let mut sentence = format!("The cluster did not recover after the faults: {}.", property.detail);
+        let mut sentence = match property.id.as_str() {
+            FOLLOWERS => format!("A majority did not take over: {}.", property.detail),
+            _ => format!("The cluster did not recover after the faults: {}.", property.detail),
+        };
         sentence.extend(began_ns.map(|ns| format!(" The outage began at {}.", moment(ns))));
 
         // The fault that ends the last successful request is recorded just after it.

@@ -155,6 +155,16 @@ pub trait Client: Send + 'static {
     /// Returns the node that the client is connected to.
     fn node(&self) -> NodeId;
 
+    /// Returns the node that answered the last request, if the client followed a redirect to it.
+    #[doc(hidden)]
+    fn redirected_to(&self) -> Option<NodeId> {
+        None
+    }
+
+    /// Keeps a client that would follow the leader at its node.
+    #[doc(hidden)]
+    fn stay_at_node(&mut self) {}
+
     /// Makes sure that a connection is established. This is not an operation; the caller backs off and tries again.
     fn connect(&mut self, within: Duration) -> impl Future<Output = Result<(), Failure>> + Send;
 

@@ -137,6 +137,20 @@ pub async fn perform_once<E: Env, C: Client, R: Recorder>(
     Session::new(worker, limit).perform(generator, op).await
 }
 
+/// Tries once to connect, and then performs one operation. All counts are zero if nothing was sent.
+#[doc(hidden)]
+pub async fn connect_and_perform<E: Env, C: Client, R: Recorder>(
+    worker: Worker<'_, E, C, R>,
+    generator: &mut dyn Generator,
+    op: &Op,
+) -> Counts {
+    let mut session = Session::new(worker, Duration::ZERO);
+    if session.connect_once().await {
+        session.perform(generator, op).await;
+    }
+    session.counts
+}
+
 /// Performs the generator's setup operations in order, each until it succeeds, for at most `bound` in all.
 ///
 /// # Errors

@@ -140,6 +140,14 @@ impl<C: Client> Client for FaultyClient<C> {
         self.client.node()
     }
 
+    fn redirected_to(&self) -> Option<NodeId> {
+        self.client.redirected_to()
+    }
+
+    fn stay_at_node(&mut self) {
+        self.client.stay_at_node();
+    }
+
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
         self.client.connect(within).await
     }

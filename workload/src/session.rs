@@ -181,9 +181,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     pub(crate) async fn connect(&mut self) -> bool {
         let mut wait = BACKOFF_FIRST;
         while !self.is_over() {
-            let within = self.worker.settings.connect_timeout;
-            let attempt = E::Runtime::timeout(within + GRACE, self.worker.client.connect(within)).await;
-            if let Ok(Ok(())) = attempt {
+            if self.connect_once().await {
                 return true;
             }
             self.connects_failed += 1;
@@ -192,6 +190,12 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             wait = (wait * 2).min(BACKOFF_MAX);
         }
         false
+    }
+
+    pub(crate) async fn connect_once(&mut self) -> bool {
+        let within = self.worker.settings.connect_timeout;
+        let attempt = E::Runtime::timeout(within + GRACE, self.worker.client.connect(within)).await;
+        matches!(attempt, Ok(Ok(())))
     }
 
     /// Counts the next operation and returns whether it is skipped.
@@ -254,7 +258,11 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
         self.worker
             .recorder
             .invoked(self.worker.process, self.worker.client.node(), op.function, &op.input);
-        let completion = self.send_requests(generator, op, within).await;
+        let mut completion = self.send_requests(generator, op, within).await;
+        let redirect = self.worker.client.redirected_to();
+        if let (Completion::Ok(reply), Some(node)) = (&mut completion, redirect) {
+            reply.member = Some(MemberId(node.0.into()));
+        }
         self.worker.recorder.completed(self.worker.process, &completion);
         match completion {
             Completion::Ok(_) => self.counts.ok += 1,
@@ -267,7 +275,7 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
         if generator.is_write(op) && matches!(completion, Completion::Ok(_)) {
             self.worker
                 .recorder
-                .write_acknowledged(self.worker.client.node(), began);
+                .write_acknowledged(redirect.unwrap_or(self.worker.client.node()), began);
         }
         generator.observe(op, &completion);
         matches!(completion, Completion::Ok(_))

@@ -78,6 +78,10 @@ impl<'a> AdaptiveTiming<'a> {
         }
     }
 
+    pub(super) fn failover_within(&self) -> Option<Duration> {
+        self.failover_within
+    }
+
     /// Returns the time by which the schedule was extended.
     pub fn delay(&self) -> Duration {
         self.delay
@@ -200,7 +204,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     }
 
     /// Moves all remaining times of the schedule.
-    fn delay_schedule(&mut self, by: Duration) {
+    pub(super) fn delay_schedule(&mut self, by: Duration) {
         let ends = self.active.iter_mut().map(|active| &mut active.ends);
         let delay = self.timing.as_mut().map(|timing| &mut timing.delay);
         for time in ends.chain(delay).chain([&mut self.began, &mut self.end]) {

@@ -139,6 +139,7 @@ pub(crate) fn check_and_report(
     if !spec.system.has_virtual_time {
         tribunal_reports::outage::add_findings(&mut report, &events, dir.path(), stack_trace);
     }
+    crate::output::walk_steps::add_to_findings(&mut report);
     write_report(&mut report, dir, &events, &[])?;
     Ok(report)
 }

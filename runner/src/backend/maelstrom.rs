@@ -12,6 +12,7 @@ use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_checker::{Consistency, Options};
 use tribunal_history::{CauseCode, Ending, Operation, Property, Report};
+use tribunal_nemesis::walk;
 use tribunal_reports::{function_counts, plural, shell_word};
 use tribunal_workload::definition::Protocol;
 use tribunal_workload::maelstrom::MaelstromWorkload;
@@ -21,6 +22,7 @@ use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::backend::{Backend, Test};
 use crate::checks::observations::{Measurements, Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
+use crate::config::nemesis::walk::time_before_walk;
 use crate::config::resolve::CallerOptions;
 use crate::config::settings::draw_seed;
 use crate::config::settings::maelstrom::MaelstromSettings;
@@ -59,7 +61,23 @@ impl MaelstromSettings {
         let mut kinds = Faults::kinds();
         kinds.retain(|kind| self.nemesis.iter().any(|name| name == kind.group()));
         let seed = self.seed.map_or_else(draw_seed, Ok)?;
-        let faults = schedule(seed, &cluster.nodes, &kinds, self.time_limit, self.nemesis_interval);
+        let draw = |time| schedule(seed, &cluster.nodes, &kinds, time, self.nemesis_interval);
+        let mut faults = draw(self.time_limit);
+        if self.nemesis.iter().any(|name| name == walk::NAME) {
+            ensure!(
+                nodes >= walk::NODES_MIN,
+                "{} needs at least {} nodes; raise --node-count",
+                walk::NAME,
+                walk::NODES_MIN
+            );
+            let start = if kinds.is_empty() {
+                Duration::ZERO
+            } else {
+                time_before_walk(self.time_limit)
+            };
+            faults = draw(start);
+            walk::add_to(&mut faults, start..self.time_limit);
+        }
 
         let mut workload = MaelstromWorkload::new(kind, self.key_count, self.max_writes_per_key, self.max_txn_length);
         if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {

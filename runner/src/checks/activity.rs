@@ -92,7 +92,13 @@ impl ClientActivity {
                 let Some((operation, phase)) = self.open.remove(&end.process).zip(self.phase) else {
                     return;
                 };
-                self.served.entry(phase).or_default().insert(operation.node);
+                // Without a revision, the member is the number of the node that served a redirect.
+                let redirect = end.member.filter(|_| end.revision.is_none());
+                let redirect = redirect.and_then(|member| member.0.try_into().ok()).map(NodeId);
+                self.served
+                    .entry(phase)
+                    .or_default()
+                    .insert(redirect.unwrap_or(operation.node));
                 self.writes += u64::from(operation.is_write && has_written(end));
 
                 if let Some((since_ns, served_ns)) = self.down.get_mut(&operation.node)

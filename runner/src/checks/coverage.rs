@@ -11,6 +11,7 @@ use itertools::Itertools as _;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, Property, Schedule, Select, Step};
+use tribunal_nemesis::walk::INNER_STEPS;
 
 use super::activity::ClientActivity;
 use super::observations::Measurements;
@@ -90,11 +91,11 @@ impl RunCoverage<'_> {
             let lasted_ns = fault.stop_ns.map_or(0, |ns| ns.saturating_sub(fault.start_ns));
             fault.effective && fault.ok_meanwhile == 0 && Duration::from_nanos(lasted_ns) >= SILENCE_MIN
         };
-        let silent = match self.faults.iter().filter(is_silent).count() {
+        let silent = match self.whole_faults().filter(is_silent).count() {
             0 => String::new(),
             count => {
                 let can_be_limited = self.spec.config.max_outage.is_none() && self.spec.cluster.nodes >= 3;
-                let hint = if can_be_limited && count * 2 > effective {
+                let hint = if can_be_limited && count * 2 > self.whole_faults().filter(|fault| fault.effective).count() {
                     " (see --max-outage)"
                 } else {
                     ""
@@ -103,6 +104,11 @@ impl RunCoverage<'_> {
             }
         };
         format!("under {}{changes}{silent}{untested}", counted(effective, "fault"))
+    }
+
+    /// Returns the faults without the parts of a walk.
+    fn whole_faults(&self) -> impl Iterator<Item = &FaultSummary> {
+        self.faults.iter().filter(|fault| !INNER_STEPS.contains(&fault.step))
     }
 
     fn has_taken_effect(&self, request: &FaultRequest) -> bool {
@@ -141,8 +147,7 @@ impl RunCoverage<'_> {
             }
         }
         untested.extend(
-            self.faults
-                .iter()
+            self.whole_faults()
                 .map(|fault| (fault_name(fault), UntestedFaultReason::NoEffect)),
         );
         for fault in self.faults.iter().filter(|fault| fault.effective) {

@@ -1,15 +1,18 @@
 //! The property that every node recovers, and the circumstances that make a slow recovery inconclusive.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::time::Duration;
 
 use tribunal_history::text::listed;
+use tribunal_history::time::moment;
 use tribunal_history::{Event, Incarnation, NodeId, NodeState, Outcome, Phase, Property};
 use tribunal_workload::progress_property;
 
 use super::observations::FollowerProbeResult;
 use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::observations::Observations;
+use crate::support::nanos;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Longest stall of Tribunal after which a check of timing still proves something.
@@ -47,10 +50,10 @@ pub(crate) fn recovery_property(
         );
     }
     let property = BuiltInProperty::Recovery.property(Assessment::from_external_verdict(verdict, served.len(), detail));
-    inconclusive_if_machine_slow(property, bound, seen, events, load)
+    inconclusive_if_machine_slow(property, liveness_span_ns(events), bound, seen, events, load)
 }
 
-/// Returns the property that the nodes to which no client was routed still work.
+/// Returns the property that a majority serves without the leader.
 pub(crate) fn follower_liveness_property(
     bound: Duration,
     probe: &FollowerProbeResult,
@@ -58,6 +61,7 @@ pub(crate) fn follower_liveness_property(
     events: &[Event],
     load: &MachineLoad,
 ) -> Property {
+    let mut span_ns = liveness_span_ns(events);
     let assessment = match probe {
         FollowerProbeResult::Bypassed { nodes } => Assessment::untested(format!(
             "the clients of {} were served while their node was down; connect them only to {{client}}",
@@ -72,6 +76,24 @@ pub(crate) fn follower_liveness_property(
             listed(running),
             bound.as_secs_f64()
         )),
+        FollowerProbeResult::NoFailover { reason } => Assessment::untested(*reason),
+        FollowerProbeResult::FailedInWalk {
+            cut_off,
+            connected,
+            began_ns,
+        } => {
+            span_ns = *began_ns..began_ns + nanos(bound);
+            let without = match cut_off.is_empty() {
+                true => "any fault".to_owned(),
+                false => listed(cut_off),
+            };
+            Assessment::violated(format!(
+                "without {without}, {} did not acknowledge a write within {:.0} s, from {} on",
+                listed(connected),
+                bound.as_secs_f64(),
+                moment(*began_ns)
+            ))
+        }
         FollowerProbeResult::Passed { followers } => Assessment::from_observation_count(
             followers.len(),
             format!("a write succeeded while a majority needed {}", listed(followers)),
@@ -79,6 +101,7 @@ pub(crate) fn follower_liveness_property(
     };
     inconclusive_if_machine_slow(
         BuiltInProperty::Followers.property(assessment),
+        span_ns,
         bound,
         seen,
         events,
@@ -86,9 +109,20 @@ pub(crate) fn follower_liveness_property(
     )
 }
 
-/// Makes a missed bound in the liveness phase inconclusive if the machine can explain it.
+fn liveness_span_ns(events: &[Event]) -> Range<u64> {
+    let begin_of = |wanted: &dyn Fn(Phase) -> bool| {
+        let mut phases = events
+            .iter()
+            .filter(|event| matches!(event, Event::Phase(event) if wanted(event.phase)));
+        phases.next().map_or(u64::MAX, Event::time_ns)
+    };
+    begin_of(&|phase| phase == Phase::Liveness)..begin_of(&|phase| phase > Phase::Liveness)
+}
+
+/// Makes a missed bound inconclusive if the machine can explain it.
 fn inconclusive_if_machine_slow(
     mut property: Property,
+    span_ns: Range<u64>,
     bound: Duration,
     seen: &Observations,
     events: &[Event],
@@ -98,13 +132,6 @@ fn inconclusive_if_machine_slow(
     if property.verdict != Outcome::Fail || !seen.unexpected_exits.is_empty() {
         return property;
     }
-    let begin_of = |wanted: &dyn Fn(Phase) -> bool| {
-        let mut phases = events
-            .iter()
-            .filter(|event| matches!(event, Event::Phase(event) if wanted(event.phase)));
-        phases.next().map_or(u64::MAX, Event::time_ns)
-    };
-    let span_ns = begin_of(&|phase| phase == Phase::Liveness)..begin_of(&|phase| phase > Phase::Liveness);
     // Clients notice only a lack of CPU time. The recorder also waits for the disk, as the nodes do.
     let stall = load.longest_stall(&span_ns).unwrap_or(seen.stall_max);
     let stall = (stall > STALL_MAX.max(bound / 4)).then(|| describe_stall(stall));

@@ -99,7 +99,7 @@ pub(crate) struct Measurements {
     /// The properties that a backend, a built-in client or the triggers have decided themselves.
     pub properties: Vec<Property>,
     pub output: NodeOutput,
-    /// Present if clients are routed to the leader, and some nodes served none of them after the heal.
+    /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
     pub followers: Option<FollowerProbeResult>,
     /// The nodes that have created no file in their data directories.
     pub nodes_without_files: Vec<NodeId>,
@@ -123,6 +123,15 @@ pub(crate) enum FollowerProbeResult {
     Failed {
         paused: Vec<NodeId>,
         running: Vec<NodeId>,
+    },
+    /// The clients do not show which nodes are followers, and the run could not disable each in turn.
+    NoFailover {
+        reason: &'static str,
+    },
+    FailedInWalk {
+        cut_off: Vec<NodeId>,
+        connected: Vec<NodeId>,
+        began_ns: u64,
     },
     Passed {
         followers: Vec<NodeId>,

@@ -185,9 +185,9 @@ impl From<&Plan> for Test {
 impl Test {
     /// Returns the same test as plain data, or `None` if it has parts that are not built in.
     pub fn to_plan(&self) -> Option<Plan> {
-        let spec = &self.spec;
-        let config = &self.spec.config;
-        let nemesis = &self.spec.nemesis;
+        let spec = &self.spec.without_default_additions();
+        let config = &spec.config;
+        let nemesis = &spec.nemesis;
         let name = spec.clients.workload.name();
         if !nemesis.custom.is_empty() || !nemesis.triggers.is_empty() || !spec.checks.extensions.is_empty_for(name) {
             return None;

@@ -189,7 +189,7 @@ pub(crate) struct SystemTraits {
     pub leadership: Leadership,
     /// True if clients move to the leader, so that the other nodes serve nothing.
     pub routes_to_leader: bool,
-    /// True if such a system promises that any majority elects a leader.
+    /// True if the system file promises that any majority elects a leader.
     pub promises_failover: bool,
     /// True if the client opens the data itself, so that there can be only one.
     pub is_embedded: bool,
@@ -199,6 +199,8 @@ pub(crate) struct SystemTraits {
     pub value_bytes: Option<u32>,
     /// The network that the system file asks for.
     pub network: Option<NetworkMode>,
+    /// True if the system file has `holds`.
+    pub can_dump_replicas: bool,
     pub replica_comparison: ReplicaComparison,
     /// The disk that the nodes have unless they use Tribunal's file system.
     pub disk: DiskModel,
@@ -245,6 +247,7 @@ impl SystemTraits {
             takes_catchup_entries: false,
             value_bytes: None,
             network: None,
+            can_dump_replicas: false,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,
             may_hold_old_data: false,

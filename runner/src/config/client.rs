@@ -125,6 +125,14 @@ impl Client for BoxClient {
         self.0.erased_node()
     }
 
+    fn redirected_to(&self) -> Option<NodeId> {
+        self.0.erased_redirected_to()
+    }
+
+    fn stay_at_node(&mut self) {
+        self.0.erased_stay_at_node();
+    }
+
     fn connect(&mut self, within: Duration) -> impl Future<Output = Result<(), Failure>> + Send {
         self.0.erased_connect(within)
     }
@@ -149,6 +157,8 @@ impl Client for BoxClient {
 /// [`Client`] with boxed futures, so that it can be a trait object.
 trait ErasedClient: Send {
     fn erased_node(&self) -> NodeId;
+    fn erased_redirected_to(&self) -> Option<NodeId>;
+    fn erased_stay_at_node(&mut self);
     fn erased_connect(&mut self, within: Duration) -> BoxFuture<'_, Result<(), Failure>>;
     fn erased_call(&mut self, call: Call, within: Duration) -> BoxFuture<'_, Result<Response, Failure>>;
     fn erased_serve(&mut self, service: Service, within: Duration) -> BoxFuture<'_, Result<ServiceResponse, Failure>>;
@@ -157,6 +167,14 @@ trait ErasedClient: Send {
 impl<C: Client> ErasedClient for C {
     fn erased_node(&self) -> NodeId {
         self.node()
+    }
+
+    fn erased_redirected_to(&self) -> Option<NodeId> {
+        self.redirected_to()
+    }
+
+    fn erased_stay_at_node(&mut self) {
+        self.stay_at_node();
     }
 
     fn erased_connect(&mut self, within: Duration) -> BoxFuture<'_, Result<(), Failure>> {

@@ -43,6 +43,7 @@ impl Default for Registry {
         for kind in FaultKind::ALL {
             registry.add_fault(kind);
         }
+        registry.add_fault(crate::config::nemesis::walk::MajorityWalk);
         registry
     }
 }

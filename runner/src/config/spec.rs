@@ -77,7 +77,7 @@ pub(crate) struct ClientSpec {
 pub(crate) struct PileUpSpec {
     /// They send conflicting writes to one node at once.
     pub racers: u32,
-    /// One for each node, which reads from it just before a pause ends.
+    /// One for each node, which reads from it during a partition, and just before a pause ends.
     pub readers: u32,
 }
 
@@ -208,8 +208,11 @@ impl fmt::Display for UnavailableFeature {
 impl RunSpec {
     /// Returns the faults of the run.
     pub fn schedule(&self) -> Schedule {
-        let fixed = self.nemesis.fixed_schedule.clone();
-        fixed.unwrap_or_else(|| (self.system.draw_schedule)(self))
+        match &self.nemesis.fixed_schedule {
+            Some(fixed) => fixed.clone(),
+            None if self.has_walk() => self.draw_schedule_with_walk(),
+            None => (self.system.draw_schedule)(self),
+        }
     }
 
     /// Returns true if the run does without something that it would use if it were available.
@@ -236,8 +239,12 @@ impl RunSpec {
     }
 
     /// Returns the number of clients of the whole run: those of the workload, one for each node in each of the two phases
-    /// after the heal, and those of the pile-ups.
+    /// after the heal, those of the pile-ups, and those of a walk.
     pub fn total_clients(&self) -> u32 {
+        self.clients_without_walk() + self.nodes_max() * self.walk_request_limits().total()
+    }
+
+    pub fn clients_without_walk(&self) -> u32 {
         self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.client_count()
     }
 

@@ -13,6 +13,7 @@
 mod followers;
 mod pile_ups;
 mod restart;
+mod walk;
 
 use std::collections::BTreeSet;
 use std::future::Future;
@@ -26,7 +27,8 @@ use futures_util::future::{Either, select};
 use tribunal_checker::convergence;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
-use tribunal_nemesis::drive::{NemesisResult, drive_with};
+use tribunal_nemesis::drive::{NemesisResult, drive_with_walks};
+use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_workload::{
     Client as _, ClientIndex, Generator, NodeReads, Recorder as _, RegisterSettings, Settings, Worker,
 };
@@ -39,7 +41,7 @@ use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
 use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
-use crate::config::spec::{RunSpec, TimingBounds};
+use crate::config::spec::RunSpec;
 use crate::execution::bursts::LoadControl;
 use crate::execution::recorder::Recorder;
 use crate::execution::timing::RunObserver;
@@ -87,15 +89,16 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbeResult> {
-        let keys = self.run_safety_phase(schedule, seen).await;
+        let (keys, walk) = self.run_safety_phase(schedule, seen).await;
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
         let followers = if self.has_workload_ended() {
             None
         } else {
-            self.run_liveness_phase(seen).await
+            self.run_liveness_phase(&walk, seen).await
         };
-        if self.spec.config.final_restart && !self.has_workload_ended() {
+        let followers = self.failed_failover(&walk, seen).or(followers);
+        if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {
             self.final_restart(&keys, seen).await;
         }
         if !self.is_stopped() {
@@ -105,7 +108,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Writes and reads through each node.
-    async fn run_liveness_phase(&self, seen: &mut Observations) -> Option<FollowerProbeResult> {
+    async fn run_liveness_phase(&self, walk: &WalkResult, seen: &mut Observations) -> Option<FollowerProbeResult> {
         if !self.spec.clients.workload.profile().checks_liveness {
             return self.untested_followers();
         }
@@ -124,7 +127,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                     ..worker
                 };
                 let progress = tribunal_workload::liveness(worker, generator, bound).await;
-                (progress, is_routed.then_some(state))
+                (progress, state)
             }
         });
         let ended = match select(pin!(ended), pin!(self.wait_until_hopeless())).await {
@@ -134,21 +137,22 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                 ended.await
             }
         };
-        let (mut progress, routed_clients): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
+        let (mut progress, clients): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
         if self.is_stopped() {
             return None;
         }
 
-        // Clients that are routed to the leader say nothing about the followers. Those get a separate test, but only
-        // if the cluster has recovered.
+        // The leader may have served all of these clients. The followers get a separate test if the cluster has recovered.
         let has_recovered = progress.iter().all(|node| node.read_after.is_some());
         if gives_up.load(Ordering::SeqCst) && !is_routed {
             // The nodes that still run did not get their whole time.
             progress.retain(|node| node.read_after.is_some() || self.recorder.has_exited(node.node));
         }
         seen.progress = Some(progress);
-        let routed_clients = routed_clients.into_iter().flatten().filter(|_| has_recovered);
-        self.probe_followers(routed_clients.collect())
+        if !has_recovered || walk.outage.is_some() || walk.has_diverged {
+            return None;
+        }
+        self.probe_followers(clients, &walk.dispensable)
             .await
             .unwrap_or_else(|error| {
                 seen.harness_errors.push(format!("cannot test the followers: {error}"));
@@ -328,7 +332,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
-    async fn run_safety_phase(&self, schedule: &Schedule, seen: &mut Observations) -> BTreeSet<String> {
+    async fn run_safety_phase(&self, schedule: &Schedule, seen: &mut Observations) -> (BTreeSet<String>, WalkResult) {
         let nodes = self.world.homes();
         let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
@@ -340,21 +344,25 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             self.run_workload_setup(first, seen).await;
         }
 
-        // With adaptive timing, the end is not known yet, so the clients work until they are told to stop.
-        let adaptive = self
-            .spec
-            .nemesis
-            .adaptive_timing
-            .map(|bounds| (bounds, Arc::<AtomicBool>::default()));
-        let limit = adaptive.as_ref().map_or(self.spec.time_limit, |_| Duration::MAX);
+        // If the faults wait for the store, the end is not known yet, so the clients work until they are told to stop.
+        let is_open_ended = self.spec.nemesis.adaptive_timing.is_some() || self.spec.has_walk();
+        let is_over = is_open_ended.then(Arc::<AtomicBool>::default);
+        let limit = if is_open_ended {
+            Duration::MAX
+        } else {
+            self.spec.time_limit
+        };
+        let is_quiet = Arc::<AtomicBool>::default();
 
         let mut tasks = Vec::new();
         for (number, mut state) in (0..).zip(clients) {
-            state.stop = Arc::clone(adaptive.as_ref().map_or(self.ends_workload, |(_, is_over)| is_over));
+            state.stop = Arc::clone(is_over.as_ref().unwrap_or(self.ends_workload));
+            let is_quiet = Arc::clone(&is_quiet);
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.worker_and_generator();
-                let is_paused = || load.as_ref().is_some_and(|load| load.is_paused());
+                let is_paused =
+                    || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(|load| load.is_paused());
                 tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
             }));
         }
@@ -366,9 +374,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
         let mut target = self.world.target();
         let env = self.world.env();
+        let observer = RunObserver {
+            recorder: self.recorder,
+            progress: self.progress,
+        };
+        let link = WalkLink::new(&observer, self.walk_rules(&target));
         let faults_and_workload = async {
-            let nemesis_result = match &adaptive {
-                Some((bounds, is_over)) => self.run_adaptive_nemesis(&mut target, schedule, *bounds, is_over).await,
+            let nemesis_result = match &is_over {
+                Some(is_over) => self.run_adaptive_nemesis(&mut target, schedule, &link, is_over).await,
                 None => {
                     tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
                 }
@@ -381,9 +394,15 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             workload_done.store(true, Ordering::SeqCst);
             (nemesis_result, keys)
         };
-        let ((nemesis_result, mut keys), pile_up_keys) =
-            futures_util::future::join(faults_and_workload, self.run_pile_up_clients(&workload_done)).await;
-        keys.extend(pile_up_keys);
+        let ((nemesis_result, mut keys), pile_up_keys, walk) = futures_util::future::join3(
+            faults_and_workload,
+            self.run_pile_up_clients(&workload_done),
+            self.run_walk_clients(&link, &is_quiet, &workload_done),
+        )
+        .await;
+        keys.extend(pile_up_keys.into_iter().chain(walk.keys));
+        seen.holdings = walk.divergence;
+        seen.harness_errors.extend(walk.lost_task.map(|lost| lost.to_string()));
         if let Some(comparison) = comparison {
             seen.agreement = join_tasks(vec![comparison], seen).await.pop();
         }
@@ -395,7 +414,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));
         }
-        keys
+        (keys, link.result().clone())
     }
 
     /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
@@ -403,7 +422,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         &self,
         target: &mut W::Target,
         schedule: &Schedule,
-        bounds: TimingBounds,
+        link: &WalkLink<'_>,
         is_over: &AtomicBool,
     ) -> NemesisResult {
         let env = self.world.env();
@@ -417,17 +436,25 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
         let drive = async {
             let observer = RunObserver { recorder, progress };
-            let mut timing = bounds.to_adaptive_timing(&observer);
-            let nemesis_result = drive_with(
+            let mut timing = self
+                .spec
+                .nemesis
+                .adaptive_timing
+                .map(|bounds| bounds.to_adaptive_timing(&observer));
+            let nemesis_result = drive_with_walks(
                 env,
                 target,
                 recorder,
-                (schedule, Some(&mut timing)),
+                (schedule, timing.as_mut()),
+                self.spec.has_walk().then_some(link),
                 limit,
                 self.ends_workload,
             )
             .await;
-            end.get_or_init(|| began + limit + timing.delay());
+            end.get_or_init(|| match link.has_found_violation() {
+                true => began,
+                false => began + limit + timing.map(|timing| timing.delay()).unwrap_or_default(),
+            });
             nemesis_result
         };
 

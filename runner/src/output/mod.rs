@@ -4,6 +4,7 @@ pub(crate) mod node_names;
 pub mod recheck;
 pub mod report;
 pub mod run_dir;
+pub(crate) mod walk_steps;
 
 use std::io;
 use std::path::PathBuf;

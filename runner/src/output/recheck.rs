@@ -261,6 +261,7 @@ pub fn write_with(
         format!("{operations} {} on {keys}{unseen}{gap}{caveat}", model.adjective())
     });
     let mut report = draft.finish(policy, headline);
+    super::walk_steps::add_to_findings(&mut report);
     super::write_report(&mut report, &dir, events, &[])
         .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))

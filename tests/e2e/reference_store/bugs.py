@@ -6,8 +6,10 @@ from enum import Enum
 class Bug(Enum):
     # Elections and replication
     VOTE_NOT_PERSISTED = "vote-not-persisted"
+    VOTE_NOT_SAVED = "vote-not-saved"
     VOTE_REBUILT_FROM_LOG = "vote-rebuilt-from-log"
     VOTES_FOR_STALE_LOG = "votes-for-stale-log"
+    VOTE_BY_LENGTH = "vote-by-length"
     NO_QUORUM = "no-quorum"
 
     # Client requests

@@ -239,6 +239,8 @@ class Node:
     def _on_vote(self, request: Message) -> Message:
         candidate = request["from"]
         is_up_to_date = Position(*request["last"]) >= self.storage.progress or Bug.VOTES_FOR_STALE_LOG.is_on
+        if Bug.VOTE_BY_LENGTH.is_on:
+            is_up_to_date = Position(*request["last"]).slot >= self.log.last.slot
         if is_up_to_date and self.storage.vote is None:
             self.storage.save_vote(self.term, candidate)
             self._postpone_election()

@@ -31,7 +31,7 @@ class Storage:
         records.replace(VOTE_FILE, latest)
         self._vote_file = records.open_for_append(VOTE_FILE)
         self.term: int = latest["term"]
-        self.vote: str | None = latest["vote"]
+        self.vote: str | None = None if Bug.VOTE_NOT_SAVED.is_on else latest["vote"]
         if Bug.VOTE_REBUILT_FROM_LOG.is_on:
             self.term = self.log.last.term
 

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Select};
-use tribunal_nemesis::links::pairs;
+use tribunal_nemesis::links::{Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError, Plan, Target};
 
 use crate::nodes::Nodes;
@@ -14,6 +14,8 @@ use crate::nodes::Nodes;
 /// The nemesis' handle on a cluster.
 pub struct Faults {
     pub(crate) nodes: Arc<Nodes>,
+    /// The links of each active partition.
+    pub(crate) partitions: Vec<BTreeSet<Pair>>,
 }
 
 impl Faults {
@@ -21,6 +23,12 @@ impl Faults {
     pub fn kinds() -> BTreeSet<FaultKind> {
         use FaultKind::{Isolate, Kill, Pause, Ring, Split};
         [Kill, Pause, Isolate, Split, Ring].into()
+    }
+
+    fn apply_partitions(&self) {
+        self.nodes
+            .network
+            .partition(self.partitions.iter().flatten().copied().collect());
     }
 }
 
@@ -43,7 +51,8 @@ impl Target for Faults {
             Fault::Kill { .. } => self.nodes.kill(nodes),
             Fault::Pause { .. } => self.nodes.set_paused(nodes, true),
             _ if Self::kinds().contains(&fault.kind()) => {
-                self.nodes.network.partition(pairs(fault, nodes, &self.nodes()))
+                self.partitions.push(pairs(fault, nodes, &self.nodes()));
+                self.apply_partitions();
             }
             _ => return Err(FaultError(format!("Maelstrom's nodes do not support {}", fault.kind()))),
         }
@@ -72,13 +81,20 @@ impl Target for Faults {
         match fault {
             Fault::Kill { .. } => return self.nodes.restart(nodes).map_err(|error| FaultError(error.to_string())),
             Fault::Pause { .. } => self.nodes.set_paused(nodes, false),
-            _ => self.nodes.network.partition(BTreeSet::new()),
+            _ => {
+                let links = pairs(fault, nodes, &self.nodes());
+                if let Some(index) = self.partitions.iter().position(|active| *active == links) {
+                    self.partitions.remove(index);
+                }
+                self.apply_partitions();
+            }
         }
         Ok(())
     }
 
     async fn heal(&mut self) -> Result<(), FaultError> {
-        self.nodes.network.partition(BTreeSet::new());
+        self.partitions.clear();
+        self.apply_partitions();
         self.nodes.set_paused(self.nodes.node_ids(), false);
         let restarted = self.nodes.restart(self.nodes.node_ids());
         restarted.map_err(|error| FaultError(error.to_string()))

@@ -140,7 +140,10 @@ impl World for Cluster {
 
     fn target(&self) -> Faults {
         let nodes = Arc::clone(&self.nodes);
-        Faults { nodes }
+        Faults {
+            nodes,
+            partitions: Vec::new(),
+        }
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, NodeClient) {

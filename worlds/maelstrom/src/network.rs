@@ -235,7 +235,8 @@ impl Network {
     /// Drops the messages on these links, and on no others.
     pub fn partition(&self, blocked: BTreeSet<Pair>) {
         let mut state = lock(&self.0);
-        state.statistics.partitions += u64::from(!blocked.is_empty());
+        let is_new = !blocked.is_subset(&state.blocked);
+        state.statistics.partitions += u64::from(is_new);
         state.blocked = blocked;
     }
 

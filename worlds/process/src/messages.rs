@@ -153,6 +153,17 @@ impl Client for MessageClient {
         self.node
     }
 
+    fn redirected_to(&self) -> Option<NodeId> {
+        match &self.transports[&self.node] {
+            Transport::Declared(client) => client.redirected_to,
+            Transport::Command(_) | Transport::BuiltIn(_) => None,
+        }
+    }
+
+    fn stay_at_node(&mut self) {
+        self.router = None;
+    }
+
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
         self.select_next_node();
         let prepared = self.transport().ensure_ready(within).await;

@@ -42,6 +42,19 @@ impl Client for ProcessClient {
         }
     }
 
+    fn redirected_to(&self) -> Option<NodeId> {
+        match self {
+            Self::Etcd(_) => None,
+            Self::Messages(client) => client.redirected_to(),
+        }
+    }
+
+    fn stay_at_node(&mut self) {
+        if let Self::Messages(client) = self {
+            client.stay_at_node();
+        }
+    }
+
     async fn connect(&mut self, within: Duration) -> Result<(), Failure> {
         match self {
             Self::Etcd(client) => client.connect(within).await,

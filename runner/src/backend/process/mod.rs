@@ -285,6 +285,7 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
         traits.protocol = Protocol::Messages;
     }
     traits.has_configured_client = true;
+    traits.can_dump_replicas = file.holds.is_some();
     traits.has_build = file.build.is_some();
     // The run reports a mistake in the file.
     let details = file.details().unwrap_or_default();

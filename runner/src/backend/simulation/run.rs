@@ -3,6 +3,7 @@
 //! The run is a function of its settings and its seed. Its history, its trace and everything in its directory but `run.json` are the
 //! same bytes whenever and wherever it is run, by one version of the program.
 
+use std::cell::Cell;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -86,7 +87,7 @@ pub fn run_test(
         progress,
         ..RunOptions::new(interrupted)
     };
-    let ended = simulate(test, &schedule, &mut simulation, &recorder, options);
+    let (ended, measured) = simulate(test, &schedule, &mut simulation, &recorder, options);
     // The simulation is not needed any more, and the next steps take as much memory.
     drop(simulation);
     let path = dir.path().join(record::TRACE_FILE);
@@ -96,7 +97,7 @@ pub fn run_test(
         spec: &test.spec,
         schedule: &schedule,
         seen: &ended.seen,
-        measured: &Measurements::default(),
+        measured: &measured,
         load: &MachineLoad::default(),
     };
     let report = files::check_and_report(test, &dir, &recorder, finished, policy, progress)?;
@@ -109,7 +110,7 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
     let mut simulation = new_simulation(test, options.keep_trace);
     let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
     let progress = options.progress;
-    let ended = simulate(test, &schedule, &mut simulation, &recorder, options);
+    let (ended, measured) = simulate(test, &schedule, &mut simulation, &recorder, options);
     drop(simulation);
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
@@ -122,7 +123,7 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
         spec: &test.spec,
         schedule: &schedule,
         seen: &ended.seen,
-        measured: &Measurements::default(),
+        measured: &measured,
         load: &MachineLoad::default(),
     };
     InMemoryRun {
@@ -141,7 +142,7 @@ pub(crate) fn run_with_observer(test: &Test, interrupted: &AtomicBool, observer:
         observer: Some(observer),
         ..RunOptions::new(interrupted)
     };
-    simulate(test, &test.schedule(), &mut simulation, &recorder, options)
+    simulate(test, &test.schedule(), &mut simulation, &recorder, options).0
 }
 
 /// The options of a run in virtual time.
@@ -201,7 +202,7 @@ fn simulate(
     simulation: &mut Simulation,
     recorder: &Recorder,
     options: RunOptions<'_>,
-) -> SimulationResult {
+) -> (SimulationResult, Measurements) {
     let RunOptions {
         progress,
         interrupted,
@@ -226,6 +227,7 @@ fn simulate(
     let stop = Arc::new(AtomicBool::new(false));
     progress.stage(Stage::Start);
     let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), observer);
+    let followers = Cell::new(None);
     let running = async {
         let mut seen = Observations::default();
         match world.ready().await {
@@ -241,7 +243,7 @@ fn simulate(
                     ends_workload: &stop,
                     progress,
                 };
-                phases.run(schedule, &mut seen).await;
+                followers.set(phases.run(schedule, &mut seen).await);
             }
             Err(error) => seen.harness_errors.push(format!("the system did not start: {error}")),
         }
@@ -300,7 +302,7 @@ fn simulate(
     seen.interrupted = interrupted.load(Ordering::SeqCst);
     seen.is_cut_short = seen.interrupted || !seen.harness_errors.is_empty();
     let digest = simulation.digest();
-    SimulationResult {
+    let result = SimulationResult {
         seen,
         summary: TraceSummary {
             hash: format!("{:032x}", digest.hash),
@@ -309,7 +311,12 @@ fn simulate(
             counters: world.counters(),
         },
         trace: simulation.trace(),
-    }
+    };
+    let measured = Measurements {
+        followers: followers.take(),
+        ..Measurements::default()
+    };
+    (result, measured)
 }
 
 fn faulty_code(finding: &tribunal_simulation::Finding) -> FaultyCode {

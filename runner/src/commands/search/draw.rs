@@ -8,6 +8,7 @@ use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 use serde::{Deserialize, Serialize};
+use tribunal_nemesis::walk;
 use tribunal_world_process::DiskMode;
 
 use super::aimed_trigger;
@@ -96,6 +97,7 @@ impl SearchSpace {
         match choice {
             FaultChoice::CrashTest => return self.draw_crash_test(config, round),
             FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
+            FaultChoice::Walk => return self.draw_walk(config, round, rng),
             FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
             FaultChoice::HeavyLoad(load) => return self.draw_heavy_load(config, *load, rng),
             _ => {}
@@ -172,6 +174,35 @@ impl SearchSpace {
         TestSettings { config, options }
     }
 
+    /// Three nodes have the most elections for their CPU time, but some bugs need five.
+    fn draw_walk(&self, mut config: RunConfig, round: u64, rng: &mut ChaCha8Rng) -> TestSettings {
+        let count = pick(rng, &[0, 1, 2]);
+        let maintenance = self.maintenance.sample(rng, count).map(String::as_str);
+        config.nemesis = Some(fault_list([walk::NAME].into_iter().chain(maintenance)));
+        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
+        config.final_restart |= self.survives_restart;
+        if self.adapts_timing {
+            config.fault_timing = Some(FaultTiming::Adaptive);
+        }
+        if self.varies_disk {
+            // Nodes restart faster on the real disk.
+            let loses_power = !self.forbidden.contains(&ToleranceAssumption::PowerFailures) && round % 2 == 1;
+            let disk = if loses_power {
+                DiskMode::Volatile
+            } else {
+                DiskMode::Real
+            };
+            config.disk = Some(disk.name().to_owned());
+        }
+        if round.is_multiple_of(4) {
+            let largest = self.table.nodes.iter().copied().max();
+            config.nodes = config.nodes.or(largest).or(self.takes_etcd_flags.then_some(5));
+        }
+
+        let options = self.draw_cluster_for_tour(&mut config, rng);
+        TestSettings { config, options }
+    }
+
     /// Faults and the volatile disk would lower the throughput. The final restart shows what has not reached the files.
     fn draw_heavy_load(&self, mut config: RunConfig, load: HeavyLoad, rng: &mut ChaCha8Rng) -> TestSettings {
         load.apply_to(&mut config);
@@ -244,6 +275,7 @@ impl SearchSpace {
             | FaultChoice::CrashTest
             | FaultChoice::SlowLinks
             | FaultChoice::HeavyLoad(_)
+            | FaultChoice::Walk
             | FaultChoice::PileUps => {
                 config
                     .trigger
@@ -458,7 +490,9 @@ impl SearchSpace {
             return self.resolve(case, settings);
         }
 
-        let may_kill = config.final_restart || kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group()));
+        let may_kill = config.final_restart
+            || spec.has_walk()
+            || kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group()));
         if spec.disk_model().loses_unsynced_writes() && may_kill {
             assumptions.insert(ToleranceAssumption::PowerFailures);
         }
@@ -488,6 +522,7 @@ impl SearchSpace {
                     .iter()
                     .map(|name| TestFeature::Trigger((*name).to_owned())),
             );
+            features.extend(matches!(choice, FaultChoice::Walk).then(|| TestFeature::Fault(walk::NAME.to_owned())));
             features.extend(matches!(choice, FaultChoice::CrashTest).then_some(TestFeature::CrashTest));
             features.extend(matches!(choice, FaultChoice::HeavyLoad(_)).then_some(TestFeature::HeavyLoad));
         }

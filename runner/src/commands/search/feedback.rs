@@ -146,8 +146,9 @@ impl TestScheduler {
                 let is_early =
                     strategy.faults.relative_test_length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
 
-                // One heavy test finds most of what a heavy load can, so it comes first despite its small share.
-                let can_wait = !matches!(strategy.faults, FaultChoice::HeavyLoad(_)) || self.turns[*case] > 0;
+                // One heavy test finds most of what a heavy load can, so it follows the first walk despite its small share.
+                let can_wait =
+                    !matches!(strategy.faults, FaultChoice::HeavyLoad(_) | FaultChoice::Walk) || self.turns[*case] > 0;
                 let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.relative_test_length());
                 (
                     strategy.time_limit_min > room,

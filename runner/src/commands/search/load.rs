@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use tribunal_reports::plural;
-use tribunal_workload::definition::Protocol;
 
 use crate::config::RunConfig;
 use crate::config::settings::values::PerNode;
@@ -40,8 +39,11 @@ pub(super) struct HeavyLoad {
 impl HeavyLoad {
     /// Scales up the load of `usual`, the run that the user's settings describe.
     pub fn new(usual: &RunSpec) -> Self {
-        let are_cheap = usual.system.has_declared_client || usual.clients.factory.protocol() == Protocol::Etcd;
-        let clients = if are_cheap { CHEAP_CLIENTS } else { COSTLY_CLIENTS };
+        let clients = if usual.has_cheap_clients() {
+            CHEAP_CLIENTS
+        } else {
+            COSTLY_CLIENTS
+        };
         Self {
             clients: clients.max(usual.clients.count),
             keys: usual.clients.keys.saturating_mul(FACTOR),

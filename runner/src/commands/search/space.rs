@@ -8,7 +8,7 @@ use itertools::Itertools as _;
 use tribunal_checker::convergence::EVENTUAL;
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::CampaignPlan;
-use tribunal_nemesis::Script;
+use tribunal_nemesis::{Script, walk};
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
@@ -61,6 +61,8 @@ pub(super) enum FaultChoice {
     PileUps,
     /// No faults, but many clients at a high rate.
     HeavyLoad(HeavyLoad),
+    /// The walk between majorities.
+    Walk,
     /// One drawn trigger, which fires many times.
     OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
@@ -77,6 +79,7 @@ impl FaultChoice {
             | Self::SlowLinks
             | Self::PileUps
             | Self::HeavyLoad(_) => 1.0,
+            Self::Walk => 0.85,
             Self::CrashPoints | Self::OneTrigger => 0.4,
             Self::Fixed(list) if list != "none" => 0.4,
             _ => 0.0,
@@ -295,7 +298,9 @@ impl SearchSpace {
             forbidden,
             table,
         };
-        space.faults.extend(widest.nemesis.custom.iter().cloned());
+        let mut custom = widest.nemesis.custom.clone();
+        custom.retain(|name| name != walk::NAME || !widest.has_walk());
+        space.faults.extend(custom.iter().cloned());
         if let Some(sequence) = named.filter(|_| widest.nemesis.fixed_schedule.is_some()) {
             space.add_strategy(sequence, 1, FaultChoice::Fixed(sequence.clone()));
             space.leave_out("tours, crash tests and heavy load", "every test follows one sequence");
@@ -303,7 +308,7 @@ impl SearchSpace {
         }
         let works = |trigger: &str| resolve(&|config| config.trigger = vec![trigger.to_owned()]).is_ok();
         let has_triggers = base.trigger.is_empty() && kinds.contains(&FaultKind::Kill) && works("crash-points");
-        space.add_strategies(&kinds, &widest.nemesis.custom, has_triggers);
+        space.add_strategies(&kinds, &custom, has_triggers);
 
         // A crash test records a tour, so it needs all that a tour needs.
         let is_cluster = usual.cluster.nodes > 1;
@@ -318,7 +323,7 @@ impl SearchSpace {
             ),
         ]);
 
-        // The weights give the tours a quarter of the time, and the crash tests a third.
+        // The weights give the tours a sixth of the time, and the crash tests and the walks about a quarter each.
         if let Some(reason) = first_unmet([(is_cluster, "the system has one node")]).or(tour_obstacle) {
             space.leave_out("tours", reason);
         } else {
@@ -348,7 +353,7 @@ impl SearchSpace {
                 }
             }
         }
-        if !is_narrowed || space.strategies.is_empty() {
+        if !is_narrowed || space.strategies.is_empty() && !widest.has_walk() {
             space.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
         }
 
@@ -365,6 +370,22 @@ impl SearchSpace {
                     load.flags()
                 ),
             );
+        }
+
+        let can_walk =
+            resolve(&|config| config.nemesis = Some(walk::NAME.to_owned())).is_ok_and(|test| test.spec.has_walk());
+        let walk_obstacle = first_unmet([
+            (!is_narrowed, "the listed faults do not include `majority-walk`"),
+            (can_walk, "they need three nodes that can be isolated or paused"),
+            (usual.nemesis.triggers.is_empty(), "every test has triggers"),
+            (
+                !usual.system.may_hold_old_data,
+                "the nodes may serve other users; add `majority-walk` to `--nemesis`",
+            ),
+        ]);
+        match walk_obstacle.filter(|_| !widest.has_walk()) {
+            Some(reason) => space.leave_out("walks between majorities", reason),
+            None => space.add_strategy(walk::NAME, 40, FaultChoice::Walk),
         }
         Ok(space)
     }
@@ -505,6 +526,7 @@ fn first_unmet<const N: usize>(conditions: [(bool, &'static str); N]) -> Option<
 fn single_run_config(base: &RunConfig) -> RunConfig {
     let mut config = base.with_seed(1);
     config.fail_fast = false;
+    config.is_part_of_search = true;
     config.workload = config
         .workload
         .and_then(|list| list.split(',').next().map(str::to_owned));

@@ -16,6 +16,7 @@ use itertools::Itertools as _;
 use tribunal_checker::minimise::smallest;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Record as _, Report, Schedule, Step};
+use tribunal_nemesis::walk;
 
 use crate::backend::Test;
 use crate::backend::simulation::record;
@@ -222,7 +223,13 @@ fn candidate_fault_sets(dir: &Path, report: &Report, steps: &[Step], nemesis: &N
         .max();
     let earlier = &steps[..last.map_or(0, |last| last + 1)];
 
+    // A walk rarely needs the faults before it, and is much shorter without their time.
     let mut candidates = Vec::new();
+    if let Some(step) = earlier.iter().skip(1).rfind(|step| walk::is_walk(&step.fault)) {
+        let mut alone = Schedule::default();
+        walk::add_to(&mut alone, Duration::ZERO..Duration::from_millis(step.duration_ms));
+        candidates.push(with(&alone.steps, Vec::new()));
+    }
     if triggers.iter().any(Trigger::is_crash_point_search)
         && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
     {

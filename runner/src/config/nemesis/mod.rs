@@ -7,3 +7,4 @@ pub(crate) mod tables;
 mod tests;
 pub(crate) mod trigger;
 pub(crate) mod trigger_set;
+pub(crate) mod walk;

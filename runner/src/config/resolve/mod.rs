@@ -12,6 +12,7 @@ pub(crate) mod tests;
 mod timing;
 mod triggers;
 mod variants;
+mod walk;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -191,6 +192,7 @@ pub(crate) fn resolve(
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
     slow_links::schedule_slow_links(&mut spec);
+    walk::resolve(&mut spec, &request, &capabilities)?;
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);
@@ -236,8 +238,9 @@ fn resolve_pile_up_clients(spec: &RunSpec) -> PileUpSpec {
         .triggers
         .iter()
         .map(|trigger| trigger.fault.kind());
-    let has_pauses = triggered.chain(spec.nemesis.kinds.clone()).contains(&FaultKind::Pause);
-    let can_read_stale = has_pauses && spec.cluster.nodes > 1 && !spec.checks.allows_stale_reads();
+    let mut kinds = triggered.chain(spec.nemesis.kinds.clone());
+    let can_depose = kinds.any(|kind| kind == FaultKind::Pause || kind.group() == "partition");
+    let can_read_stale = can_depose && spec.cluster.nodes > 1 && !spec.checks.allows_stale_reads();
 
     PileUpSpec {
         racers: if can_race { RACERS } else { 0 },

@@ -6,7 +6,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
 use tribunal_history::FaultKind;
-use tribunal_nemesis::{Exclusion, Plan, Script, parse_kinds};
+use tribunal_nemesis::{Exclusion, Plan, Script, parse_kinds, walk};
 
 use super::{RunRequest, fault_list, requests_volatile_disk};
 use crate::config::capabilities::{BackendFeature, Capabilities, Leadership};
@@ -75,7 +75,12 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
     }
     spec.nemesis.kinds = kinds;
     let mut needs_disks = requests_volatile_disk(config) && !spec.system.disk.loses_unsynced_writes();
-    for name in &spec.nemesis.custom {
+    for name in spec
+        .nemesis
+        .custom
+        .iter()
+        .filter(|name| *name != walk::NAME || !spec.has_walk())
+    {
         needs_disks |= check_custom_fault(name, spec, capabilities, &possible)?;
     }
     choose_disks(spec, capabilities, needs_disks, is_all)?;

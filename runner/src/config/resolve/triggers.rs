@@ -89,6 +89,10 @@ fn parse_triggers(spec: &RunSpec) -> anyhow::Result<TriggerSet> {
 fn validate_trigger(trigger: &Trigger, spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow::Result<()> {
     let kind = trigger.fault.kind();
     if let Some(name) = trigger.custom_fault() {
+        ensure!(
+            name != tribunal_nemesis::walk::NAME || spec.checks.extensions.faults.contains_key(name),
+            "a walk chooses its own moments; use --nemesis {name}"
+        );
         if check_custom_fault(name, spec, capabilities, &capabilities.faults)? {
             choose_disks(spec, capabilities, true, false)?;
         }

@@ -50,7 +50,7 @@ pub struct MaelstromSettings {
     #[arg(long, default_value = "0", value_parser = parse_percent, value_name = "PERCENT")]
     loss: f64,
     /// Faults to inject
-    #[arg(alias = "faults", long, value_delimiter = ',', value_parser = ["partition", "kill", "pause"], value_name = "FAULTS")]
+    #[arg(alias = "faults", long, value_delimiter = ',', value_parser = ["partition", "kill", "pause", tribunal_nemesis::walk::NAME], value_name = "FAULTS")]
     pub(crate) nemesis: Vec<String>,
     /// Approximate length of each fault and of the gap after it; shortened to fit the time limit
     #[arg(alias = "fault-interval", long, default_value = "10", value_parser = positive_seconds, value_name = "SECONDS")]

@@ -93,14 +93,13 @@ pub struct RunConfig {
     /// Share of `register` writes that delete their key; needs etcd's API [default: 0]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = parse_share, value_name = "SHARE")]
     pub(crate) delete_share: Option<f64>,
-    /// Write some registers only once, so that a lost write is still missing at the end [default: if the consistency
-    /// model allows stale reads]
+    /// Write some registers only once, so that a lost write stays missing
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) write_once_keys: bool,
     /// Omit the extra clients that provoke races
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) no_pile_ups: bool,
-    /// How long to run the workload under faults [default: 30s; 60s in simulation]
+    /// How long to run the workload under faults [default: 30s; 50s with the default faults; 60s in simulation]
     #[arg(help_heading = WORKLOAD, alias = "duration", long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) time_limit: Option<Duration>,
     /// Client timeout; an operation that times out is indeterminate [default: 1s, or that of the system file]
@@ -108,8 +107,8 @@ pub struct RunConfig {
     pub(crate) op_timeout: Option<Duration>,
     /// Faults to inject, such as `kill,partition`, `all` or `none`; see `tribunal list faults`
     ///
-    /// It can also name one sequence. By default, nodes are killed, paused and isolated. A system file adds link delays
-    /// and its own faults, and simulation injects all faults.
+    /// It can also name one sequence. The default is kills, pauses and isolations, and without --time-limit, `majority-walk`.
+    /// A system file adds link delays and its own faults.
     #[arg(help_heading = FAULTS, alias = "faults", long, value_name = "FAULTS")]
     pub(crate) nemesis: Option<String>,
     /// Mean time from the start of one fault to the next [default: 2s to 4s, so that every kind gets a turn]

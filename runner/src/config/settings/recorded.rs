@@ -134,6 +134,11 @@ impl RunConfig {
             recorded.remove("fault-timing");
         }
 
+        // A default run also records its final restart, which an exclusion may rule out.
+        if !self.exclude.is_empty() && self.exclude != ["none"] {
+            recorded.remove("final-restart");
+        }
+
         for (flag, mut value) in self.flags() {
             match (flag.as_str(), recorded.get(&flag)) {
                 // `repeating` passes these on as they were typed, with their passwords.

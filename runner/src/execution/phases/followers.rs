@@ -1,18 +1,22 @@
-//! Tests the followers of a system whose clients talk only to the leader.
+//! Tests that the followers can take over. Otherwise, the leader may serve every request, by whichever route.
 //!
 //! A follower that can no longer replicate goes unnoticed as long as the other nodes form a majority. With the largest
 //! possible minority paused, a write needs every node that still runs. The leader is always among the paused nodes, or
 //! a store that does not replicate at all would pass.
 
+use std::collections::BTreeSet;
+
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::{Fault, FaultKind, NodeId, Select};
+use tribunal_nemesis::walk::WalkResult;
 use tribunal_nemesis::{Effect, FaultError, Target as _};
-use tribunal_workload::{Client as _, Recorder as _};
+use tribunal_workload::{Client, Recorder as _};
 use tribunal_world::World;
 
 use super::{CATCH_UP_TIME, ClientState, POLL_INTERVAL, PhaseRunner};
-use crate::checks::observations::FollowerProbeResult;
+use crate::checks::observations::{FollowerProbeResult, Observations};
 use crate::config::nemesis::trigger_set::may_target;
+use crate::support::nanos;
 
 /// Number of checks for the effect of a pause.
 const EFFECT_POLLS: u32 = 500;
@@ -27,14 +31,74 @@ impl<W: World> PhaseRunner<'_, W> {
             .then_some(FollowerProbeResult::Skipped { followers, reason })
     }
 
-    /// Tests the nodes that served none of the routed `clients`. Returns `None` if there are none, or if the run was stopped.
+    /// Returns the majority that did not serve during a walk. If that was the whole cluster, a failed recovery says it better.
+    pub(super) fn failed_failover(&self, walk: &WalkResult, seen: &Observations) -> Option<FollowerProbeResult> {
+        let (cut_off, began) = walk.outage.clone()?;
+        let mut connected = self.world.nodes();
+        connected.retain(|node| !cut_off.contains(node));
+        let began_ns = nanos(began.saturating_sub(self.recorder.start_time()));
+        (!cut_off.is_empty() || !seen.has_unrecovered_node()).then_some(FollowerProbeResult::FailedInWalk {
+            cut_off,
+            connected,
+            began_ns,
+        })
+    }
+
+    /// `clients` have each been served, and the cluster has already done without the `dispensable` nodes. Returns `None` if
+    /// there is nothing to test, or if the run was stopped.
     pub(super) async fn probe_followers(
+        &self,
+        clients: Vec<ClientState<W::Env, W::Client>>,
+        dispensable: &BTreeSet<NodeId>,
+    ) -> Result<Option<FollowerProbeResult>, FaultError> {
+        let nodes = self.world.nodes();
+        let system = &self.spec.system;
+        let is_served_by_all = nodes
+            .iter()
+            .all(|node| clients.iter().any(|state| state.serving_node() == *node));
+        if !is_served_by_all && system.routes_to_leader {
+            self.pause_leader(clients).await
+        } else if system.promises_failover && nodes.len() > 1 {
+            self.pause_each_node(clients, dispensable).await
+        } else {
+            Ok(None)
+        }
+    }
+
+    /// Any node may be the one to which the others forward, so the cluster must do without each.
+    async fn pause_each_node(
+        &self,
+        mut clients: Vec<ClientState<W::Env, W::Client>>,
+        dispensable: &BTreeSet<NodeId>,
+    ) -> Result<Option<FollowerProbeResult>, FaultError> {
+        let nodes = self.world.nodes();
+        let untested = Vec::from_iter(nodes.iter().copied().filter(|node| !dispensable.contains(node)));
+        if let Some(reason) = self.reason_to_skip_failover(&nodes).filter(|_| !untested.is_empty()) {
+            return Ok(Some(FollowerProbeResult::NoFailover { reason }));
+        }
+
+        for paused in untested.chunks(((nodes.len() - 1) / 2).max(1)) {
+            let running = Vec::from_iter(nodes.iter().copied().filter(|node| !paused.contains(node)));
+            let index = clients.iter().position(|state| running.contains(&state.client.node()));
+            let Some(state) = clients.get_mut(index.unwrap_or(0)) else {
+                return Ok(None);
+            };
+            if !self.serves_with_nodes_paused(paused, state).await? {
+                let paused = paused.to_vec();
+                return Ok((!self.is_stopped()).then_some(FollowerProbeResult::Failed { paused, running }));
+            }
+        }
+        Ok(Some(FollowerProbeResult::Passed { followers: nodes }))
+    }
+
+    /// Tests the nodes that served none of the `clients`.
+    async fn pause_leader(
         &self,
         clients: Vec<ClientState<W::Env, W::Client>>,
     ) -> Result<Option<FollowerProbeResult>, FaultError> {
         let nodes = self.world.nodes();
         let mut followers = nodes.clone();
-        followers.retain(|node| clients.iter().all(|state| state.client.node() != *node));
+        followers.retain(|node| clients.iter().all(|state| state.serving_node() != *node));
         let Some(mut state) = clients.into_iter().next().filter(|_| !followers.is_empty()) else {
             return Ok(None);
         };
@@ -46,7 +110,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut untested = followers.clone();
         while !untested.is_empty() {
             <W::Env as Env>::Runtime::sleep(CATCH_UP_TIME).await;
-            let (paused, running) = split_off_leader_minority(&nodes, state.client.node(), &untested);
+            let (paused, running) = split_off_leader_minority(&nodes, state.serving_node(), &untested);
             let has_served = self.serves_with_nodes_paused(&paused, &mut state).await?;
             if self.is_stopped() {
                 return Ok(None);
@@ -54,7 +118,7 @@ impl<W: World> PhaseRunner<'_, W> {
             if !has_served {
                 return Ok(Some(FollowerProbeResult::Failed { paused, running }));
             }
-            untested.retain(|node| !running.contains(node) && *node != state.client.node());
+            untested.retain(|node| !running.contains(node) && *node != state.serving_node());
         }
         Ok(Some(FollowerProbeResult::Passed { followers }))
     }
@@ -106,6 +170,13 @@ impl<W: World> PhaseRunner<'_, W> {
         let served = served.await;
         target.stop(&pause, paused).await?;
         served
+    }
+}
+
+impl<E, C: Client> ClientState<E, C> {
+    /// Returns the node that served the last request.
+    fn serving_node(&self) -> NodeId {
+        self.client.redirected_to().unwrap_or(self.client.node())
     }
 }
 

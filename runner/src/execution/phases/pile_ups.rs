@@ -1,9 +1,10 @@
 //! Extra clients that pile requests up at a node, because races need requests that are already waiting.
 //!
 //! The ordinary clients hardly ever do that. They arrive at random times, and they leave a paused node when their
-//! requests time out. These clients are idle during most faults, so they keep their connections, and do two things:
+//! requests time out. These clients are idle during most faults, so they keep their connections, and do three things:
 //!
 //! - **Read from a paused node just before it continues.** A deposed leader may answer before it hears of its successor.
+//! - **Read during a partition.** The ordinary clients of a leader that is cut off wait for their writes.
 //! - **Race.** All read a key. One then writes to another key, and the rest send their compare-and-sets directly behind
 //!   that write. A store that releases its lock between the compare and the write lets two of them win.
 
@@ -95,6 +96,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let race_interval = race_interval.unwrap_or(Duration::MAX);
         let mut next_race = self.recorder.elapsed().saturating_add(race_interval);
         let mut next_refresh = Duration::ZERO;
+        let mut next_partition_read = Duration::ZERO;
         let mut races = 0;
 
         while !is_over.load(Ordering::SeqCst) && !self.has_workload_ended() {
@@ -115,6 +117,11 @@ impl<W: World> PhaseRunner<'_, W> {
             let (racers, readers) = clients.split_at_mut(racer_count as usize);
             if !faults.iter().all(|kind| SLOWDOWNS.contains(kind)) || load.is_paused() {
                 next_refresh = now + REFRESH_INTERVAL / 4;
+                let is_partitioned = faults.iter().all(|kind| kind.group() == "partition");
+                if is_partitioned && !load.is_paused() && now >= next_partition_read {
+                    next_partition_read = now + REFRESH_INTERVAL / 4;
+                    self.read_without_moving(readers, &keys[0]).await;
+                }
             } else if now >= next_refresh {
                 next_refresh = now + REFRESH_INTERVAL;
                 join_all(readers.iter_mut().map(|reader| reader.connect_and_read(&keys[0]))).await;
@@ -131,6 +138,16 @@ impl<W: World> PhaseRunner<'_, W> {
         keys.into_iter().filter(|_| races > 0).collect()
     }
 
+    /// Connecting would move a routed reader away from a deposed leader.
+    async fn read_without_moving(&self, readers: &mut [WaitingClient<W::Env, W::Client>], key: &str) {
+        let reads = readers.iter_mut().map(async |reader| match reader.is_connected {
+            true => reader.read(key).await,
+            false if !self.spec.system.routes_to_leader => reader.connect_and_read(key).await,
+            false => {}
+        });
+        join_all(reads).await;
+    }
+
     /// Returns the racers, which share the node that leads now, followed by a reader for each node.
     fn waiting_clients(&self) -> Vec<WaitingClient<W::Env, W::Client>> {
         let counts = self.spec.clients.pile_ups;
@@ -138,7 +155,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let shared = self.serving_leader().or(nodes.first().copied());
 
         let homes = std::iter::repeat_n(shared.unwrap_or(NodeId(1)), counts.racers as usize).chain(nodes);
-        let numbers = self.spec.total_clients() - counts.client_count()..self.spec.total_clients();
+        let numbers = self.spec.clients_without_walk() - counts.client_count()..self.spec.clients_without_walk();
         let clients = numbers.zip(homes).map(|(number, node)| WaitingClient {
             state: self.new_client_state(node, number),
             home: node,

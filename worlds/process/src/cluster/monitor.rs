@@ -94,7 +94,7 @@ impl Monitor {
     pub(super) async fn leader(&self) -> Option<NodeId> {
         match self.supervisor.layout.system_file() {
             Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
-                self.probe_leader(file).await
+                self.probe_and_record_leader(file).await
             }
             Some(_) => self.probes.clients.leader.get(),
             None => {
@@ -165,6 +165,18 @@ impl Monitor {
         unready
     }
 
+    async fn probe_and_record_leader(&self, file: &SystemFile) -> Option<NodeId> {
+        let leader = self.probe_leader(file).await;
+        self.probes.clients.leader.set(leader);
+
+        let mut table = self.supervisor.lock();
+        let term = lock(&self.named_leaders).observe(leader.map(|node| (node, table.node(node).incarnation)));
+        if let Some((node, term)) = leader.zip(term) {
+            self.supervisor.record_leader(&table, node, term);
+        }
+        leader
+    }
+
     /// Returns the leader that the nodes name, if the system file has a `leader` probe.
     async fn probe_leader(&self, file: &SystemFile) -> Option<NodeId> {
         file.leader.as_ref()?;
@@ -211,15 +223,7 @@ impl Monitor {
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
         loop {
-            let leader = self.probe_leader(file).await;
-            self.probes.clients.leader.set(leader);
-            {
-                let mut table = self.supervisor.lock();
-                let term = lock(&self.named_leaders).observe(leader.map(|node| (node, table.node(node).incarnation)));
-                if let Some((node, term)) = leader.zip(term) {
-                    self.supervisor.record_leader(&table, node, term);
-                }
-            }
+            self.probe_and_record_leader(file).await;
             tokio::time::sleep(LEADER_PROBE_INTERVAL).await;
         }
     }

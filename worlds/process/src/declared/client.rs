@@ -143,6 +143,8 @@ pub(crate) struct DeclaredClient {
     cluster: Arc<DeclaredCluster>,
     node: NodeId,
     pub(crate) workload: Option<String>,
+    /// The node to which the last request was redirected.
+    pub(crate) redirected_to: Option<NodeId>,
     /// The idle connections to `node` and to the targets of its redirects. The mutex is never contended, and keeps the
     /// released `MessageClient` `Sync`.
     idle: Mutex<BTreeMap<NodeId, Connection>>,
@@ -155,6 +157,7 @@ impl DeclaredClient {
             cluster: Arc::clone(cluster),
             node,
             workload: None,
+            redirected_to: None,
             idle: Mutex::default(),
         })
     }
@@ -178,6 +181,7 @@ impl DeclaredClient {
         };
 
         // Each node gets the request at most once, which also ends a cycle of redirects.
+        self.redirected_to = None;
         let mut node = self.node;
         let mut visited = BTreeSet::from([node]);
         loop {
@@ -187,6 +191,7 @@ impl DeclaredClient {
                 && visited.insert(target)
             {
                 node = target;
+                self.redirected_to = Some(target);
                 continue;
             }
 

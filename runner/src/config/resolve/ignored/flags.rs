@@ -111,6 +111,11 @@ pub(super) const RULES: &[FlagRule] = &[
         reason: "the test injects no faults",
     },
     IgnoreRule {
+        settings: "nemesis-interval overlap",
+        when: |spec, _| spec.has_walk() && !has_faults(&spec.without_walk()),
+        reason: "a walk moves at the pace of the store's failovers",
+    },
+    IgnoreRule {
         settings: "overlap",
         when: |spec, _| !has_scheduled_faults(spec),
         reason: "it applies to the faults of --nemesis, and the test has only triggers",

@@ -38,7 +38,7 @@ pub(crate) struct ClientTable {
     #[serde(default)]
     pub route: Route,
     /// True if any majority of the nodes elects a leader automatically, as in Raft. A crash test then requires each bare quorum
-    /// to serve. With `route = "leader"`, a run also requires the followers to take over. Default: false.
+    /// to serve. So does every run with faults. Default: false.
     #[serde(default)]
     pub failover: bool,
     /// The share of the operations of built-in workloads that read, between 0 and 1. Default: about half, and 0.03 for

@@ -1,0 +1,379 @@
+//! Makes the moves of a [walk between majorities](crate::walk), at the pace of the store.
+
+mod faults;
+
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
+
+use self::faults::InnerFault;
+use super::{Driver, StepEnd};
+use crate::footprint::Footprint;
+use crate::target::{FaultError, NemesisRecorder, Target};
+use crate::walk::plan::{Connect, Move, Until, WalkPlan};
+use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
+
+/// Short, because a move that follows an acknowledgment must come before the next message or sync.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The shortest failover time. A store without a leader has none, and moves must still leave time for requests.
+const FAILOVER_MIN: Duration = Duration::from_millis(100);
+
+/// The failover time until one is measured.
+const FAILOVER_ASSUMED: Duration = Duration::from_secs(1);
+
+/// The wait for the first failover, if nothing suggests that the store needs longer.
+const FIRST_FAILOVER_WITHIN: Duration = Duration::from_secs(5);
+
+/// The number of failover times for which a move waits for a write. That leaves room for a split vote.
+const PATIENCE: f64 = 4.0;
+
+/// The number of moves that a walk makes even if a slow failover has used up its time.
+const MOVES_MIN: u32 = 2;
+
+impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
+    /// Performs the step that stands for a walk, and the maintenance that is scheduled within it. Returns the next step.
+    pub(super) async fn walk(&mut self, number: u32, link: &WalkLink<'_>) -> u32 {
+        // Only the walk may disable nodes now, or it could not require anything of a majority.
+        self.notify_triggers(|triggers| triggers.close());
+        self.finish_active_steps().await;
+        let healed = self.heal().await;
+
+        let mut members = self.target.nodes();
+        let replicas = Vec::from_iter(
+            members
+                .iter()
+                .copied()
+                .filter(|node| !link.rules.supporting.contains(node)),
+        );
+        let has_replicas = replicas.len() >= NODES_MIN.into();
+        if has_replicas {
+            members = replicas;
+        }
+
+        self.record_nemesis_event(number, NemesisAction::Start, &[], "");
+        let mut walker = Walker {
+            deadline: self.planned_interval(number).1.min(self.end),
+            failover_bound: link.rules.failover_bound.filter(|_| has_replicas),
+            driver: self,
+            link,
+            number,
+            next_step: number + 1,
+            members,
+            cut: None,
+            impairment: None,
+            leader: None,
+            leader_query_time: Duration::ZERO,
+            failovers: Vec::new(),
+            moves: 0,
+            proof: Err("the exclusions rule out every move".to_owned()),
+            error: healed.err(),
+        };
+        walker.run().await;
+
+        let Walker {
+            deadline,
+            next_step,
+            proof,
+            error,
+            ..
+        } = walker;
+        let (end, action, detail) = match (error, proof) {
+            (Some(FaultError(reason)), _) => (StepEnd::Error, Some(NemesisAction::Error), reason),
+            (None, Err(reason)) => (StepEnd::NoEffect, Some(NemesisAction::NoEffect), reason),
+            (None, Ok(proof)) => (StepEnd::Effective, None, proof),
+        };
+        if let Some(action) = action {
+            self.record_nemesis_event(number, action, &[], &detail);
+        }
+        self.record_nemesis_event(number, NemesisAction::Stop, &[], "");
+        self.set_outcome(number, Vec::new(), end, detail);
+        self.delay_schedule(self.now().saturating_sub(deadline));
+        next_step
+    }
+}
+
+struct Walker<'w, 'a, 't, E, T, R> {
+    driver: &'w mut Driver<'a, 't, E, T, R>,
+    link: &'w WalkLink<'w>,
+    /// The step of the walk, and the first one after it that has not started.
+    number: u32,
+    next_step: u32,
+    deadline: Duration,
+    failover_bound: Option<Duration>,
+    members: Vec<NodeId>,
+    cut: Option<InnerFault>,
+    impairment: Option<InnerFault>,
+    /// The connected node that was last seen to lead.
+    leader: Option<NodeId>,
+    /// The time that it usually takes to ask for the leader.
+    leader_query_time: Duration,
+    /// The measured failover times, sorted.
+    failovers: Vec<Duration>,
+    moves: u32,
+    /// The proof that a move has cut nodes off, or the reason why there is none.
+    proof: Result<String, String>,
+    /// A fault that could not be undone. It ends the walk.
+    error: Option<FaultError>,
+}
+
+impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+    async fn run(&mut self) {
+        let earlier = self.driver.steps[..self.number as usize].iter();
+        let label = earlier.filter(|step| is_walk(&step.fault)).count() as u64;
+
+        self.measure_failover().await;
+        let mut plan = WalkPlan::new(self.driver.seed, label, self.members.clone(), self.protected_nodes());
+        while !self.is_over() {
+            for next in plan.next_round() {
+                // A majority that does not serve is audited before another move can help it.
+                if self.is_over() || !self.make_move(&mut plan, &next).await {
+                    break;
+                }
+            }
+            self.audit(&mut plan).await;
+        }
+
+        self.connect_all().await;
+        self.driver.finish_active_steps().await;
+        self.order(Order::End);
+    }
+
+    /// Kills the leader, or each node in turn until one is missed, and measures the time until the others serve.
+    async fn measure_failover(&mut self) {
+        let adaptive = self.driver.timing.as_ref().and_then(|timing| timing.failover_within());
+        let within = adaptive.unwrap_or(FIRST_FAILOVER_WITHIN);
+        self.await_service(within).await;
+
+        let asked = self.now();
+        self.find_leader().await;
+        self.leader_query_time = self.now() - asked;
+
+        for node in self.leader.map_or_else(|| self.members.clone(), |leader| vec![leader]) {
+            if self.is_stopped() || !self.disable(node).await {
+                continue;
+            }
+            let began = self.now();
+            let has_served = self.await_service(within).await;
+            let took = self.now() - began;
+            self.failovers = Vec::from_iter(has_served.then_some(took));
+
+            self.connect_all().await;
+            self.wait(within, |link| !link.store.is_starting()).await;
+            self.await_service(within).await;
+            if took > FAILOVER_MIN {
+                break;
+            }
+        }
+        self.find_leader().await;
+    }
+
+    /// Returns false if the move has waited for a write in vain.
+    async fn make_move(&mut self, plan: &mut WalkPlan, next: &Move) -> bool {
+        self.moves += 1;
+        self.start_due_maintenance().await;
+
+        let known_leader = self.leader;
+        let likely_leader = known_leader.unwrap_or(plan.shared_node());
+        let cut_off = plan.advance(next.connect, known_leader);
+        let shared = plan.shared_node();
+        let deposes = cut_off.contains(&likely_leader);
+
+        let began = self.now();
+        let burst = (deposes && next.burst > 0).then_some(Order::Burst(likely_leader, next.burst));
+        let restarts = next.restarts && !self.link.store.is_starting();
+        self.move_to(next, cut_off, burst, restarts.then_some(shared)).await;
+        if let Some(kind) = next.impairment {
+            self.impair_links(kind, shared).await;
+        }
+
+        match next.until {
+            Until::Time => {}
+            Until::Election => self.await_election().await,
+            Until::Write => {
+                if !self.await_write(self.scaled(PATIENCE)).await && !self.await_slow_start().await {
+                    return false;
+                }
+                if deposes && known_leader.is_some() && !restarts && next.impairment.is_none() {
+                    self.failovers.push(self.now() - began);
+                    self.failovers.sort_unstable();
+                }
+            }
+        }
+
+        let linger = self.scaled(next.linger).min(self.deadline.saturating_sub(self.now()));
+        self.wait(linger.max(POLL_INTERVAL), |_| false).await;
+        self.check_effects().await;
+        if next.connect != Connect::None {
+            self.find_leader().await;
+        }
+
+        // The checks above took time, and the next move should follow an acknowledgment at once.
+        if next.until == Until::Write {
+            self.await_write(self.scaled(0.5)).await;
+        }
+        true
+    }
+
+    /// Looks for damage before later elections, restarts and snapshots repair it.
+    async fn audit(&mut self, plan: &mut WalkPlan) {
+        self.driver.finish_active_steps().await;
+        self.end_impairment().await;
+        if self.cut_off().len() * 2 >= self.members.len() {
+            self.connect_all().await;
+        }
+
+        let has_served = self.await_service(self.scaled(1.0)).await;
+        if has_served {
+            self.find_leader().await;
+            self.order_and_wait(Order::Audit(self.leader)).await;
+        }
+
+        // A store that needs more than a bare majority would otherwise never get a write.
+        if !has_served || self.link.rules.can_compare {
+            plan.advance(Connect::All, None);
+            self.connect_all().await;
+            if self.await_service(self.scaled(PATIENCE)).await && self.link.rules.can_compare {
+                self.set_load(Load::Quiet);
+                self.order_and_wait(Order::Compare).await;
+            }
+            self.find_leader().await;
+        }
+    }
+
+    /// Waits for the connected nodes to acknowledge a write. If the store promises that, a timeout is a violation.
+    async fn await_service(&mut self, otherwise: Duration) -> bool {
+        self.set_load(Load::Probes);
+        let began = self.now();
+        let has_served = self.await_write(self.failover_bound.unwrap_or(otherwise)).await;
+        if !has_served && self.failover_bound.is_some() && !self.is_stopped() {
+            self.link.result().outage = Some((self.cut_off(), began));
+        }
+        has_served
+    }
+
+    /// Waits for a connected node to acknowledge a write that begins from now on.
+    async fn await_write(&mut self, within: Duration) -> bool {
+        let since = self.now();
+        let cut_off = self.cut_off();
+        let has_served = self
+            .wait(within, |link| link.store.has_acknowledged(since, &cut_off))
+            .await;
+        if let Some(cut) = &mut self.cut {
+            cut.was_survived |= has_served;
+        }
+        has_served
+    }
+
+    /// Gives a majority more time for a write if one of its nodes is still starting.
+    async fn await_slow_start(&mut self) -> bool {
+        let time_left = self.deadline.saturating_sub(self.now());
+        self.link.store.is_starting() && self.await_write(time_left.min(FIRST_FAILOVER_WITHIN)).await
+    }
+
+    /// Waits for a new leader, or for as long as an election takes if the store names none.
+    async fn await_election(&mut self) {
+        let before = self.leader;
+        let is_named = self.link.store.leader().is_some();
+        let until = self.now() + self.scaled(if is_named { 3.0 } else { 1.3 });
+        while self.now() < until && !self.is_stopped() {
+            self.wait(self.scaled(0.05), |_| false).await;
+            self.find_leader().await;
+            if self.leader.is_some() && self.leader != before {
+                return;
+            }
+        }
+    }
+
+    async fn find_leader(&mut self) {
+        // A slow command would make every term long, so the last poll has to do.
+        let leader = match self.leader_query_time > self.scaled(0.5) {
+            true => self.link.store.leader(),
+            false => self.driver.leader_if(!self.is_stopped()).await,
+        };
+        self.leader = leader.filter(|node| self.members.contains(node) && !self.cut_off().contains(node));
+    }
+
+    /// Starts the next step of the schedule if it is due, and only a request to the store. Other steps follow the walk.
+    async fn start_due_maintenance(&mut self) {
+        let driver = &mut *self.driver;
+        while let Some(index) = driver.active.iter().position(|active| active.ends <= driver.now()) {
+            driver.finish_step(index).await;
+        }
+        if self.next_step >= driver.scheduled_count || driver.planned_interval(self.next_step).0 > driver.now() {
+            return;
+        }
+
+        let fault = &driver.step(self.next_step).fault;
+        let is_maintenance = match fault.kind() {
+            FaultKind::Recorded => {
+                !is_walk(fault) && driver.target.footprint(fault, &self.members) == Footprint::default()
+            }
+            kind => kind.group() == "maintenance",
+        };
+        if is_maintenance && driver.active.is_empty() {
+            driver.start_scheduled(self.next_step, None).await;
+            self.next_step += 1;
+        }
+    }
+
+    fn set_load(&self, load: Load) {
+        self.order(Order::Load {
+            load,
+            cut_off: self.cut_off(),
+            failover: self.scaled(1.0),
+        });
+    }
+
+    fn order(&self, order: Order) {
+        self.link.orders().push_back(order);
+    }
+
+    /// The clients limit the time of each order.
+    async fn order_and_wait(&mut self, order: Order) {
+        self.order(order);
+        self.wait(Duration::MAX, |link| link.orders().is_empty()).await;
+    }
+
+    /// Returns true if `is_done` holds before the time is over or the walk is stopped.
+    async fn wait(&mut self, within: Duration, is_done: impl Fn(&WalkLink<'_>) -> bool) -> bool {
+        let until = self.now().saturating_add(within);
+        while self.now() < until && !self.is_stopped() {
+            E::Runtime::sleep(POLL_INTERVAL).await;
+            if is_done(self.link) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Returns a multiple of the median failover time.
+    fn scaled(&self, factor: f64) -> Duration {
+        let median = self.failovers.get(self.failovers.len().saturating_sub(1) / 2);
+        median
+            .map_or(FAILOVER_ASSUMED, |time| FAILOVER_MIN.max(*time))
+            .mul_f64(factor)
+    }
+
+    fn cut_off(&self) -> Vec<NodeId> {
+        self.cut.as_ref().map(|cut| cut.nodes.clone()).unwrap_or_default()
+    }
+
+    fn walk_fault(&self) -> &Fault {
+        &self.driver.step(self.number).fault
+    }
+
+    fn now(&self) -> Duration {
+        self.driver.now()
+    }
+
+    fn is_over(&self) -> bool {
+        self.is_stopped() || self.now() >= self.deadline && self.moves >= MOVES_MIN
+    }
+
+    fn is_stopped(&self) -> bool {
+        self.driver.stop.load(Ordering::Relaxed) || self.error.is_some() || self.link.has_found_violation()
+    }
+}

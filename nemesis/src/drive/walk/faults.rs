@@ -1,0 +1,231 @@
+//! The faults that a walk consists of.
+//!
+//! A move cuts off the next minority before it reconnects the last one, so no message passes between two majorities. A
+//! restart lies between those two calls, while no majority is connected. Other faults never share a link in that way, and
+//! are proved right after their start, which takes too long here. So these faults are not among the driver's active steps.
+
+use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::{Direction, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select};
+
+use super::Walker;
+use crate::drive::{TARGET_TIMEOUT, timeout_message, with_timeout};
+use crate::schedule::millis;
+use crate::target::{Effect, FaultError, NemesisRecorder, Target};
+use crate::walk::plan::Move;
+use crate::walk::{INNER_STEPS, Order};
+
+/// The ways to cut a node off that stand in for one that is unavailable, the best first.
+const CUTS: [FaultKind; 2] = [FaultKind::Isolate, FaultKind::Pause];
+
+/// A fault that has started.
+pub(super) struct InnerFault {
+    step: u32,
+    fault: Fault,
+    pub nodes: Vec<NodeId>,
+    effect: Effect,
+    /// True if the other nodes have acknowledged a write meanwhile.
+    pub was_survived: bool,
+}
+
+impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+    /// Cuts these nodes off in place of the last ones. If the exclusions forbid that, all nodes are connected.
+    pub(super) async fn move_to(
+        &mut self,
+        next: &Move,
+        nodes: Vec<NodeId>,
+        burst: Option<Order>,
+        restart: Option<NodeId>,
+    ) {
+        // Nothing may resume a node that stays cut off, as the end of an earlier pause would.
+        let stays = nodes.iter().any(|node| self.cut_off().contains(node));
+        let preferred = (next.cut != FaultKind::Pause || !stays).then_some(next.cut);
+        let mut kinds = preferred.into_iter().chain(CUTS);
+        let cut = kinds.find_map(|kind| self.allowed_fault(kind, &nodes, &[]));
+
+        let previous = self.cut.take();
+        if let Some(cut) = cut {
+            self.cut = self.start(cut, nodes).await;
+        }
+        self.set_load(next.load);
+        self.link.orders().extend(burst);
+
+        if let Some(node) = restart
+            && let Some(kill) = self.allowed_fault(FaultKind::Kill, &[node], &[&previous, &self.cut])
+        {
+            let kill = self.start(kill, vec![node]).await;
+            self.stop(kill).await;
+            self.order_and_wait(Order::AwaitRestart(node)).await;
+        }
+        self.stop(previous).await;
+        self.end_impairment().await;
+    }
+
+    /// Kills a node of a healthy cluster, or else cuts it off. Returns false if neither is allowed.
+    pub(super) async fn disable(&mut self, node: NodeId) -> bool {
+        let mut kinds = [FaultKind::Kill].into_iter().chain(CUTS);
+        if let Some(fault) = kinds.find_map(|kind| self.allowed_fault(kind, &[node], &[])) {
+            self.cut = self.start(fault, vec![node]).await;
+        }
+        self.cut.is_some()
+    }
+
+    pub(super) async fn connect_all(&mut self) {
+        self.end_impairment().await;
+        let cut = self.cut.take();
+        self.stop(cut).await;
+    }
+
+    pub(super) async fn impair_links(&mut self, kind: FaultKind, node: NodeId) {
+        let mut kinds = [kind, FaultKind::LinkDelay].into_iter();
+        if let Some(fault) = kinds.find_map(|kind| self.allowed_fault(kind, &[node], &[&self.cut])) {
+            self.impairment = self.start(fault, vec![node]).await;
+        }
+    }
+
+    pub(super) async fn end_impairment(&mut self) {
+        let impairment = self.impairment.take();
+        self.stop(impairment).await;
+    }
+
+    pub(super) async fn check_effects(&mut self) {
+        if let Some(mut cut) = self.cut.take() {
+            self.check_effect(&mut cut).await;
+            self.cut = Some(cut);
+        }
+    }
+
+    /// Returns the members that no fault may cut off.
+    pub(super) fn protected_nodes(&self) -> Vec<NodeId> {
+        let is_protected = |node: &NodeId| {
+            CUTS.iter()
+                .all(|kind| self.allowed_fault(*kind, &[*node], &[]).is_none())
+        };
+        self.members.iter().copied().filter(is_protected).collect()
+    }
+
+    /// Returns a fault of this kind, if the cluster supports it and allows it `beside` these others.
+    fn allowed_fault(&self, kind: FaultKind, nodes: &[NodeId], beside: &[&Option<InnerFault>]) -> Option<Fault> {
+        let target = &*self.driver.target;
+        let fault = self.fault_of_kind(kind, nodes)?;
+        let may_hit = |node: &NodeId| target.may_hit(&fault, *node);
+        if nodes.is_empty() || !target.abilities().contains(&kind) || !nodes.iter().all(may_hit) {
+            return None;
+        }
+
+        // A hold and a pause stand in for an isolation, so its exclusions apply to them too.
+        let isolation = self.fault_of_kind(FaultKind::Isolate, nodes)?;
+        let mut names = vec![&fault, self.walk_fault()];
+        names.extend(matches!(kind, FaultKind::LinkHold | FaultKind::Pause).then_some(&isolation));
+
+        let others = Vec::from_iter(
+            beside
+                .iter()
+                .copied()
+                .flatten()
+                .map(|other| (&other.fault, &other.nodes[..])),
+        );
+        let context = crate::FaultContext::new(&self.members, self.leader, &others);
+        let mut exclusions = target.exclusions(false).into_iter();
+        let is_forbidden = exclusions.any(|one| names.iter().any(|name| one.forbids_together(name, nodes, context)));
+        (!is_forbidden).then_some(fault)
+    }
+
+    fn fault_of_kind(&self, kind: FaultKind, nodes: &[NodeId]) -> Option<Fault> {
+        let select = Select::Nodes { nodes: nodes.to_vec() };
+        let direction = Direction::Both;
+        let ms = |factor| millis(self.scaled(factor)).min(100);
+        let effect = match kind {
+            FaultKind::Kill => return self.link.rules.may_restart.then_some(Fault::Kill { select }),
+            FaultKind::Pause => return Some(Fault::Pause { select }),
+            FaultKind::Isolate => return Some(Fault::Isolate { select, direction }),
+            FaultKind::LinkHold => LinkEffect::Hold,
+            FaultKind::LinkDelay => LinkEffect::Delay {
+                min_ms: 1,
+                max_ms: ms(0.06),
+            },
+            // These two stall single connections, so that messages on others overtake them.
+            FaultKind::LinkReorder => LinkEffect::Reorder {
+                percent: 30,
+                max_ms: ms(0.25),
+            },
+            FaultKind::LinkLoss => LinkEffect::Loss { percent: 10 },
+            _ => return None,
+        };
+        Some(Fault::Link {
+            select,
+            direction,
+            effect,
+        })
+    }
+
+    /// Returns `None` if the fault could not start.
+    async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<InnerFault> {
+        self.driver.inner_steps += 1;
+        let inner = InnerFault {
+            step: INNER_STEPS.start + self.driver.inner_steps,
+            fault,
+            nodes,
+            effect: Effect::NotYet(String::new()),
+            was_survived: false,
+        };
+
+        self.record(&inner, NemesisAction::Start, "");
+        let started = self.driver.target.start(&inner.fault, &inner.nodes);
+        if let Err(FaultError(reason)) = with_timeout::<E, _>(TARGET_TIMEOUT, "starting the fault", started).await {
+            self.record(&inner, NemesisAction::Error, &reason);
+            self.undo(&inner).await;
+            return None;
+        }
+        Some(inner)
+    }
+
+    async fn stop(&mut self, inner: Option<InnerFault>) {
+        let Some(mut inner) = inner else { return };
+        self.check_effect(&mut inner).await;
+        match &inner.effect {
+            Effect::NotYet(reason) => self.record(&inner, NemesisAction::NoEffect, reason),
+            Effect::Proved(_) if inner.was_survived => self.link.result().dispensable.extend(&inner.nodes),
+            Effect::Proved(_) => {}
+        }
+        self.undo(&inner).await;
+    }
+
+    async fn undo(&mut self, inner: &InnerFault) {
+        let stopped = self.driver.target.stop(&inner.fault, &inner.nodes);
+        if let Err(error) = with_timeout::<E, _>(TARGET_TIMEOUT, "stopping the fault", stopped).await {
+            self.record(inner, NemesisAction::Error, &error.0);
+            self.error.get_or_insert(error);
+        }
+        self.record(inner, NemesisAction::Stop, "");
+    }
+
+    /// Looks for proof once, unless the fault has some. The first cut that is proved also proves the walk.
+    async fn check_effect(&mut self, inner: &mut InnerFault) {
+        if let Effect::Proved(_) = inner.effect {
+            return;
+        }
+        let effect = E::Runtime::timeout(TARGET_TIMEOUT, self.driver.target.effect(&inner.fault, &inner.nodes)).await;
+        inner.effect = effect.unwrap_or_else(|_| Effect::NotYet(timeout_message("looking for proof", TARGET_TIMEOUT)));
+
+        let kind = inner.fault.kind();
+        let decides_walk = self.proof.is_err() && (CUTS.contains(&kind) || kind == FaultKind::LinkHold);
+        match &inner.effect {
+            Effect::Proved(proof) => {
+                self.record(inner, NemesisAction::Effective, proof);
+                if decides_walk {
+                    self.driver
+                        .record_nemesis_event(self.number, NemesisAction::Effective, &[], proof);
+                    self.proof = Ok(proof.clone());
+                }
+            }
+            Effect::NotYet(reason) if decides_walk => self.proof = Err(reason.clone()),
+            Effect::NotYet(_) => {}
+        }
+    }
+
+    fn record(&self, inner: &InnerFault, action: NemesisAction, detail: &str) {
+        self.driver
+            .recorder
+            .nemesis(inner.step, action, &inner.fault, &inner.nodes, detail);
+    }
+}

@@ -1,0 +1,162 @@
+//! The walk between majorities.
+//!
+//! A consensus protocol is safe because any two majorities share a node. Ordinary faults hardly test that, since the
+//! cluster heals after each of them. The walk connects one bare majority at a time, and moves straight to another that
+//! shares as few nodes with it as possible. Everything then depends on what the shared node remembers, so that one often
+//! restarts in between.
+//!
+//! ```text
+//! connected   n1 n2    n2 n3    n3 n1    n3 n2
+//! shared            n2       n3       n3, restarted
+//! ```
+//!
+//! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk.rs` makes them, and the clients of
+//! the run follow the orders in a [`WalkLink`].
+
+pub(crate) mod plan;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tribunal_history::{Fault, NodeId, Schedule, Step};
+
+use crate::drive::StoreObserver;
+use crate::schedule::{WARM_UP, millis};
+
+/// The name of the walk in flags, schedules and histories.
+pub const NAME: &str = "majority-walk";
+
+/// The smallest cluster that has more than one majority.
+pub const NODES_MIN: u16 = 3;
+
+/// The step numbers of the faults that a walk consists of. No schedule is that long.
+pub const INNER_STEPS: Range<u32> = 500_000_000..1_000_000_000;
+
+/// Returns true if this fault of a schedule stands for a whole walk.
+pub fn is_walk(fault: &Fault) -> bool {
+    matches!(fault, Fault::Recorded { name } if name == NAME)
+}
+
+/// Adds a walk to a schedule, for this part of the run.
+pub fn add_to(schedule: &mut Schedule, span: Range<Duration>) {
+    let start = span.start.max(WARM_UP);
+    let step = Step {
+        at_ms: millis(start),
+        duration_ms: millis(span.end.saturating_sub(start)),
+        fault: Fault::Recorded { name: NAME.to_owned() },
+    };
+    let index = schedule.steps.partition_point(|other| other.at_ms < step.at_ms);
+    schedule.steps.insert(index, step);
+}
+
+/// The requests that the connected nodes get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Load {
+    /// Reads and writes.
+    Mixed,
+    /// Only reads, so that a new leader must serve before it has committed anything.
+    Reads,
+    /// Few writes, each with time to succeed, because the walk waits for one.
+    Probes,
+    /// None, so that a term can end without an entry.
+    Quiet,
+}
+
+/// What the walk needs from the clients.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Order {
+    /// Change the load.
+    Load {
+        /// The requests for the connected nodes.
+        load: Load,
+        /// The other nodes.
+        cut_off: Vec<NodeId>,
+        /// The time that the store takes to fail over.
+        failover: Duration,
+    },
+    /// Send so many writes to a node at once.
+    Burst(NodeId, u32),
+    /// Wait until a node that has restarted accepts connections.
+    AwaitRestart(NodeId),
+    /// Read the keys that were not yet read under this leader.
+    Audit(Option<NodeId>),
+    /// Compare the replicas. All nodes are connected, and there is no load.
+    Compare,
+    /// Return to the ordinary workload.
+    End,
+}
+
+/// What a walk may do with a store, and what it may expect.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WalkRules {
+    /// The nodes that only support the others, and are part of no majority.
+    pub supporting: Vec<NodeId>,
+    /// True if nodes may be killed and restarted.
+    pub may_restart: bool,
+    /// True if the replicas can be compared.
+    pub can_compare: bool,
+    /// The time within which any majority must acknowledge a write, if the store promises that.
+    pub failover_bound: Option<Duration>,
+}
+
+/// What a walk has observed beside the history.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct WalkResult {
+    /// The nodes without which a write has succeeded.
+    pub dispensable: BTreeSet<NodeId>,
+    /// The nodes that were cut off while the others missed the failover bound, and the start of that wait.
+    pub outage: Option<(Vec<NodeId>, Duration)>,
+    /// True if the replicas have diverged.
+    pub has_diverged: bool,
+}
+
+/// Connects the nemesis with the clients, which run beside it.
+pub struct WalkLink<'a> {
+    pub(crate) store: &'a dyn StoreObserver,
+    pub(crate) rules: WalkRules,
+    orders: Mutex<VecDeque<Order>>,
+    result: Mutex<WalkResult>,
+}
+
+impl<'a> WalkLink<'a> {
+    /// Creates the link of a run.
+    pub fn new(store: &'a dyn StoreObserver, rules: WalkRules) -> Self {
+        Self {
+            store,
+            rules,
+            orders: Mutex::default(),
+            result: Mutex::default(),
+        }
+    }
+
+    /// Returns the oldest order that is not complete.
+    pub fn current_order(&self) -> Option<Order> {
+        self.orders().front().cloned()
+    }
+
+    /// Marks the current order as complete.
+    pub fn complete_order(&self) {
+        self.orders().pop_front();
+    }
+
+    /// Returns the observations so far.
+    pub fn result(&self) -> MutexGuard<'_, WalkResult> {
+        self.result.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns true if the walk has ended at an outage or a divergence.
+    pub fn has_found_violation(&self) -> bool {
+        let result = self.result();
+        result.outage.is_some() || result.has_diverged
+    }
+
+    pub(crate) fn orders(&self) -> MutexGuard<'_, VecDeque<Order>> {
+        self.orders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,273 @@
+//! Chooses the moves of a walk, as a pure function of the seed and of the leaders that were observed.
+//!
+//! The walk consists of rounds, with an audit after each. A round is a few terms under load. Some rounds open with terms in
+//! which no client writes, because a committed write repairs most of what an unfinished term leaves behind.
+//!
+//! All times are multiples of the store's failover time.
+
+use rand::RngExt as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand_chacha::ChaCha8Rng;
+use tribunal_env::{Purpose, Stream, seeded};
+use tribunal_history::{FaultKind, NodeId};
+
+use super::Load;
+
+/// Random stream of these draws, apart from those of other schedules.
+const STREAM: u64 = 9 << 32;
+
+/// A change of the connected nodes, and what happens until the next one.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Move {
+    pub connect: Connect,
+    /// The preferred way to cut off the other nodes.
+    pub cut: FaultKind,
+    /// True if the shared node restarts between the two majorities.
+    pub restarts: bool,
+    /// A fault on the links of the majority, which keeps messages in flight when the next move comes.
+    pub impairment: Option<FaultKind>,
+    /// The number of writes for a leader that the move cuts off.
+    pub burst: u32,
+    pub load: Load,
+    pub until: Until,
+    /// The time for which the move lasts after that event.
+    pub linger: f64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Connect {
+    All,
+    None,
+    /// A majority that shares a follower with the last one.
+    WithoutLeader,
+    /// A majority that shares the leader.
+    WithLeader,
+    /// A majority that shares the same node as the last two did.
+    SameSharedNode,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    /// Only the time to linger counts.
+    Time,
+    Election,
+    Write,
+}
+
+pub(crate) struct WalkPlan {
+    /// The rounds depend only on the seed, so a repetition has the same ones under other leaders.
+    rounds: ChaCha8Rng,
+    nodes: ChaCha8Rng,
+    members: Vec<NodeId>,
+    /// The members that must stay connected.
+    protected: Vec<NodeId>,
+    /// The last nodes that were connected, and the one that they share with those before.
+    connected: Vec<NodeId>,
+    shared: NodeId,
+}
+
+impl WalkPlan {
+    /// `label` tells several walks of one run apart. There must be a member.
+    pub fn new(seed: u64, label: u64, members: Vec<NodeId>, protected: Vec<NodeId>) -> Self {
+        let rng = |b| {
+            let purpose = Purpose::Nemesis;
+            seeded(seed, 0, Stream { purpose, a: label, b })
+        };
+        Self {
+            rounds: rng(STREAM),
+            nodes: rng(STREAM + 1),
+            connected: members.clone(),
+            shared: members[0],
+            members,
+            protected,
+        }
+    }
+
+    pub fn next_round(&mut self) -> Vec<Move> {
+        let mut moves = match self.rounds.random_range(0..10) {
+            0..3 => self.simultaneous_timeouts(),
+            3..6 => (0..3).map(|_| self.empty_term()).collect(),
+            _ => Vec::new(),
+        };
+        let terms = if moves.is_empty() { 4..=7 } else { 2..=3 };
+        for _ in 0..self.rounds.random_range(terms) {
+            moves.push(self.busy_term());
+        }
+        moves
+    }
+
+    fn busy_term(&mut self) -> Move {
+        use FaultKind::{Isolate, LinkDelay, LinkHold, LinkLoss, LinkReorder, Pause};
+
+        let rng = &mut self.rounds;
+        let (load, until, linger) = match rng.random_range(0..20) {
+            0..3 => (Load::Reads, Until::Election, 0.3),
+            // In a long term, the other nodes fall behind a snapshot.
+            3..5 => (Load::Mixed, Until::Write, rng.random_range(1.5..4.0)),
+            _ => (Load::Mixed, Until::Write, pick(rng, &[0.0, 0.0, 0.1, 0.4])),
+        };
+        Move {
+            connect: match rng.random_bool(0.8) {
+                true => Connect::WithoutLeader,
+                false => Connect::SameSharedNode,
+            },
+            cut: pick(
+                rng,
+                &[Isolate, Isolate, Isolate, Isolate, LinkHold, LinkHold, LinkHold, Pause],
+            ),
+            restarts: rng.random_bool(0.4),
+            impairment: pick(
+                rng,
+                &[None, None, None, Some(LinkDelay), Some(LinkReorder), Some(LinkLoss)],
+            ),
+            burst: pick(rng, &[1, 2, 4, 8, 16, 32, 64]),
+            load,
+            until,
+            linger,
+        }
+    }
+
+    /// A leader is elected, and gets its first writes only after it is cut off.
+    fn empty_term(&mut self) -> Move {
+        Move {
+            connect: Connect::WithoutLeader,
+            cut: pick(&mut self.rounds, &[FaultKind::Isolate, FaultKind::LinkHold]),
+            restarts: self.rounds.random_bool(0.15),
+            impairment: None,
+            burst: pick(&mut self.rounds, &[1, 2, 4]),
+            load: Load::Quiet,
+            until: Until::Election,
+            linger: pick(&mut self.rounds, &[0.0, 0.1, 0.2]),
+        }
+    }
+
+    /// Equal replicas time out together, so that several of them ask for votes in one term.
+    fn simultaneous_timeouts(&mut self) -> Vec<Move> {
+        let mut pause = |connect, linger| Move {
+            connect,
+            restarts: false,
+            burst: 0,
+            until: Until::Time,
+            linger,
+            ..self.empty_term()
+        };
+        let catch_up = Move {
+            load: Load::Probes,
+            until: Until::Write,
+            ..pause(Connect::All, 0.0)
+        };
+        let rest = pause(Connect::All, 0.4);
+        let mut silence = pause(Connect::None, 0.0);
+        let first_election = Move {
+            until: Until::Election,
+            ..pause(Connect::WithLeader, 0.0)
+        };
+        silence.linger = self.rounds.random_range(0.5..1.3);
+
+        // Either the candidates meet each other, or they meet the old leader one after the other.
+        let mut moves = vec![catch_up, rest, silence];
+        if self.rounds.random_bool(0.7) {
+            let second_election = Move {
+                connect: Connect::SameSharedNode,
+                restarts: self.rounds.random_bool(0.8),
+                load: Load::Mixed,
+                until: Until::Write,
+                ..self.empty_term()
+            };
+            moves.extend([first_election, second_election]);
+        }
+        moves
+    }
+
+    /// Moves on, and returns the nodes to cut off. An unknown leader is taken to be the shared node, which has the most data.
+    pub fn advance(&mut self, connect: Connect, leader: Option<NodeId>) -> Vec<NodeId> {
+        let leader = leader
+            .filter(|node| self.connected.contains(node))
+            .unwrap_or(self.shared);
+        let mut candidates = self.members.clone();
+        candidates.retain(|node| !self.protected.contains(node));
+
+        self.shared = match connect {
+            Connect::All => {
+                self.connected = self.members.clone();
+                return Vec::new();
+            }
+            Connect::None => return candidates,
+            Connect::SameSharedNode => self.shared,
+            Connect::WithLeader => leader,
+            Connect::WithoutLeader => {
+                let followers = Vec::from_iter(self.connected.iter().copied().filter(|node| *node != leader));
+                followers.choose(&mut self.nodes).copied().unwrap_or(leader)
+            }
+        };
+
+        candidates.shuffle(&mut self.nodes);
+        candidates.sort_by_key(|node| (!self.connected.contains(node), *node == self.shared, *node != leader));
+        candidates.truncate((self.members.len() - 1) / 2);
+        candidates.sort_unstable();
+
+        self.connected = self.members.clone();
+        self.connected.retain(|node| !candidates.contains(node));
+        if !self.connected.contains(&self.shared) {
+            self.shared = self.protected[0];
+        }
+        candidates
+    }
+
+    pub fn shared_node(&self) -> NodeId {
+        self.shared
+    }
+}
+
+fn pick<T: Copy>(rng: &mut ChaCha8Rng, choices: &[T]) -> T {
+    choices[rng.random_range(0..choices.len())]
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn plan(seed: u64, nodes: u16, protected: &[NodeId]) -> WalkPlan {
+        WalkPlan::new(seed, 0, (1..=nodes).map(NodeId).collect(), protected.to_vec())
+    }
+
+    #[test]
+    fn successive_majorities_share_as_few_nodes_as_possible() {
+        for nodes in 3..=9 {
+            let mut plan = plan(nodes.into(), nodes, &[]);
+            plan.advance(Connect::WithoutLeader, None);
+            for connect in [Connect::WithoutLeader, Connect::WithLeader, Connect::SameSharedNode].repeat(20) {
+                let before = plan.connected.clone();
+                let cut_off = plan.advance(connect, Some(before[0]));
+
+                let shared = Vec::from_iter(before.iter().filter(|node| !cut_off.contains(node)));
+                assert_eq!(plan.connected.len(), usize::from(nodes / 2 + 1));
+                assert_eq!(shared.len(), usize::from(2 - nodes % 2));
+                assert!(shared.contains(&&plan.shared_node()));
+                if connect != Connect::SameSharedNode {
+                    assert_eq!(cut_off.contains(&before[0]), connect == Connect::WithoutLeader);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn protected_node_is_shared_by_all_majorities() {
+        let mut plan = plan(1, 3, &[NodeId(2)]);
+        let cuts = Vec::from_iter((0..20).map(|_| plan.advance(Connect::WithoutLeader, Some(NodeId(2)))));
+        assert!(cuts.windows(2).all(|pair| pair[0] != pair[1]), "{cuts:?}");
+        assert!(!cuts.concat().contains(&NodeId(2)));
+        assert_eq!(plan.advance(Connect::None, None), [NodeId(1), NodeId(3)]);
+    }
+
+    #[test]
+    fn rounds_depend_only_on_the_seed() {
+        let rounds = |seed, leader| {
+            let mut plan = plan(seed, 5, &[]);
+            plan.advance(Connect::WithoutLeader, leader);
+            [plan.next_round(), plan.next_round()]
+        };
+        assert_eq!(rounds(1, None), rounds(1, Some(NodeId(3))));
+        assert_ne!(rounds(1, None), rounds(2, None));
+    }
+}

@@ -1,0 +1,327 @@
+//! The clients' side of a [walk between majorities](tribunal_nemesis::walk).
+//!
+//! Ordinary clients spend most of a walk waiting for a node that is cut off. These send each request at its time instead,
+//! on a connection of its own if necessary. Most writes go to a fresh key, so that no later write can hide their loss.
+
+mod keys;
+mod pool;
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use rand::RngExt as _;
+use rand::seq::IndexedRandom as _;
+use rand_chacha::ChaCha8Rng;
+use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
+use tribunal_history::{FaultKind, NodeId};
+use tribunal_nemesis::Target as _;
+use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkRules};
+use tribunal_world::{TaskLost, World};
+
+use self::keys::FreshKeys;
+use self::pool::{ClientPool, Request, RequestKind};
+use super::{POLL_INTERVAL, PhaseRunner};
+use crate::checks::replica_dumps::NodeDumps;
+use crate::config::capabilities::{DiskModel, Leadership};
+use crate::support::waiting::unless_stopped;
+
+/// Interval between two checks for orders during a walk.
+const TICK: Duration = Duration::from_millis(2);
+
+/// The rate of the walk's requests, as a share of the run's.
+const RATE_SHARE: f64 = 0.6;
+
+/// The share of the writes that wait across several terms, and the longest such wait.
+const PATIENT_SHARE: f64 = 0.3;
+const PATIENCE_MAX: Duration = Duration::from_secs(5);
+
+/// What the clients of a walk leave behind.
+#[derive(Default)]
+pub(super) struct WalkRemains {
+    /// The keys for the final reads.
+    pub keys: BTreeSet<String>,
+    pub divergence: Option<NodeDumps>,
+    pub lost_task: Option<TaskLost>,
+}
+
+impl<W: World> PhaseRunner<'_, W> {
+    pub(super) fn walk_rules(&self, target: &W::Target) -> WalkRules {
+        let spec = self.spec;
+        let promises_failover = spec.system.promises_failover || spec.system.leadership == Leadership::Elected;
+
+        let mut rules = WalkRules::default();
+        rules.supporting = target.nodes();
+        rules.supporting.retain(|node| !self.world.nodes().contains(node));
+
+        // A node without a disk forgets everything, which only a user can declare to be fair.
+        let has_disk = spec.disk_model() != DiskModel::Unused;
+        rules.may_restart = spec.tolerates_its_kills() && (has_disk || spec.nemesis.kinds.contains(&FaultKind::Kill));
+
+        // Only the walk's own clients are certain to keep writing.
+        let has_clients = spec.walk_request_limits().total() > 0;
+        rules.failover_bound = (promises_failover && has_clients).then(|| spec.failover_bound());
+
+        // A store without a leader may repair a replica only when it is read. A pause of the load would count as an outage.
+        let has_leader = promises_failover || spec.system.leadership == Leadership::Named;
+        rules.can_compare = spec.system.can_dump_replicas && has_leader && spec.config.max_outage.is_none();
+        rules
+    }
+
+    /// Follows the orders of the walks until `is_over` is set. `is_quiet` pauses the ordinary clients.
+    pub(super) async fn run_walk_clients(
+        &self,
+        link: &WalkLink<'_>,
+        is_quiet: &AtomicBool,
+        is_over: &AtomicBool,
+    ) -> WalkRemains {
+        if !self.spec.has_walk() {
+            return WalkRemains::default();
+        }
+
+        let mut clients = WalkClients {
+            run: self,
+            pool: ClientPool::new(self),
+            keys: FreshKeys::default(),
+            rng: self.world.env().rng(Stream {
+                purpose: Purpose::Workload,
+                a: self.spec.total_clients().into(),
+                b: 0,
+            }),
+            load: None,
+            load_since: Duration::ZERO,
+            cut_off: Vec::new(),
+            failover: Duration::ZERO,
+            next_request: Duration::ZERO,
+            throughput: Throughput::default(),
+            divergence: None,
+        };
+        while !is_over.load(Ordering::SeqCst) || clients.pool.has_open_requests() && !self.is_stopped() {
+            while let Some(order) = link.current_order() {
+                clients.obey(order).await;
+                let is_paused = matches!(clients.load, Some(Load::Quiet | Load::Reads));
+                is_quiet.store(is_paused, Ordering::Relaxed);
+                link.result().has_diverged = clients.divergence.is_some();
+                link.complete_order();
+            }
+            clients.send_due_requests();
+            clients.tick().await;
+        }
+
+        WalkRemains {
+            keys: clients.keys.for_final_reads(),
+            divergence: clients.divergence,
+            lost_task: clients.pool.lost_task,
+        }
+    }
+}
+
+struct WalkClients<'a, W: World> {
+    run: &'a PhaseRunner<'a, W>,
+    pool: ClientPool<'a, W>,
+    keys: FreshKeys,
+    rng: ChaCha8Rng,
+    /// `None` outside of a walk.
+    load: Option<Load>,
+    load_since: Duration,
+    cut_off: Vec<NodeId>,
+    failover: Duration,
+    next_request: Duration,
+    throughput: Throughput,
+    divergence: Option<NodeDumps>,
+}
+
+/// The most operations that have succeeded in a second. More requests could leave a slow store a backlog that outlasts
+/// the liveness bound.
+#[derive(Default)]
+struct Throughput {
+    peak: f64,
+    measured_at: Duration,
+    successes: u64,
+}
+
+impl<W: World> WalkClients<'_, W> {
+    async fn obey(&mut self, order: Order) {
+        match order {
+            Order::Load {
+                load,
+                cut_off,
+                failover,
+            } => {
+                // A pause of the writes must not take up much of the time that an outage may last.
+                let may_pause = self
+                    .run
+                    .spec
+                    .config
+                    .max_outage
+                    .is_none_or(|limit| limit > failover * 10);
+                self.load = Some(if may_pause || load == Load::Probes {
+                    load
+                } else {
+                    Load::Mixed
+                });
+                self.cut_off = cut_off;
+                self.failover = failover;
+                self.load_since = self.now();
+                self.next_request = self.now();
+            }
+            Order::Burst(node, writes) => {
+                for _ in 0..writes.min(self.throughput.peak as u32) {
+                    self.write_fresh_key(node, RequestKind::BurstWrite, self.long_timeout());
+                }
+            }
+            Order::AwaitRestart(node) => {
+                let until = self.now() + self.failover;
+                while self.now() < until && self.pool.is_restarting(node).await {
+                    self.tick().await;
+                }
+                self.keys.audit_again(Some(node));
+            }
+            Order::Audit(leader) => self.audit(leader).await,
+            Order::Compare => self.compare_replicas().await,
+            _ => self.load = None,
+        }
+    }
+
+    fn send_due_requests(&mut self) {
+        let now = self.now();
+        let Some(load) = self.load.filter(|_| now >= self.next_request) else {
+            return;
+        };
+        let op_timeout = self.run.spec.config.op_timeout();
+
+        if load == Load::Probes {
+            // The writes get rarer and more patient, so that a slow store can work off its backlog.
+            let waited = now - self.load_since;
+            let writes_max = self.run.spec.walk_request_limits().writes.max(8);
+            self.next_request = now + (op_timeout / writes_max).min(self.failover / 4).max(waited / 8);
+            for node in self.connected_nodes() {
+                self.write_fresh_key(node, RequestKind::BurstWrite, op_timeout.max(waited / 4));
+            }
+            return;
+        }
+
+        let rate = (self.run.spec.clients.rate.min(self.throughput.peak) * RATE_SHARE).max(1.0);
+        self.next_request = self.next_request.max(now.saturating_sub(TICK * 5));
+        while self.next_request <= now {
+            self.next_request += Duration::from_secs_f64(self.rng.random_range(0.0..2.0) / rate);
+            self.send_random_request(load);
+        }
+    }
+
+    fn send_random_request(&mut self, load: Load) {
+        let Some(&node) = self.run.world.nodes().choose(&mut self.rng) else {
+            return;
+        };
+        let may_write = load == Load::Mixed;
+        if load == Load::Quiet {
+            return;
+        }
+
+        let timeout = match may_write && self.rng.random_bool(PATIENT_SHARE) {
+            true => self.long_timeout(),
+            false => self.short_timeout(),
+        };
+        let (kind, key) = match self.rng.random_range(0..100) {
+            // Only a key that is overwritten can show that a write was applied twice.
+            0..15 if may_write => (RequestKind::Write, self.keys.contended()),
+            15..55 if may_write => return self.write_fresh_key(node, RequestKind::Write, timeout),
+            55..70 => (RequestKind::Read, self.keys.contended()),
+            _ => (RequestKind::Read, self.keys.recently_acknowledged(&mut self.rng)),
+        };
+        let timeout = if kind == RequestKind::Read {
+            self.short_timeout()
+        } else {
+            timeout
+        };
+        self.pool.send(Request { node, kind, key }, timeout);
+    }
+
+    fn write_fresh_key(&mut self, node: NodeId, kind: RequestKind, timeout: Duration) {
+        let key = self.keys.fresh();
+        self.pool.send(Request { node, kind, key }, timeout);
+    }
+
+    /// Reads the keys that this leader has not shown yet, for about as long as two failovers take.
+    async fn audit(&mut self, leader: Option<NodeId>) {
+        let connected = self.connected_nodes();
+        let serving = [leader, self.pool.last_writer].into_iter().flatten();
+        let Some(node) = serving
+            .filter(|node| connected.contains(node))
+            .find(|node| self.pool.may_read(*node))
+        else {
+            return;
+        };
+        if leader.is_none() {
+            self.keys.audit_again(None);
+        }
+
+        let kind = RequestKind::Read;
+        let until = self.now() + self.failover * 2;
+        while self.now() < until && !self.run.has_workload_ended() {
+            while let Some(key) = self.keys.next_unaudited(leader)
+                && self.pool.send(Request { node, kind, key }, self.short_timeout())
+            {
+                self.keys.mark_audited(leader);
+            }
+            if self.pool.open_reads(node) == 0 {
+                return;
+            }
+            self.tick().await;
+        }
+    }
+
+    async fn compare_replicas(&mut self) {
+        let Some(cluster) = self.run.cluster else { return };
+        let dumps = NodeDumps::at_rest(cluster, self.run.spec.checks.liveness_bound);
+
+        // The comparison at the end of the run reports a node that does not return its data.
+        let dumps = unless_stopped(self.run.ends_workload, dumps).await.flatten();
+        self.divergence = dumps.filter(|dumps| dumps.finding(0).is_some());
+    }
+
+    /// Lets some time pass, and takes in the requests that have ended.
+    async fn tick(&mut self) {
+        <W::Env as Env>::Runtime::sleep(if self.load.is_some() { TICK } else { POLL_INTERVAL }).await;
+        while let Some((request, counts)) = self.pool.take_finished() {
+            if request.kind != RequestKind::Read {
+                self.keys.note_write(request.key, counts);
+            }
+        }
+
+        let now = self.now();
+        let measured = &mut self.throughput;
+        if now - measured.measured_at >= Duration::from_millis(500) {
+            let successes = self.run.recorder.counts().ok;
+            let rate = (successes - measured.successes) as f64 / (now - measured.measured_at).as_secs_f64();
+            measured.peak = measured.peak.max(rate);
+            measured.measured_at = now;
+            measured.successes = successes;
+        }
+    }
+
+    /// Frees a client for the next term. A client process would have to be replaced after each such timeout.
+    fn short_timeout(&self) -> Duration {
+        let op_timeout = self.run.spec.config.op_timeout();
+        match self.run.spec.has_cheap_clients() {
+            true => op_timeout.min(self.failover * 2),
+            false => op_timeout,
+        }
+    }
+
+    fn long_timeout(&self) -> Duration {
+        let spec = self.run.spec;
+        let longest = PATIENCE_MAX.min(spec.checks.liveness_bound / 3);
+        spec.config.op_timeout().max(longest.min(self.failover * 12))
+    }
+
+    fn connected_nodes(&self) -> Vec<NodeId> {
+        let mut nodes = self.run.world.nodes();
+        nodes.retain(|node| !self.cut_off.contains(node));
+        nodes
+    }
+
+    fn now(&self) -> Duration {
+        self.run.recorder.elapsed()
+    }
+}

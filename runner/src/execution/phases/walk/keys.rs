@@ -1,0 +1,144 @@
+//! The keys of a walk, and how many of them each leader has shown.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use rand::RngExt as _;
+use rand_chacha::ChaCha8Rng;
+use tribunal_history::NodeId;
+use tribunal_workload::Counts;
+
+/// The number of the first key, above those that `--keys` allows.
+const FIRST: u64 = 200_000;
+
+/// One in so many keys is contended. It changes, so that its indeterminate writes stay few.
+const KEYS_PER_CONTENDED: u64 = 200;
+
+/// Only one in so many indeterminate writes is audited. They are many, and a burst is lost or kept as a whole.
+const INDETERMINATE_STRIDE: u64 = 3;
+
+/// The number of keys that a node must show again after a restart.
+const AUDITED_AGAIN: usize = 100;
+
+/// The most keys that one audit reads, and that the final reads do.
+const AUDIT_MAX: usize = 400;
+const FINAL_READS_MAX: usize = 150;
+
+/// The number in the name of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Key(u64);
+
+impl Key {
+    pub fn name(self) -> String {
+        format!("k{}", FIRST + self.0)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct FreshKeys {
+    last: u64,
+    acknowledged: Vec<Key>,
+    /// The keys that may have a value, in the order in which their writes ended.
+    to_audit: Vec<Key>,
+    /// The number of those that were read under each leader. `None` stands for unknown leaders.
+    audited: BTreeMap<Option<NodeId>, usize>,
+}
+
+impl FreshKeys {
+    pub fn fresh(&mut self) -> Key {
+        self.last += 1;
+        self.last += u64::from(self.last.is_multiple_of(KEYS_PER_CONTENDED));
+        Key(self.last)
+    }
+
+    pub fn contended(&self) -> Key {
+        Key(self.last - self.last % KEYS_PER_CONTENDED)
+    }
+
+    /// A new or a deposed leader is most likely to lack the latest writes.
+    pub fn recently_acknowledged(&self, rng: &mut ChaCha8Rng) -> Key {
+        let age = rng.random_range(0..4) * rng.random_range(0..3);
+        let key = self.acknowledged.iter().rev().nth(age);
+        key.copied().unwrap_or(self.contended())
+    }
+
+    pub fn note_write(&mut self, key: Key, ended: Counts) {
+        self.acknowledged.extend((ended.ok > 0).then_some(key));
+        let is_sampled = ended.info > 0 && key.0.is_multiple_of(INDETERMINATE_STRIDE);
+        if (ended.ok > 0 || is_sampled) && !key.0.is_multiple_of(KEYS_PER_CONTENDED) {
+            self.to_audit.push(key);
+        }
+    }
+
+    pub fn next_unaudited(&mut self, leader: Option<NodeId>) -> Option<Key> {
+        let audited = self.audited.entry(leader).or_default();
+        *audited = self.to_audit.len().saturating_sub(AUDIT_MAX).max(*audited);
+        self.to_audit.get(*audited).copied()
+    }
+
+    pub fn mark_audited(&mut self, leader: Option<NodeId>) {
+        *self.audited.entry(leader).or_default() += 1;
+    }
+
+    pub fn audit_again(&mut self, leader: Option<NodeId>) {
+        let audited = self.audited.entry(leader).or_default();
+        *audited = self.to_audit.len().saturating_sub(AUDITED_AGAIN).min(*audited);
+    }
+
+    /// Returns keys from the whole walk. The final reads go through every node, one key at a time.
+    pub fn for_final_reads(&self) -> BTreeSet<String> {
+        let stride = self.acknowledged.len().div_ceil(FINAL_READS_MAX).max(1);
+        self.acknowledged
+            .iter()
+            .rev()
+            .step_by(stride)
+            .map(|key| key.name())
+            .collect()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn write(keys: &mut FreshKeys, count: usize, ok: u64) {
+        for _ in 0..count {
+            let key = keys.fresh();
+            assert_ne!(key, keys.contended());
+            keys.note_write(
+                key,
+                Counts {
+                    ok,
+                    fail: 1 - ok,
+                    info: 0,
+                },
+            );
+        }
+    }
+
+    fn audit(keys: &mut FreshKeys, leader: u16) -> usize {
+        let leader = Some(NodeId(leader));
+        std::iter::from_fn(|| keys.next_unaudited(leader).inspect(|_| keys.mark_audited(leader))).count()
+    }
+
+    #[test]
+    fn each_leader_shows_each_key_once_until_it_restarts() {
+        let keys = &mut FreshKeys::default();
+        write(keys, 250, 1);
+        assert_eq!(audit(keys, 1), 250);
+
+        write(keys, 10, 1);
+        write(keys, 10, 0);
+        assert_eq!([1, 2, 1].map(|leader| audit(keys, leader)), [10, 260, 0]);
+
+        keys.audit_again(Some(NodeId(1)));
+        assert_eq!([1, 2].map(|leader| audit(keys, leader)), [AUDITED_AGAIN, 0]);
+    }
+
+    #[test]
+    fn reads_are_bounded_in_a_long_walk() {
+        let keys = &mut FreshKeys::default();
+        write(keys, 30_000, 1);
+        assert_eq!(audit(keys, 1), AUDIT_MAX);
+        assert_eq!(keys.for_final_reads().len(), FINAL_READS_MAX);
+    }
+}

@@ -1,0 +1,199 @@
+//! Clients that each perform one request at a time, and are created when all others of their node are busy.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
+use tribunal_history::NodeId;
+use tribunal_workload::drive::connect_and_perform;
+use tribunal_workload::{Client as _, Counts, Recorder as _, Settings};
+use tribunal_world::{TaskLost, World};
+
+use super::keys::Key;
+use crate::config::nemesis::walk::OpenRequestLimits;
+use crate::execution::phases::{ClientState, PhaseRunner};
+
+/// The idle connections that declared clients keep to each node.
+const IDLE_CONNECTIONS_MAX: usize = 2;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum RequestKind {
+    Read,
+    Write,
+    /// A write that may exceed the usual number of open ones.
+    BurstWrite,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Request {
+    pub node: NodeId,
+    pub kind: RequestKind,
+    pub key: Key,
+}
+
+type PooledClient<W> = ClientState<<W as World>::Env, <W as World>::Client>;
+type OpenRequest<'a, W> = LocalBoxFuture<'a, Result<(PooledClient<W>, Request, Counts), TaskLost>>;
+
+pub(super) struct ClientPool<'a, W: World> {
+    run: &'a PhaseRunner<'a, W>,
+    limits: OpenRequestLimits,
+    next_number: u32,
+    nodes: BTreeMap<NodeId, NodeClients<PooledClient<W>>>,
+    open: FuturesUnordered<OpenRequest<'a, W>>,
+    /// The node that has acknowledged a write last.
+    pub last_writer: Option<NodeId>,
+    pub lost_task: Option<TaskLost>,
+}
+
+struct NodeClients<C> {
+    /// The idle clients with a connection, and those without one.
+    connected: Vec<C>,
+    disconnected: Vec<C>,
+    /// The numbers of open requests.
+    reads: u32,
+    writes: u32,
+    burst: u32,
+    /// True from a write that the node has acknowledged until one that it rejects, or until it restarts.
+    accepts_writes: bool,
+}
+
+impl<C> NodeClients<C> {
+    fn new() -> Self {
+        Self {
+            connected: Vec::new(),
+            disconnected: Vec::new(),
+            reads: 0,
+            writes: 0,
+            burst: 0,
+            accepts_writes: false,
+        }
+    }
+
+    fn open(&mut self, kind: RequestKind) -> &mut u32 {
+        match kind {
+            RequestKind::Read => &mut self.reads,
+            RequestKind::Write => &mut self.writes,
+            RequestKind::BurstWrite => &mut self.burst,
+        }
+    }
+}
+
+impl<'a, W: World> ClientPool<'a, W> {
+    pub fn new(run: &'a PhaseRunner<'a, W>) -> Self {
+        Self {
+            run,
+            limits: run.spec.walk_request_limits(),
+            next_number: run.spec.clients_without_walk(),
+            nodes: BTreeMap::new(),
+            open: FuturesUnordered::new(),
+            last_writer: None,
+            lost_task: None,
+        }
+    }
+
+    /// Returns false if the node has too many open requests of this kind, or must not get it.
+    pub fn send(&mut self, request: Request, timeout: Duration) -> bool {
+        let limit = match request.kind {
+            RequestKind::Read if !self.may_read(request.node) => 0,
+            RequestKind::Read => self.limits.reads,
+            RequestKind::Write => self.limits.writes,
+            RequestKind::BurstWrite => self.limits.burst,
+        };
+        let is_serving = self.run.world.nodes().contains(&request.node);
+        let open = self.clients_of(request.node).open(request.kind);
+        if *open >= limit || !is_serving {
+            return false;
+        }
+        *open += 1;
+
+        let mut state = self.take_client(request.node);
+        state.settings.operation_timeout = timeout;
+        let task = self.run.world.spawn(state.lane.index, async move {
+            let (worker, generator) = state.worker_and_generator();
+            let op = match request.kind {
+                RequestKind::Read => generator.read(&request.key.name()),
+                RequestKind::Write | RequestKind::BurstWrite => generator.write(&request.key.name()),
+            };
+            let counts = connect_and_perform(worker, generator, &op).await;
+            (state, request, counts)
+        });
+        self.open.push(Box::pin(task));
+        true
+    }
+
+    /// If clients are routed, a follower promises nothing about its reads. A deposed leader that still takes writes does.
+    pub fn may_read(&self, node: NodeId) -> bool {
+        !self.run.spec.system.routes_to_leader || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
+    }
+
+    /// Returns a request that has ended, without waiting for one.
+    pub fn take_finished(&mut self) -> Option<(Request, Counts)> {
+        let finished = self.open.next().now_or_never()??;
+        let (mut state, request, counts) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
+
+        // Some servers have a small pool of threads, each of which an idle connection would block.
+        let idle = self.clients_of(request.node).connected.len();
+        let disconnects = self.run.spec.system.has_declared_client && idle >= IDLE_CONNECTIONS_MAX;
+        if disconnects {
+            (_, state.client) = self.run.world.client(state.lane.index, request.node);
+            state.client.stay_at_node();
+        }
+        if counts.info > 0 || disconnects {
+            state.process = state.recorder.new_process();
+        }
+
+        let is_write = request.kind != RequestKind::Read;
+        if is_write && counts.ok > 0 {
+            self.last_writer = Some(request.node);
+        }
+        let clients = self.clients_of(request.node);
+        *clients.open(request.kind) -= 1;
+        if is_write && counts.info == 0 {
+            clients.accepts_writes = counts.ok > 0;
+        }
+        match disconnects {
+            true => clients.disconnected.push(state),
+            false => clients.connected.push(state),
+        }
+        Some((request, counts))
+    }
+
+    /// Returns true while a node that was killed does not accept connections yet.
+    pub async fn is_restarting(&mut self, node: NodeId) -> bool {
+        self.clients_of(node).accepts_writes = false;
+        let is_starting = self.run.recorder.has_starting_node();
+        if !is_starting || !self.run.spec.system.has_declared_client || !self.run.world.nodes().contains(&node) {
+            return is_starting;
+        }
+
+        // The cluster notices a node that is ready only at its next poll.
+        let (_, mut client) = self.run.world.client(0, node);
+        client.stay_at_node();
+        client.connect(Settings::CONNECT_TIMEOUT).await.is_err()
+    }
+
+    pub fn open_reads(&self, node: NodeId) -> u32 {
+        self.nodes.get(&node).map_or(0, |clients| clients.reads)
+    }
+
+    pub fn has_open_requests(&self) -> bool {
+        !self.open.is_empty()
+    }
+
+    fn take_client(&mut self, node: NodeId) -> PooledClient<W> {
+        let clients = self.clients_of(node);
+        let idle = clients.connected.pop().or_else(|| clients.disconnected.pop());
+        idle.unwrap_or_else(|| {
+            let mut state = self.run.new_client_state(node, self.next_number);
+            self.next_number += 1;
+            state.client.stay_at_node();
+            state
+        })
+    }
+
+    fn clients_of(&mut self, node: NodeId) -> &mut NodeClients<PooledClient<W>> {
+        self.nodes.entry(node).or_insert_with(NodeClients::new)
+    }
+}
