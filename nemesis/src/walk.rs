@@ -57,6 +57,8 @@ pub fn add_to(schedule: &mut Schedule, span: Range<Duration>) {
 pub enum Load {
     /// Reads and writes.
     Mixed,
+    /// Writes to this node, each before the last one is acknowledged.
+    Rush(NodeId),
     /// Only reads, so that a new leader must serve before it has committed anything.
     Reads,
     /// Few writes, each with time to succeed, because the walk waits for one.

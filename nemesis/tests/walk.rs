@@ -38,8 +38,15 @@ struct State {
 
 impl State {
     fn connected_nodes(&self) -> Vec<NodeId> {
-        let disabling = || self.active.iter().filter(|(kind, _)| kind.group() != "link" || *kind == FaultKind::LinkHold);
-        NODES.into_iter().filter(|node| !disabling().any(|(_, nodes)| nodes.contains(node))).collect()
+        let disabling = || {
+            self.active
+                .iter()
+                .filter(|(kind, _)| kind.group() != "link" || *kind == FaultKind::LinkHold)
+        };
+        NODES
+            .into_iter()
+            .filter(|node| !disabling().any(|(_, nodes)| nodes.contains(node)))
+            .collect()
     }
 
     fn note_change(&mut self, now: Duration) {
@@ -99,7 +106,9 @@ impl Target for Store {
         let mut state = self.state();
         state.active.push((fault.kind(), nodes.to_vec()));
         let connected = state.connected_nodes().len();
-        state.connected_at_kill.extend((fault.kind() == FaultKind::Kill).then_some(connected));
+        state
+            .connected_at_kill
+            .extend((fault.kind() == FaultKind::Kill).then_some(connected));
         state.started.push((fault.kind(), nodes.to_vec()));
         state.note_change(self.world.now());
         Ok(())
@@ -111,7 +120,10 @@ impl Target for Store {
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut state = self.state();
-        let index = state.active.iter().position(|one| one.0 == fault.kind() && one.1 == nodes);
+        let index = state
+            .active
+            .iter()
+            .position(|one| one.0 == fault.kind() && one.1 == nodes);
         state.active.remove(index.expect("the fault is active"));
         state.note_change(self.world.now());
         Ok(())
@@ -124,7 +136,10 @@ impl Target for Store {
 }
 
 fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
-    let mut state = State { failover_ms: 150, ..State::default() };
+    let mut state = State {
+        failover_ms: 150,
+        ..State::default()
+    };
     change(&mut state);
     let limit = Duration::from_secs(12);
     let stop_after = state.stop_after.unwrap_or(Duration::MAX);
@@ -133,7 +148,10 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
 
     support::run(async {
         let world = World::new(1);
-        let store = Store { world: world.clone(), state: Arc::new(Mutex::new(state)) };
+        let store = Store {
+            world: world.clone(),
+            state: Arc::new(Mutex::new(state)),
+        };
         let mut rules = WalkRules::default();
         rules.may_restart = true;
         rules.failover_bound = Some(Duration::from_secs(3));
@@ -141,7 +159,15 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
 
         let stop = AtomicBool::new(false);
         let mut target = store.clone();
-        let mut walk = std::pin::pin!(drive_with_walks(&world, &mut target, &store, (&schedule, None), Some(&link), limit, &stop));
+        let mut walk = std::pin::pin!(drive_with_walks(
+            &world,
+            &mut target,
+            &store,
+            (&schedule, None),
+            Some(&link),
+            limit,
+            &stop
+        ));
         while tokio::time::timeout(Duration::from_millis(5), &mut walk).await.is_err() {
             link.complete_order();
             stop.store(world.now() >= stop_after, Ordering::Relaxed);
@@ -154,11 +180,18 @@ fn walk_with(change: impl FnOnce(&mut State)) -> (State, WalkResult) {
 fn walk_kills_the_leader_and_then_moves_without_healing() {
     let (state, result) = walk_with(|_| {});
     assert_eq!(state.started[0], (FaultKind::Kill, vec![NODES[0]]));
-    assert!(state.connected_at_kill.len() > 3 && result.outage.is_none() && result.dispensable.len() == 3, "{result:?}");
+    assert!(
+        state.connected_at_kill.len() > 3 && result.outage.is_none() && result.dispensable.len() == 3,
+        "{result:?}"
+    );
 
     // A heal between two majorities would last no time at all.
     let mut changes = state.connected.windows(2);
-    assert!(changes.all(|pair| pair[0].0 < 3 || pair[1].1 > pair[0].1), "{:?}", state.connected);
+    assert!(
+        changes.all(|pair| pair[0].0 < 3 || pair[1].1 > pair[0].1),
+        "{:?}",
+        state.connected
+    );
 }
 
 #[test]
@@ -196,6 +229,9 @@ fn stopped_walk_undoes_its_faults_and_reports_no_outage() {
     for ms in (1_050..3_000).step_by(130) {
         let stop_after = Duration::from_millis(ms);
         let (state, result) = walk_with(|state| state.stop_after = Some(stop_after));
-        assert!(state.changed < stop_after + Duration::from_millis(20) && result.outage.is_none(), "{ms}");
+        assert!(
+            state.changed < stop_after + Duration::from_millis(20) && result.outage.is_none(),
+            "{ms}"
+        );
     }
 }

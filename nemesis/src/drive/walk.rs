@@ -30,6 +30,9 @@ const FIRST_FAILOVER_WITHIN: Duration = Duration::from_secs(5);
 /// The number of failover times for which a move waits for a write. That leaves room for a split vote.
 const PATIENCE: f64 = 4.0;
 
+/// The longest rush of writes before a move.
+const RUSH_MAX: Duration = Duration::from_millis(40);
+
 /// The number of moves that a walk makes even if a slow failover has used up its time.
 const MOVES_MIN: u32 = 2;
 
@@ -212,6 +215,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         // The checks above took time, and the next move should follow an acknowledgment at once.
         if next.until == Until::Write {
+            if next.ends_in_rush {
+                self.set_load(Load::Rush(self.leader.unwrap_or(shared)));
+                self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
+            }
             self.await_write(self.scaled(0.5)).await;
         }
         true
@@ -221,7 +228,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     async fn audit(&mut self, plan: &mut WalkPlan) {
         self.driver.finish_active_steps().await;
         self.end_impairment().await;
-        if self.cut_off().len() * 2 >= self.members.len() {
+
+        // A node that can still send may keep deposing the leader.
+        if self.cut_off().len() * 2 >= self.members.len() || self.cut.as_ref().is_some_and(InnerFault::is_one_way) {
             self.connect_all().await;
         }
 
@@ -349,10 +358,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         false
     }
 
-    /// Returns a multiple of the median failover time.
+    /// Returns a multiple of the failover time. That is the lower quartile, since returning nodes often force a second election.
     fn scaled(&self, factor: f64) -> Duration {
-        let median = self.failovers.get(self.failovers.len().saturating_sub(1) / 2);
-        median
+        let usual = self.failovers.get(self.failovers.len() / 4);
+        usual
             .map_or(FAILOVER_ASSUMED, |time| FAILOVER_MIN.max(*time))
             .mul_f64(factor)
     }

@@ -1,6 +1,6 @@
 //! Chooses the moves of a walk, as a pure function of the seed and of the leaders that were observed.
 //!
-//! The walk consists of rounds, with an audit after each. A round is a few terms under load. Some rounds open with terms in
+//! The walk consists of rounds, with an audit after each. A round is a few terms under load. It opens with terms in
 //! which no client writes, because a committed write repairs most of what an unfinished term leaves behind.
 //!
 //! All times are multiples of the store's failover time.
@@ -16,12 +16,31 @@ use super::Load;
 /// Random stream of these draws, apart from those of other schedules.
 const STREAM: u64 = 9 << 32;
 
+const OPENINGS: [Opening; 6] = [
+    Opening::RivalCandidates,
+    Opening::RivalCandidates,
+    Opening::EmptyTerms,
+    Opening::EmptyTerms,
+    Opening::SimultaneousTimeouts,
+    Opening::LateVotes,
+];
+
+#[derive(Clone, Copy)]
+enum Opening {
+    RivalCandidates,
+    EmptyTerms,
+    SimultaneousTimeouts,
+    LateVotes,
+}
+
 /// A change of the connected nodes, and what happens until the next one.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Move {
     pub connect: Connect,
     /// The preferred way to cut off the other nodes.
     pub cut: FaultKind,
+    /// True if those nodes can still send.
+    pub is_one_way: bool,
     /// True if the shared node restarts between the two majorities.
     pub restarts: bool,
     /// A fault on the links of the majority, which keeps messages in flight when the next move comes.
@@ -32,12 +51,15 @@ pub(crate) struct Move {
     pub until: Until,
     /// The time for which the move lasts after that event.
     pub linger: f64,
+    /// True if it ends with many writes in flight.
+    pub ends_in_rush: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Connect {
     All,
     None,
+    Same,
     /// A majority that shares a follower with the last one.
     WithoutLeader,
     /// A majority that shares the leader.
@@ -57,6 +79,7 @@ pub(crate) enum Until {
 pub(crate) struct WalkPlan {
     /// The rounds depend only on the seed, so a repetition has the same ones under other leaders.
     rounds: ChaCha8Rng,
+    openings: Vec<Opening>,
     nodes: ChaCha8Rng,
     members: Vec<NodeId>,
     /// The members that must stay connected.
@@ -75,6 +98,7 @@ impl WalkPlan {
         };
         Self {
             rounds: rng(STREAM),
+            openings: Vec::new(),
             nodes: rng(STREAM + 1),
             connected: members.clone(),
             shared: members[0],
@@ -84,14 +108,28 @@ impl WalkPlan {
     }
 
     pub fn next_round(&mut self) -> Vec<Move> {
-        let mut moves = match self.rounds.random_range(0..10) {
-            0..3 => self.simultaneous_timeouts(),
-            3..6 => (0..3).map(|_| self.empty_term()).collect(),
-            _ => Vec::new(),
+        // A short walk has few rounds, so the openings take turns.
+        if self.openings.is_empty() {
+            self.openings = OPENINGS.into();
+            self.openings.shuffle(&mut self.rounds);
+        }
+        let mut moves = match self.openings.pop() {
+            Some(Opening::RivalCandidates) => self.rival_candidates(),
+            Some(Opening::SimultaneousTimeouts) => self.simultaneous_timeouts(),
+            Some(Opening::LateVotes) => [
+                self.equal_replicas(),
+                self.late_responses(Connect::WithLeader, Load::Quiet),
+            ]
+            .concat(),
+            Some(Opening::EmptyTerms) | None => (0..3).map(|_| self.empty_term()).collect(),
         };
-        let terms = if moves.is_empty() { 4..=7 } else { 2..=3 };
-        for _ in 0..self.rounds.random_range(terms) {
-            moves.push(self.busy_term());
+
+        for _ in 0..self.rounds.random_range(3..=4) {
+            let term = self.busy_term();
+            match self.rounds.random_bool(0.1) {
+                true => moves.extend(self.late_responses(Connect::SameSharedNode, Load::Mixed)),
+                false => moves.push(term),
+            }
         }
         moves
     }
@@ -115,10 +153,20 @@ impl WalkPlan {
                 rng,
                 &[Isolate, Isolate, Isolate, Isolate, LinkHold, LinkHold, LinkHold, Pause],
             ),
+            is_one_way: false,
+            ends_in_rush: rng.random_bool(0.6),
             restarts: rng.random_bool(0.4),
             impairment: pick(
                 rng,
-                &[None, None, None, Some(LinkDelay), Some(LinkReorder), Some(LinkLoss)],
+                &[
+                    None,
+                    None,
+                    None,
+                    Some(LinkDelay),
+                    Some(LinkReorder),
+                    Some(LinkReorder),
+                    Some(LinkLoss),
+                ],
             ),
             burst: pick(rng, &[1, 2, 4, 8, 16, 32, 64]),
             load,
@@ -132,6 +180,8 @@ impl WalkPlan {
         Move {
             connect: Connect::WithoutLeader,
             cut: pick(&mut self.rounds, &[FaultKind::Isolate, FaultKind::LinkHold]),
+            is_one_way: false,
+            ends_in_rush: false,
             restarts: self.rounds.random_bool(0.15),
             impairment: None,
             burst: pick(&mut self.rounds, &[1, 2, 4]),
@@ -141,42 +191,69 @@ impl WalkPlan {
         }
     }
 
-    /// Equal replicas time out together, so that several of them ask for votes in one term.
-    fn simultaneous_timeouts(&mut self) -> Vec<Move> {
-        let mut pause = |connect, linger| Move {
+    fn quiet(&mut self, connect: Connect, linger: f64) -> Move {
+        Move {
             connect,
             restarts: false,
             burst: 0,
             until: Until::Time,
             linger,
             ..self.empty_term()
-        };
+        }
+    }
+
+    /// Any of the nodes can win the next election.
+    fn equal_replicas(&mut self) -> Vec<Move> {
         let catch_up = Move {
             load: Load::Probes,
             until: Until::Write,
-            ..pause(Connect::All, 0.0)
+            ..self.quiet(Connect::All, 0.0)
         };
-        let rest = pause(Connect::All, 0.4);
-        let mut silence = pause(Connect::None, 0.0);
-        let first_election = Move {
-            until: Until::Election,
-            ..pause(Connect::WithLeader, 0.0)
-        };
-        silence.linger = self.rounds.random_range(0.5..1.3);
+        vec![catch_up, self.quiet(Connect::All, 0.4)]
+    }
 
-        // Either the candidates meet each other, or they meet the old leader one after the other.
-        let mut moves = vec![catch_up, rest, silence];
-        if self.rounds.random_bool(0.7) {
-            let second_election = Move {
-                connect: Connect::SameSharedNode,
-                restarts: self.rounds.random_bool(0.8),
+    /// Several nodes ask for votes in one term.
+    fn simultaneous_timeouts(&mut self) -> Vec<Move> {
+        let silence = self.rounds.random_range(0.75..1.2);
+        let mut moves = self.equal_replicas();
+        moves.push(self.quiet(Connect::None, silence));
+        moves
+    }
+
+    /// The candidates of one term meet the old leader one after the other.
+    fn rival_candidates(&mut self) -> Vec<Move> {
+        let mut moves = self.simultaneous_timeouts();
+        moves.push(Move {
+            until: Until::Election,
+            ..self.quiet(Connect::WithLeader, 0.0)
+        });
+        moves.push(Move {
+            connect: Connect::SameSharedNode,
+            restarts: self.rounds.random_bool(0.9),
+            load: Load::Mixed,
+            until: Until::Write,
+            ..self.empty_term()
+        });
+        moves
+    }
+
+    /// The last requests of a minority arrive, but the responses wait until the majority has gone on without it.
+    fn late_responses(&mut self, connect: Connect, load: Load) -> Vec<Move> {
+        let cut = FaultKind::LinkHold;
+        vec![
+            Move {
+                cut,
+                is_one_way: true,
+                load,
+                ..self.quiet(connect, 1.2)
+            },
+            Move {
+                cut,
                 load: Load::Mixed,
                 until: Until::Write,
-                ..self.empty_term()
-            };
-            moves.extend([first_election, second_election]);
-        }
-        moves
+                ..self.quiet(Connect::Same, 0.1)
+            },
+        ]
     }
 
     /// Moves on, and returns the nodes to cut off. An unknown leader is taken to be the shared node, which has the most data.
@@ -193,6 +270,10 @@ impl WalkPlan {
                 return Vec::new();
             }
             Connect::None => return candidates,
+            Connect::Same => {
+                candidates.retain(|node| !self.connected.contains(node));
+                return candidates;
+            }
             Connect::SameSharedNode => self.shared,
             Connect::WithLeader => leader,
             Connect::WithoutLeader => {

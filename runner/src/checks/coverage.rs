@@ -95,7 +95,8 @@ impl RunCoverage<'_> {
             0 => String::new(),
             count => {
                 let can_be_limited = self.spec.config.max_outage.is_none() && self.spec.cluster.nodes >= 3;
-                let hint = if can_be_limited && count * 2 > self.whole_faults().filter(|fault| fault.effective).count() {
+                let hint = if can_be_limited && count * 2 > self.whole_faults().filter(|fault| fault.effective).count()
+                {
                     " (see --max-outage)"
                 } else {
                     ""

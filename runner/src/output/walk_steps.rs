@@ -4,7 +4,7 @@ use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{FaultKind, Report};
+use tribunal_history::{Direction, Fault, FaultKind, Report};
 use tribunal_nemesis::walk::{INNER_STEPS, is_walk};
 use tribunal_reports::outage::add_excerpt;
 
@@ -59,6 +59,16 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
             }
             (FaultKind::Kill, _) => "killed",
             (FaultKind::Pause, _) => "paused",
+            _ if matches!(
+                fault.fault,
+                Fault::Link {
+                    direction: Direction::Inbound,
+                    ..
+                }
+            ) =>
+            {
+                "only sending"
+            }
             (FaultKind::Isolate | FaultKind::LinkHold, _) => "cut off",
             _ => continue,
         };

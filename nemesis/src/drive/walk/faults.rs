@@ -27,6 +27,18 @@ pub(super) struct InnerFault {
     pub was_survived: bool,
 }
 
+impl InnerFault {
+    pub fn is_one_way(&self) -> bool {
+        matches!(
+            self.fault,
+            Fault::Link {
+                direction: Direction::Inbound,
+                ..
+            }
+        )
+    }
+}
+
 impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     /// Cuts these nodes off in place of the last ones. If the exclusions forbid that, all nodes are connected.
     pub(super) async fn move_to(
@@ -43,7 +55,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let cut = kinds.find_map(|kind| self.allowed_fault(kind, &nodes, &[]));
 
         let previous = self.cut.take();
-        if let Some(cut) = cut {
+        if let Some(mut cut) = cut {
+            if let (Fault::Link { direction, .. }, true) = (&mut cut, next.is_one_way) {
+                *direction = Direction::Inbound;
+            }
             self.cut = self.start(cut, nodes).await;
         }
         self.set_load(next.load);
@@ -146,7 +161,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             // These two stall single connections, so that messages on others overtake them.
             FaultKind::LinkReorder => LinkEffect::Reorder {
                 percent: 30,
-                max_ms: ms(0.25),
+                max_ms: ms(0.1),
             },
             FaultKind::LinkLoss => LinkEffect::Loss { percent: 10 },
             _ => return None,

@@ -29,8 +29,9 @@ use crate::support::waiting::unless_stopped;
 /// Interval between two checks for orders during a walk.
 const TICK: Duration = Duration::from_millis(2);
 
-/// The rate of the walk's requests, as a share of the run's.
+/// The rate of the walk's requests, as a share of the run's, and the same in a rush.
 const RATE_SHARE: f64 = 0.6;
+const RUSH_SHARE: f64 = 2.0;
 
 /// The share of the writes that wait across several terms, and the longest such wait.
 const PATIENT_SHARE: f64 = 0.3;
@@ -99,7 +100,7 @@ impl<W: World> PhaseRunner<'_, W> {
         while !is_over.load(Ordering::SeqCst) || clients.pool.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
                 clients.obey(order).await;
-                let is_paused = matches!(clients.load, Some(Load::Quiet | Load::Reads));
+                let is_paused = matches!(clients.load, Some(Load::Quiet | Load::Reads | Load::Rush(_)));
                 is_quiet.store(is_paused, Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
                 link.complete_order();
@@ -201,22 +202,27 @@ impl<W: World> WalkClients<'_, W> {
             return;
         }
 
-        let rate = (self.run.spec.clients.rate.min(self.throughput.peak) * RATE_SHARE).max(1.0);
+        let share = if matches!(load, Load::Rush(_)) {
+            RUSH_SHARE
+        } else {
+            RATE_SHARE
+        };
+        let rate = (self.run.spec.clients.rate.min(self.throughput.peak) * share).max(1.0);
         self.next_request = self.next_request.max(now.saturating_sub(TICK * 5));
         while self.next_request <= now {
             self.next_request += Duration::from_secs_f64(self.rng.random_range(0.0..2.0) / rate);
-            self.send_random_request(load);
+            match load {
+                Load::Quiet => {}
+                Load::Rush(node) => self.write_fresh_key(node, RequestKind::Write, self.long_timeout()),
+                _ => self.send_random_request(load == Load::Mixed),
+            }
         }
     }
 
-    fn send_random_request(&mut self, load: Load) {
+    fn send_random_request(&mut self, may_write: bool) {
         let Some(&node) = self.run.world.nodes().choose(&mut self.rng) else {
             return;
         };
-        let may_write = load == Load::Mixed;
-        if load == Load::Quiet {
-            return;
-        }
 
         let timeout = match may_write && self.rng.random_bool(PATIENT_SHARE) {
             true => self.long_timeout(),

@@ -188,13 +188,18 @@ impl Monitor {
                 .lock()
                 .filter_up_nodes(&layout.nodes, NodeProcess::is_running),
         };
-        let probes = layout
-            .serving_nodes(running)
-            .into_iter()
-            .map(|node| self.leader_reported_by(file, node));
+        let asked = layout.serving_nodes(running);
+        let named = join_all(asked.iter().map(|node| self.leader_reported_by(file, *node))).await;
         let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for named in join_all(probes).await.into_iter().flatten() {
-            *votes.entry(named).or_default() += 1;
+        for leader in named.iter().flatten() {
+            *votes.entry(*leader).or_default() += 1;
+        }
+
+        // After a quick restart, the others still name a leader that no longer claims to be one.
+        let restarted = self.supervisor.lock().restarted;
+        let mut responses = asked.iter().zip(&named);
+        if let Some((node, _)) = responses.find(|(node, leader)| Some(**node) == restarted && **leader != restarted) {
+            votes.remove(node);
         }
         lock(&self.named_leaders).leader_from_votes(&votes)
     }
