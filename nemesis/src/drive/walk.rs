@@ -189,8 +189,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let restarts = next.restarts && !self.link.store.is_starting();
         self.move_to(next, cut_off, burst, restarts.then_some(shared)).await;
         if let Some(kind) = next.impairment {
-            self.impair_links(kind, shared).await;
+            self.impair_links(kind, shared, next.until).await;
         }
+
+        // The proof of a pause takes time, which the store needs now anyway.
+        self.leader.take_if(|leader| restarts && *leader == shared);
+        self.check_effects().await;
 
         match next.until {
             Until::Time => {}
@@ -209,19 +213,29 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let linger = self.scaled(next.linger).min(self.deadline.saturating_sub(self.now()));
         self.wait(linger.max(POLL_INTERVAL), |_| false).await;
         self.check_effects().await;
-        if next.connect != Connect::None {
+        if next.connect != Connect::None && (next.until != Until::Election || next.linger > 0.0) {
             self.find_leader().await;
         }
 
-        // The checks above took time, and the next move should follow an acknowledgment at once.
         if next.until == Until::Write {
-            if next.ends_in_rush {
-                self.set_load(Load::Rush(self.leader.unwrap_or(shared)));
-                self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
-            }
-            self.await_write(self.scaled(0.5)).await;
+            self.await_moment_to_leave(next, self.leader.unwrap_or(shared)).await;
         }
         true
+    }
+
+    /// The next move should come right after an acknowledgment, or after a late message, before another one can repair it.
+    async fn await_moment_to_leave(&mut self, current: &Move, leader: NodeId) {
+        let has_late_messages = current.impairment == Some(FaultKind::LinkReorder);
+        if current.ends_in_rush || has_late_messages {
+            self.set_load(Load::Rush(leader));
+            self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
+        }
+        self.await_write(self.scaled(0.5)).await;
+
+        if has_late_messages {
+            self.set_load(Load::Quiet);
+            self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
+        }
     }
 
     /// Looks for damage before later elections, restarts and snapshots repair it.
@@ -288,7 +302,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let is_named = self.link.store.leader().is_some();
         let until = self.now() + self.scaled(if is_named { 3.0 } else { 1.3 });
         while self.now() < until && !self.is_stopped() {
-            self.wait(self.scaled(0.05), |_| false).await;
+            self.wait(self.scaled(0.03), |_| false).await;
             self.find_leader().await;
             if self.leader.is_some() && self.leader != before {
                 return;

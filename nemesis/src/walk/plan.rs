@@ -16,10 +16,8 @@ use super::Load;
 /// Random stream of these draws, apart from those of other schedules.
 const STREAM: u64 = 9 << 32;
 
-const OPENINGS: [Opening; 6] = [
-    Opening::RivalCandidates,
-    Opening::RivalCandidates,
-    Opening::EmptyTerms,
+const OPENINGS: [Opening; 4] = [
+    Opening::MissedElection,
     Opening::EmptyTerms,
     Opening::SimultaneousTimeouts,
     Opening::LateVotes,
@@ -27,7 +25,7 @@ const OPENINGS: [Opening; 6] = [
 
 #[derive(Clone, Copy)]
 enum Opening {
-    RivalCandidates,
+    MissedElection,
     EmptyTerms,
     SimultaneousTimeouts,
     LateVotes,
@@ -114,7 +112,7 @@ impl WalkPlan {
             self.openings.shuffle(&mut self.rounds);
         }
         let mut moves = match self.openings.pop() {
-            Some(Opening::RivalCandidates) => self.rival_candidates(),
+            Some(Opening::MissedElection) => self.missed_election(),
             Some(Opening::SimultaneousTimeouts) => self.simultaneous_timeouts(),
             Some(Opening::LateVotes) => [
                 self.equal_replicas(),
@@ -183,7 +181,7 @@ impl WalkPlan {
             is_one_way: false,
             ends_in_rush: false,
             restarts: self.rounds.random_bool(0.15),
-            impairment: None,
+            impairment: self.rounds.random_bool(0.25).then_some(FaultKind::LinkDelay),
             burst: pick(&mut self.rounds, &[1, 2, 4]),
             load: Load::Quiet,
             until: Until::Election,
@@ -195,6 +193,7 @@ impl WalkPlan {
         Move {
             connect,
             restarts: false,
+            impairment: None,
             burst: 0,
             until: Until::Time,
             linger,
@@ -220,16 +219,19 @@ impl WalkPlan {
         moves
     }
 
-    /// The candidates of one term meet the old leader one after the other.
-    fn rival_candidates(&mut self) -> Vec<Move> {
-        let mut moves = self.simultaneous_timeouts();
+    /// A minority is paused while the others hold an election, and then asks a voter for the same term.
+    fn missed_election(&mut self) -> Vec<Move> {
+        let mut moves = self.equal_replicas();
         moves.push(Move {
+            cut: FaultKind::Pause,
+            restarts: true,
+            impairment: Some(FaultKind::LinkDelay),
             until: Until::Election,
             ..self.quiet(Connect::WithLeader, 0.0)
         });
         moves.push(Move {
-            connect: Connect::SameSharedNode,
-            restarts: self.rounds.random_bool(0.9),
+            restarts: true,
+            impairment: None,
             load: Load::Mixed,
             until: Until::Write,
             ..self.empty_term()

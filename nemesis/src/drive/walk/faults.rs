@@ -11,7 +11,7 @@ use super::Walker;
 use crate::drive::{TARGET_TIMEOUT, timeout_message, with_timeout};
 use crate::schedule::millis;
 use crate::target::{Effect, FaultError, NemesisRecorder, Target};
-use crate::walk::plan::Move;
+use crate::walk::plan::{Move, Until};
 use crate::walk::{INNER_STEPS, Order};
 
 /// The ways to cut a node off that stand in for one that is unavailable, the best first.
@@ -90,9 +90,21 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.stop(cut).await;
     }
 
-    pub(super) async fn impair_links(&mut self, kind: FaultKind, node: NodeId) {
+    pub(super) async fn impair_links(&mut self, kind: FaultKind, node: NodeId, until: Until) {
         let mut kinds = [kind, FaultKind::LinkDelay].into_iter();
-        if let Some(fault) = kinds.find_map(|kind| self.allowed_fault(kind, &[node], &[&self.cut])) {
+        if let Some(mut fault) = kinds.find_map(|kind| self.allowed_fault(kind, &[node], &[&self.cut])) {
+            // The next move should come before a new leader's first message arrives.
+            if let (
+                Fault::Link {
+                    effect: LinkEffect::Delay { min_ms, max_ms },
+                    ..
+                },
+                Until::Election,
+            ) = (&mut fault, until)
+            {
+                *min_ms = *max_ms;
+                *max_ms += *max_ms / 2;
+            }
             self.impairment = self.start(fault, vec![node]).await;
         }
     }
