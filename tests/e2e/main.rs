@@ -25,6 +25,7 @@ mod images;
 mod lifecycle;
 mod log;
 mod maelstrom;
+mod majority_walk;
 mod models;
 mod monitoring;
 mod network;

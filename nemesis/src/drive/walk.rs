@@ -66,6 +66,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             next_step: number + 1,
             members,
             cut: None,
+            pause: None,
             impairment: None,
             leader: None,
             leader_query_time: Duration::ZERO,
@@ -108,6 +109,7 @@ struct Walker<'w, 'a, 't, E, T, R> {
     failover_bound: Option<Duration>,
     members: Vec<NodeId>,
     cut: Option<InnerFault>,
+    pause: Option<InnerFault>,
     impairment: Option<InnerFault>,
     /// The connected node that was last seen to lead.
     leader: Option<NodeId>,

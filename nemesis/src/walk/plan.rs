@@ -25,6 +25,7 @@ const OPENINGS: [Opening; 4] = [
 
 #[derive(Clone, Copy)]
 enum Opening {
+    None,
     MissedElection,
     EmptyTerms,
     SimultaneousTimeouts,
@@ -39,6 +40,8 @@ pub(crate) struct Move {
     pub cut: FaultKind,
     /// True if those nodes can still send.
     pub is_one_way: bool,
+    /// True if they are also paused, so that their timers fire only when they return.
+    pub pauses: bool,
     /// True if the shared node restarts between the two majorities.
     pub restarts: bool,
     /// A fault on the links of the majority, which keeps messages in flight when the next move comes.
@@ -96,7 +99,8 @@ impl WalkPlan {
         };
         Self {
             rounds: rng(STREAM),
-            openings: Vec::new(),
+            // A store with slow elections has time for few terms, and those under load find the most.
+            openings: vec![Opening::None],
             nodes: rng(STREAM + 1),
             connected: members.clone(),
             shared: members[0],
@@ -119,10 +123,11 @@ impl WalkPlan {
                 self.late_responses(Connect::WithLeader, Load::Quiet),
             ]
             .concat(),
-            Some(Opening::EmptyTerms) | None => (0..3).map(|_| self.empty_term()).collect(),
+            Some(Opening::None) | None => vec![self.busy_term()],
+            Some(Opening::EmptyTerms) => (0..3).map(|_| self.empty_term()).collect(),
         };
 
-        for _ in 0..self.rounds.random_range(3..=4) {
+        for _ in 0..self.rounds.random_range(2..=4) {
             let term = self.busy_term();
             match self.rounds.random_bool(0.1) {
                 true => moves.extend(self.late_responses(Connect::SameSharedNode, Load::Mixed)),
@@ -152,6 +157,7 @@ impl WalkPlan {
                 &[Isolate, Isolate, Isolate, Isolate, LinkHold, LinkHold, LinkHold, Pause],
             ),
             is_one_way: false,
+            pauses: false,
             ends_in_rush: rng.random_bool(0.6),
             restarts: rng.random_bool(0.4),
             impairment: pick(
@@ -179,6 +185,7 @@ impl WalkPlan {
             connect: Connect::WithoutLeader,
             cut: pick(&mut self.rounds, &[FaultKind::Isolate, FaultKind::LinkHold]),
             is_one_way: false,
+            pauses: false,
             ends_in_rush: false,
             restarts: self.rounds.random_bool(0.15),
             impairment: self.rounds.random_bool(0.25).then_some(FaultKind::LinkDelay),
@@ -223,7 +230,8 @@ impl WalkPlan {
     fn missed_election(&mut self) -> Vec<Move> {
         let mut moves = self.equal_replicas();
         moves.push(Move {
-            cut: FaultKind::Pause,
+            cut: FaultKind::Isolate,
+            pauses: true,
             restarts: true,
             impairment: Some(FaultKind::LinkDelay),
             until: Until::Election,

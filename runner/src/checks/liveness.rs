@@ -83,12 +83,12 @@ pub(crate) fn follower_liveness_property(
             began_ns,
         } => {
             span_ns = *began_ns..began_ns + nanos(bound);
-            let without = match cut_off.is_empty() {
-                true => "any fault".to_owned(),
-                false => listed(cut_off),
+            let situation = match cut_off.is_empty() {
+                true => "all nodes connected".to_owned(),
+                false => format!("{} cut off or down", listed(cut_off)),
             };
             Assessment::violated(format!(
-                "without {without}, {} did not acknowledge a write within {:.0} s, from {} on",
+                "with {situation}, {} did not acknowledge a write within {:.0} s, from {} on",
                 listed(connected),
                 bound.as_secs_f64(),
                 moment(*began_ns)

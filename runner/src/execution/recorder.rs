@@ -387,12 +387,10 @@ impl NemesisRecorder for Recorder {
         }
         self.record_event(|seq, time_ns, counts| {
             match action {
+                _ if tribunal_nemesis::walk::INNER_STEPS.contains(&step) => {}
                 NemesisAction::Start => {
-                    counts.fault = Some(format!(
-                        "{} {}",
-                        tribunal_nemesis::fault_name(fault),
-                        nodes.iter().join(" ")
-                    ))
+                    let name = format!("{} {}", tribunal_nemesis::fault_name(fault), nodes.iter().join(" "));
+                    counts.fault = Some(name.trim_end().to_owned());
                 }
                 NemesisAction::Stop | NemesisAction::Error => counts.fault = None,
                 NemesisAction::Effective | NemesisAction::NoEffect => {}

@@ -47,6 +47,7 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
     let stop_ns = |fault: &FaultSummary| fault.stop_ns.unwrap_or(u64::MAX);
 
     let mut moves: Vec<(u64, String)> = Vec::new();
+    let mut cut_off = &[][..];
     let mut cut_until_ns = None;
     let healed = |ns| (ns, "all nodes connected".to_owned());
     for fault in inner {
@@ -55,6 +56,10 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
         let state = match (fault.kind, moves.last_mut()) {
             (FaultKind::Kill, Some((_, line))) if cut_until_ns.is_some() => {
                 *line += &format!("; {nodes} restarted");
+                continue;
+            }
+            (FaultKind::Pause, Some((_, line))) if cut_until_ns.is_some() && cut_off == fault.nodes => {
+                *line += " and paused";
                 continue;
             }
             (FaultKind::Kill, _) => "killed",
@@ -79,6 +84,7 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
             _ => format!("{} connected, {nodes} {state}", listed(others)),
         };
         moves.push((fault.start_ns, line));
+        cut_off = &fault.nodes;
         cut_until_ns = Some(stop_ns(fault));
     }
     moves.extend(cut_until_ns.map(healed));

@@ -61,6 +61,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             }
             self.cut = self.start(cut, nodes).await;
         }
+        let previous_pause = self.pause.take();
+        if next.pauses
+            && self
+                .cut
+                .as_ref()
+                .is_some_and(|cut| cut.fault.kind() != FaultKind::Pause)
+            && let Some(pause) = self.allowed_fault(FaultKind::Pause, &self.cut_off(), &[])
+        {
+            self.pause = self.start(pause, self.cut_off()).await;
+        }
         self.set_load(next.load);
         self.link.orders().extend(burst);
 
@@ -73,6 +83,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
         self.stop(previous).await;
         self.end_impairment().await;
+        self.stop(previous_pause).await;
     }
 
     /// Kills a node of a healthy cluster, or else cuts it off. Returns false if neither is allowed.
@@ -86,8 +97,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     pub(super) async fn connect_all(&mut self) {
         self.end_impairment().await;
-        let cut = self.cut.take();
-        self.stop(cut).await;
+        for inner in [self.cut.take(), self.pause.take()] {
+            self.stop(inner).await;
+        }
     }
 
     pub(super) async fn impair_links(&mut self, kind: FaultKind, node: NodeId, until: Until) {
@@ -115,10 +127,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     pub(super) async fn check_effects(&mut self) {
-        if let Some(mut cut) = self.cut.take() {
-            self.check_effect(&mut cut).await;
-            self.cut = Some(cut);
+        let mut faults = [self.cut.take(), self.pause.take()];
+        for inner in faults.iter_mut().flatten() {
+            self.check_effect(inner).await;
         }
+        [self.cut, self.pause] = faults;
     }
 
     /// Returns the members that no fault may cut off.

@@ -21,7 +21,7 @@ const AUDITED_AGAIN: usize = 100;
 
 /// The most keys that one audit reads, and that the final reads do.
 const AUDIT_MAX: usize = 400;
-const FINAL_READS_MAX: usize = 150;
+const FINAL_READS_MAX: usize = 60;
 
 /// The number in the name of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
