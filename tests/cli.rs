@@ -252,10 +252,10 @@ fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
     for (what, count, expected) in [
         (
             "faults",
-            48,
+            49,
             "crash [power] cuts the power of machines simultaneously, which loses unsynced writes (simulation only)",
         ),
-        ("faults", 48, "cut-file [old name] now truncate-file"),
+        ("faults", 49, "cut-file [old name] now truncate-file"),
         (
             "defects",
             42,

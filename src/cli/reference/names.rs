@@ -45,6 +45,7 @@ pub(super) fn render_faults() -> String {
     });
     page += "\n## Built-in sequences\n";
     page += &markdown_table(["Sequence", "What happens", "Minimum nodes"], sequences);
+    page += "\n`majority-walk` combines several kinds of faults in a [walk between majorities](../guide/majority-walk.md).\n";
     let renamed = entries().filter(|entry| entry.kind.name() != entry.kind.stored_name());
     let mut renamed = renamed.map(|entry| format!("`{}` for `{}`", entry.kind.stored_name(), entry.kind));
     format!(

@@ -154,16 +154,15 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         // A hold and a pause stand in for an isolation, so its exclusions apply to them too.
         let isolation = self.fault_of_kind(FaultKind::Isolate, nodes)?;
+        let isolates = |kind| matches!(kind, FaultKind::LinkHold | FaultKind::Pause);
         let mut names = vec![&fault, self.walk_fault()];
-        names.extend(matches!(kind, FaultKind::LinkHold | FaultKind::Pause).then_some(&isolation));
+        names.extend(isolates(kind).then_some(&isolation));
 
-        let others = Vec::from_iter(
-            beside
-                .iter()
-                .copied()
-                .flatten()
-                .map(|other| (&other.fault, &other.nodes[..])),
-        );
+        let mut others = Vec::new();
+        for other in beside.iter().copied().flatten() {
+            others.push((&other.fault, &other.nodes[..]));
+            others.extend(isolates(other.fault.kind()).then_some((&isolation, &other.nodes[..])));
+        }
         let context = crate::FaultContext::new(&self.members, self.leader, &others);
         let mut exclusions = target.exclusions(false).into_iter();
         let is_forbidden = exclusions.any(|one| names.iter().any(|name| one.forbids_together(name, nodes, context)));

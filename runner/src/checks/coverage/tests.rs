@@ -115,7 +115,7 @@ fn requested_fault_must_take_effect_and_dropped_default_is_reported() {
         verdict(flags, machine, &[(KILL, 20)])
     };
     let named = (0, "under 1 fault; not tested: pause".to_owned());
-    assert_eq!(run(""), named);
+    assert_eq!(run("--time-limit=30s"), named);
     assert_eq!(run("--nemesis=kill,pause --allow-untested=faults"), named);
     for (flags, expected) in [
         (
@@ -142,7 +142,7 @@ fn ineffective_default_fault_is_listed_as_untested() {
         capabilities.defaults.nemesis = "kill,pause";
     };
     let (_, text) = verdict("", machine, &[(KILL, NO_EFFECT), (KILL, 20), (PAUSE, NO_EFFECT)]);
-    assert_eq!(text, "under 1 fault; not tested: pause");
+    assert_eq!(text, "under 1 fault; not tested: majority-walk, pause");
 }
 
 #[test]

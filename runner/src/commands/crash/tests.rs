@@ -273,7 +273,12 @@ fn campaign_of(run: &Report) -> u8 {
 }
 
 fn merged_shards_of(run: &Report) -> u8 {
-    let shards = [1, 2].map(|number| stored_results(run, Shard { number, of: 2 }).0);
+    let shards = [1, 2].map(|number| {
+        let (dir, results) = stored_results(run, Shard { number, of: 2 });
+        results.mark_finished().expect("written");
+        exit_code_of(&results, None);
+        dir
+    });
     let paths = shards.each_ref().map(|dir| dir.path().to_owned());
     let out = tempfile::tempdir().expect("a directory");
     let found = Shards::find(&paths).expect("two shards");

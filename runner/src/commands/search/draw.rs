@@ -97,7 +97,7 @@ impl SearchSpace {
         match choice {
             FaultChoice::CrashTest => return self.draw_crash_test(config, round),
             FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
-            FaultChoice::Walk => return self.draw_walk(config, round, rng),
+            FaultChoice::Walk => return self.draw_walk(config, seed % super::SEEDS / self.shards, rng),
             FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
             FaultChoice::HeavyLoad(load) => return self.draw_heavy_load(config, *load, rng),
             _ => {}
@@ -199,7 +199,16 @@ impl SearchSpace {
             config.nodes = config.nodes.or(largest).or(self.takes_etcd_flags.then_some(5));
         }
 
-        let options = self.draw_cluster_for_tour(&mut config, rng);
+        // A short search has few walks, so the first has the default options, and the next take their values in turns.
+        let mut options = self.draw_cluster_for_tour(&mut config, rng);
+        let in_turn = |(name, values): (&String, &Vec<String>)| {
+            let value = values.iter().rev().nth(round.checked_sub(2)? as usize)?;
+            Some(format!("{name}={value}"))
+        };
+        let turns = Vec::from_iter(self.table.options.iter().filter_map(in_turn));
+        if round == 1 || !turns.is_empty() {
+            options = turns;
+        }
         TestSettings { config, options }
     }
 

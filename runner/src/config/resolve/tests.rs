@@ -81,6 +81,13 @@ fn host_capabilities_are_probed_lazily() {
     assert_eq!(unavailable(&spec.expect("the defaults")), []);
 }
 
+fn flag_word((flag, value): (&String, &String)) -> String {
+    match value.as_str() {
+        "true" => format!("--{flag}"),
+        _ => format!("--{flag}={value}"),
+    }
+}
+
 #[test]
 fn the_recorded_settings_resolve_to_the_same_faults() {
     let system_file = |capabilities: &mut Capabilities| {
@@ -88,14 +95,9 @@ fn the_recorded_settings_resolve_to_the_same_faults() {
         capabilities.defaults.default_faults_within = Some([FaultKind::Kill, FaultKind::LinkDelay].into());
     };
     let first = resolved(&[], system_file).expect("the defaults");
-    let words = first
-        .record
-        .flags
-        .iter()
-        .map(|(flag, value)| format!("--{flag}={value}"))
-        .collect_vec();
+    let words = first.record.flags.iter().map(flag_word).collect_vec();
     let again = resolved(&words.iter().map(String::as_str).collect_vec(), system_file).expect("its own record");
-    assert_eq!(first.record.flags["nemesis"], "kill,link-delay");
+    assert_eq!(first.record.flags["nemesis"], "kill,link-delay,majority-walk");
     assert_eq!(
         (again.schedule(), &again.record.flags),
         (first.schedule(), &first.record.flags)
@@ -158,10 +160,7 @@ fn fault_timing_defaults_to_adaptive_and_is_kept_in_rerun() {
         let spec = named(flags);
         assert_eq!(spec.nemesis.adaptive_timing.is_some(), is_adaptive, "{flags:?}");
         for recorded in [&spec.record.flags, &spec.record.changed_flags] {
-            let words = recorded
-                .iter()
-                .map(|(flag, value)| format!("--{flag}={value}"))
-                .collect_vec();
+            let words = recorded.iter().map(flag_word).collect_vec();
             let again = named(&words.iter().map(String::as_str).collect_vec());
             assert_eq!(again.nemesis.adaptive_timing, spec.nemesis.adaptive_timing, "{words:?}");
             assert_eq!(again.schedule(), spec.schedule());

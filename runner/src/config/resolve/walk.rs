@@ -49,6 +49,7 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     let config = &spec.config;
     let has_own_faults = !request.selection.faults.is_empty()
         || !spec.nemesis.triggers.is_empty()
+        || config.crash_test
         || config.upgrade_to.is_some()
         || spec.clients.workload.profile().default_faults.is_some();
     !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search && !spec.system.has_virtual_time

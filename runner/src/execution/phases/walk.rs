@@ -161,6 +161,9 @@ impl<W: World> WalkClients<'_, W> {
                 } else {
                     Load::Mixed
                 });
+                if cut_off != self.cut_off {
+                    self.keys.note_move();
+                }
                 self.cut_off = cut_off;
                 self.failover = failover;
                 self.load_since = self.now();
@@ -213,7 +216,12 @@ impl<W: World> WalkClients<'_, W> {
             self.next_request += Duration::from_secs_f64(self.rng.random_range(0.0..2.0) / rate);
             match load {
                 Load::Quiet => {}
-                Load::Rush(node) => self.write_fresh_key(node, RequestKind::Write, self.long_timeout()),
+                Load::Rush(leader) => {
+                    // Followers get a part, so that forwarded writes are in flight too.
+                    let any = self.connected_nodes().choose(&mut self.rng).copied();
+                    let node = any.filter(|_| self.rng.random_bool(0.6)).unwrap_or(leader);
+                    self.write_fresh_key(node, RequestKind::Write, self.long_timeout());
+                }
                 _ => self.send_random_request(load == Load::Mixed),
             }
         }
@@ -232,7 +240,10 @@ impl<W: World> WalkClients<'_, W> {
             // Only a key that is overwritten can show that a write was applied twice.
             0..15 if may_write => (RequestKind::Write, self.keys.contended()),
             15..55 if may_write => return self.write_fresh_key(node, RequestKind::Write, timeout),
-            55..70 => (RequestKind::Read, self.keys.contended()),
+            55..70 => (
+                RequestKind::Read,
+                self.keys.last_interrupted().unwrap_or(self.keys.contended()),
+            ),
             _ => (RequestKind::Read, self.keys.recently_acknowledged(&mut self.rng)),
         };
         let timeout = if kind == RequestKind::Read {
@@ -245,7 +256,9 @@ impl<W: World> WalkClients<'_, W> {
 
     fn write_fresh_key(&mut self, node: NodeId, kind: RequestKind, timeout: Duration) {
         let key = self.keys.fresh();
-        self.pool.send(Request { node, kind, key }, timeout);
+        if self.pool.send(Request { node, kind, key }, timeout) && !self.cut_off.contains(&node) {
+            self.keys.note_sent(key);
+        }
     }
 
     /// Reads the keys that this leader has not shown yet, for about as long as two failovers take.
@@ -292,6 +305,8 @@ impl<W: World> WalkClients<'_, W> {
         while let Some((request, counts)) = self.pool.take_finished() {
             if request.kind != RequestKind::Read {
                 self.keys.note_write(request.key, counts);
+            } else if counts.ok > 0 && self.is_writing() && self.keys.note_read(request.key) {
+                self.follow_up(request);
             }
         }
 
@@ -303,6 +318,19 @@ impl<W: World> WalkClients<'_, W> {
             measured.peak = measured.peak.max(rate);
             measured.measured_at = now;
             measured.successes = successes;
+        }
+    }
+
+    fn is_writing(&self) -> bool {
+        matches!(self.load, Some(Load::Mixed | Load::Probes | Load::Rush(_)))
+    }
+
+    /// Overwrites the key of an interrupted write after this read, and reads the next one while the node serves.
+    fn follow_up(&mut self, read: Request) {
+        let kind = RequestKind::BurstWrite;
+        self.pool.send(Request { kind, ..read }, self.short_timeout());
+        if let Some(key) = self.keys.last_interrupted() {
+            self.pool.send(Request { key, ..read }, self.short_timeout());
         }
     }
 

@@ -105,6 +105,7 @@ const FLAG_CASES: &str = "
     --overlap=2 | etcd --nemesis=none --trigger=crash-points | etcd --trigger=crash-points
     --nemesis-interval=1s | local --nemesis=steps | local
     --nemesis-interval=1s | etcd -w lease | etcd -w lease --nemesis=pause,kill
+    --nemesis-interval=1s | etcd --nemesis=majority-walk | etcd
     --exclude=all | local --nemesis=steps | local
     --snapshot-count=5 | local | etcd
     --election-timeout=2s | local --nemesis=none | local

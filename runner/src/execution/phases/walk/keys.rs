@@ -23,8 +23,11 @@ const AUDITED_AGAIN: usize = 100;
 const AUDIT_MAX: usize = 400;
 const FINAL_READS_MAX: usize = 60;
 
+/// The most writes that are followed up after one move.
+const INTERRUPTED_MAX: usize = 6;
+
 /// The number in the name of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(u64);
 
 impl Key {
@@ -41,6 +44,12 @@ pub(super) struct FreshKeys {
     to_audit: Vec<Key>,
     /// The number of those that were read under each leader. `None` stands for unknown leaders.
     audited: BTreeMap<Option<NodeId>, usize>,
+    /// The keys whose writes to the current majority have no result.
+    in_flight: BTreeSet<Key>,
+    /// The keys whose writes a move has interrupted. The store may retry those, so each key is read and then overwritten.
+    /// If its first value returns after that, the write was applied twice.
+    interrupted: BTreeSet<Key>,
+    overwritten: Vec<Key>,
 }
 
 impl FreshKeys {
@@ -54,14 +63,41 @@ impl FreshKeys {
         Key(self.last - self.last % KEYS_PER_CONTENDED)
     }
 
-    /// A new or a deposed leader is most likely to lack the latest writes.
+    /// A new or a deposed leader is most likely to lack the latest writes. A bad snapshot loses older ones.
     pub fn recently_acknowledged(&self, rng: &mut ChaCha8Rng) -> Key {
-        let age = rng.random_range(0..4) * rng.random_range(0..3);
+        let age = match rng.random_bool(0.7) {
+            true => rng.random_range(0..4) * rng.random_range(0..3),
+            false => rng.random_range(0..AUDITED_AGAIN),
+        };
         let key = self.acknowledged.iter().rev().nth(age);
         key.copied().unwrap_or(self.contended())
     }
 
+    pub fn note_sent(&mut self, key: Key) {
+        self.in_flight.insert(key);
+    }
+
+    pub fn note_move(&mut self) {
+        let in_flight = std::mem::take(&mut self.in_flight);
+        self.interrupted.extend(in_flight.iter().rev().take(INTERRUPTED_MAX));
+    }
+
+    pub fn last_interrupted(&self) -> Option<Key> {
+        self.interrupted.last().copied()
+    }
+
+    /// Notes a successful read, and returns true if the key is to be overwritten now.
+    pub fn note_read(&mut self, key: Key) -> bool {
+        let was_interrupted = self.interrupted.remove(&key);
+        self.overwritten.extend(was_interrupted.then_some(key));
+        was_interrupted
+    }
+
     pub fn note_write(&mut self, key: Key, ended: Counts) {
+        if ended.info == 0 {
+            self.in_flight.remove(&key);
+            self.interrupted.remove(&key);
+        }
         self.acknowledged.extend((ended.ok > 0).then_some(key));
         let is_sampled = ended.info > 0 && key.0.is_multiple_of(INDETERMINATE_STRIDE);
         if (ended.ok > 0 || is_sampled) && !key.0.is_multiple_of(KEYS_PER_CONTENDED) {
@@ -87,12 +123,9 @@ impl FreshKeys {
     /// Returns keys from the whole walk. The final reads go through every node, one key at a time.
     pub fn for_final_reads(&self) -> BTreeSet<String> {
         let stride = self.acknowledged.len().div_ceil(FINAL_READS_MAX).max(1);
-        self.acknowledged
-            .iter()
-            .rev()
-            .step_by(stride)
-            .map(|key| key.name())
-            .collect()
+        let sample = self.acknowledged.iter().rev().step_by(stride);
+        let overwritten = self.overwritten.iter().rev().take(FINAL_READS_MAX);
+        sample.chain(overwritten).map(|key| key.name()).collect()
     }
 }
 
@@ -132,6 +165,31 @@ mod tests {
 
         keys.audit_again(Some(NodeId(1)));
         assert_eq!([1, 2].map(|leader| audit(keys, leader)), [AUDITED_AGAIN, 0]);
+    }
+
+    #[test]
+    fn interrupted_write_is_overwritten_once_and_read_at_the_end() {
+        let keys = &mut FreshKeys::default();
+        let [open, acknowledged] = [keys.fresh(), keys.fresh()];
+        keys.note_sent(open);
+        keys.note_sent(acknowledged);
+        assert!(!keys.note_read(open));
+
+        keys.note_move();
+        keys.note_write(
+            acknowledged,
+            Counts {
+                ok: 1,
+                fail: 0,
+                info: 0,
+            },
+        );
+        assert_eq!(keys.last_interrupted(), Some(open));
+        assert_eq!(
+            [open, open, acknowledged].map(|key| keys.note_read(key)),
+            [true, false, false]
+        );
+        assert!(keys.for_final_reads().contains(&open.name()));
     }
 
     #[test]
