@@ -24,6 +24,11 @@ const NODES_MAX: u16 = 9;
 /// The programs that have a service start a server.
 const SERVICE_CLIENTS: [&str; 4] = ["docker", "podman", "systemctl", "systemd-run"];
 
+/// The words that can precede the program of a command.
+const WRAPPERS: [&str; 10] = [
+    "bash", "do", "else", "env", "exec", "nice", "sh", "sudo", "then", "timeout",
+];
+
 /// The error for roles that all have `clients = false`.
 pub(super) const NO_CLIENTS: &str = "no node serves clients; remove a `clients = false`";
 
@@ -84,7 +89,7 @@ pub(crate) struct NodeTable {
     /// stay writable. Default: false.
     read_only: Option<bool>,
     /// Whether the command has a service start the server. Tribunal then trusts any program that opens the node's ports
-    /// after its start. Default: true if the command has the word `docker`, `podman`, `systemctl` or `systemd-run`.
+    /// after its start. Default: true if the command runs `docker`, `podman`, `systemctl` or `systemd-run`.
     detached: Option<bool>,
     /// The faults, or groups of faults, that may hit these nodes. Default: all.
     faults: Option<Vec<Spanned<String>>>,
@@ -245,11 +250,18 @@ impl NodeTable {
 
     /// Returns true if the command seems to have a service start the server.
     fn calls_service(&self) -> bool {
-        let words = self
-            .command_texts()
-            .flat_map(|text| text.split([' ', '\n', ';', '"', '\'']));
-        let mut programs = words.filter_map(|word| word.rsplit("bin/").next());
-        programs.any(|program| SERVICE_CLIENTS.contains(&program))
+        let line = Vec::from_iter(self.command_texts().cloned())
+            .join(" ")
+            .replace(['"', '\''], "");
+        let is_prefix = |word: &&str| {
+            WRAPPERS.contains(word) || word.contains('=') || word.starts_with(|c: char| c == '-' || c.is_ascii_digit())
+        };
+        line.split(['\n', ';', '&', '|', '(']).any(|command| {
+            let mut words = command.split_whitespace().filter_map(|word| word.rsplit("bin/").next());
+            words
+                .find(|word| !is_prefix(word))
+                .is_some_and(|program| SERVICE_CLIENTS.contains(&program))
+        })
     }
 
     /// Returns true if the table gives the store a way to find its data directory.
@@ -449,4 +461,23 @@ pub(super) fn validate_endpoints(endpoints: Spanned<Vec<Spanned<String>>>) -> Re
         }
     }
     Ok(endpoints.into_iter().map(Spanned::into_inner).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_program_is_taken_for_a_service_client() {
+        for (command, expected) in [
+            ("/usr/bin/docker run db", true),
+            ("sudo -n env A=1 timeout 5 podman run db", true),
+            ("sh -c 'mkdir x && exec systemd-run db'", true),
+            ("db --profile docker", false),
+            ("sh start.sh 'docker'", false),
+        ] {
+            let table: NodeTable = toml::from_str(&format!("command = {command:?}")).expect("a table");
+            assert_eq!(table.calls_service(), expected, "{command}");
+        }
+    }
 }
