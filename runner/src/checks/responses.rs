@@ -126,8 +126,19 @@ impl Responses {
 
     /// Describes one of the `claimed` functions that has never succeeded, although it was tried often enough.
     pub(super) fn describe_dead_function(&self, claimed: &BTreeSet<String>) -> Option<String> {
+        self.describe_unsuccessful(claimed, ATTEMPTS_MIN)
+    }
+
+    /// Returns the gap that such a function leaves after fewer attempts, which may all have failed by chance.
+    pub(super) fn rare_function_property(&self, claimed: &BTreeSet<String>) -> Option<Property> {
+        let gap = Assessment::untested(self.describe_unsuccessful(claimed, 1)?);
+        let is_rare = self.describe_dead_function(claimed).is_none();
+        is_rare.then(|| BuiltInProperty::EveryFunction.property(gap))
+    }
+
+    fn describe_unsuccessful(&self, claimed: &BTreeSet<String>, attempts_min: u64) -> Option<String> {
         let mut used = self.functions.iter().filter(|(name, _)| claimed.contains(*name));
-        let (name, counts) = used.find(|(_, counts)| counts.succeeded == 0 && counts.attempts >= ATTEMPTS_MIN)?;
+        let (name, counts) = used.find(|(_, counts)| counts.succeeded == 0 && counts.attempts >= attempts_min)?;
         Some(format!(
             "{name} never succeeded in {}",
             plural(counts.attempts, "attempt")
@@ -217,6 +228,16 @@ mod tests {
     fn unusable_read_of_written_key_prevents_pass_if_absence_was_never_recognized() {
         assert_eq!(after_reads("garbage, write 1", 50).verdict, Outcome::Vacuous);
         assert_eq!(after_reads("garbage, write 1, garbage", 50).verdict, Outcome::Fail);
+    }
+
+    #[test]
+    fn function_without_success_is_named_after_few_attempts() {
+        let gap = |steps| responses(steps).rare_function_property(&["write".to_owned()].into());
+        assert_eq!(
+            gap("timeout 1").expect("a gap").detail,
+            "write never succeeded in 1 attempt"
+        );
+        assert_eq!(gap("timeout 1, write 2"), None);
     }
 
     #[test]

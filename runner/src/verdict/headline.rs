@@ -1,5 +1,6 @@
 //! Orders the findings of a run, and says in one line what the first one shows.
 
+use super::BuiltInProperty;
 use tribunal_checker::{Consistency, ConsistencyModel};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass};
@@ -24,7 +25,9 @@ pub fn headline(
                 .map_or_else(String::new, |property| property.detail.clone())
         }
         RunOutcome::InsufficientCoverage => {
-            first(&|property| property.verdict == Outcome::Fail && property.class == PropertyClass::Coverage)
+            // Unusable responses cause other gaps, such as keys without a final read.
+            first(&|property| property.verdict == Outcome::Fail && BuiltInProperty::ResponseRules.matches(property))
+                .or_else(|| first(&|one| one.verdict == Outcome::Fail && one.class == PropertyClass::Coverage))
                 .or_else(|| first(&|property| property.verdict == Outcome::Vacuous))
                 .map_or_else(String::new, |property| {
                     let cause = property.detail.split(" · all kinds: ").next().unwrap_or_default();

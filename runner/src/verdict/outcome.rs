@@ -22,6 +22,7 @@ use tribunal_history::{Outcome, Property, PropertyClass};
 
 #[doc(hidden)]
 pub use super::sum::PropertySum;
+pub(crate) use super::sum::lacks_function;
 use super::{Assessment, BuiltInProperty};
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.

@@ -41,16 +41,18 @@ impl PropertySum {
 
         let explained = outcome(properties, false);
         let is_pass = |outcome| outcome == RunOutcome::Pass;
-        self.has_pass |= is_pass(ended) && is_pass(explained);
+        let has_passed = is_pass(ended) && is_pass(explained);
+        self.has_pass |= has_passed;
         if ended != explained {
             self.unexplained = Some(combine(self.unexplained.into_iter().chain([ended])));
         }
 
         let has_operations =
             |one: &Property| BuiltInProperty::EnoughOperations.matches(one) && one.verdict == Outcome::Pass;
-        self.is_exercised |= ended == RunOutcome::InsufficientCoverage
+        let is_otherwise_short = ended == RunOutcome::InsufficientCoverage
             && properties.iter().any(has_operations)
             && !properties.iter().any(|one| BuiltInProperty::Exercised.matches(one));
+        self.is_exercised |= (has_passed || is_otherwise_short) && !properties.iter().any(lacks_function);
     }
 
     /// Adds a run that may have had other settings. It closes only the gaps for which it has a witness.
@@ -96,14 +98,28 @@ impl PropertySum {
 
     fn is_closed_gap(&self, property: &Property) -> bool {
         let is_gap = property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
-        is_gap && (self.has_pass || self.is_exercised && BuiltInProperty::Exercised.matches(property))
+        match lacks_function(property) || is_gap && BuiltInProperty::Exercised.matches(property) {
+            true => self.is_exercised,
+            false => is_gap && self.has_pass && is_closed_by_witness(property),
+        }
     }
+}
+
+/// Returns true if a function never succeeded in a run that was too short to require it.
+pub(crate) fn lacks_function(property: &Property) -> bool {
+    BuiltInProperty::EveryFunction.matches(property) && property.verdict == Outcome::Vacuous
+}
+
+/// An unusable response may have hidden a violation, so a run without one makes up for nothing.
+fn is_closed_by_witness(property: &Property) -> bool {
+    property.class == PropertyClass::Coverage && !BuiltInProperty::ResponseRules.matches(property)
 }
 
 /// Returns a number that is higher for the verdict that decides a property.
 fn weight(property: &Property) -> u8 {
-    let is_coverage = property.class == PropertyClass::Coverage;
+    let is_coverage = is_closed_by_witness(property);
     match property.verdict {
+        Outcome::Vacuous if BuiltInProperty::ResponseRules.matches(property) => 3,
         Outcome::Vacuous => 0,
         Outcome::Pass if !is_coverage => 1,
         Outcome::Unknown => 2,
@@ -159,6 +175,9 @@ mod tests {
     fn sum_is_the_same_in_every_order() {
         for (runs, expected) in [
             ("+safe -exercised, +safe", 0),
+            ("+safe -exercised, +safe ~operations", 3),
+            ("+safe -exercised, +safe ~operations, +safe", 0),
+            ("+safe -response-rules, +safe +response-rules, +safe ~response-rules", 3),
             ("+safe -faults, +safe ~faults", 0),
             ("+safe -faults +triggers, +safe +faults -triggers, ~safe", 0),
             ("+safe -exercised +faults, +safe -faults +enough-operations", 0),

@@ -89,6 +89,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
 
     let never_required = [
         (BuiltInProperty::CompareAndSet, "compare-and-set"),
+        (BuiltInProperty::EveryFunction, "a function that never succeeded"),
         (BuiltInProperty::ResponseRules, "reads that match no rule"),
         (BuiltInProperty::WholeCluster, "more than one node"),
         (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),

@@ -225,6 +225,8 @@ fn responses(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
         spec.clients.workload.name(),
         spec.supported_functions(),
     ));
+    let claimed = spec.supported_functions();
+    properties.extend(claimed.and_then(|claimed| responses.rare_function_property(claimed)));
 
     // A client that breaks the protocol makes the test inconclusive, which a gap would outrank.
     let has_rules = spec.system.has_declared_client;

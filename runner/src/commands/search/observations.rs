@@ -136,8 +136,8 @@ fn has_fired(record: &TriggerRecord, trigger: &str) -> bool {
 
 /// Returns true if a property shows that a test has said nothing about the promise of its workload.
 pub(super) fn leaves_workload_untested(property: &Property) -> bool {
-    property.verdict == Outcome::Fail
-        && (BuiltInProperty::Exercised.matches(property) || BuiltInProperty::Concurrency.matches(property))
+    let is_essential = BuiltInProperty::Exercised.matches(property) || BuiltInProperty::Concurrency.matches(property);
+    is_essential && property.verdict == Outcome::Fail || crate::verdict::outcome::lacks_function(property)
 }
 
 #[cfg(test)]

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tribunal_history::text::listed;
-use tribunal_history::{FaultKind, Property};
+use tribunal_history::{Fault, FaultKind, NodeId, Property, Select};
+use tribunal_nemesis::FaultContext;
 
 use super::draw::TestFeature;
 use crate::config::RunConfig;
@@ -43,6 +44,14 @@ impl CoverageRequirements {
                 .entry(kind.group().to_owned())
                 .or_default()
                 .insert(kind.name().to_owned());
+        }
+        for fault in [
+            Fault::Kill { select: Select::All },
+            Fault::Pause { select: Select::All },
+        ] {
+            if is_excluded_on_every_node(usual, &fault) {
+                faults.remove(fault.kind().group());
+            }
         }
         for request in &usual.requested.faults {
             let names = request.kinds.iter().map(|kind| kind.name().to_owned());
@@ -126,11 +135,35 @@ impl CoverageRequirements {
     }
 }
 
+fn is_excluded_on_every_node(spec: &RunSpec, fault: &Fault) -> bool {
+    let nodes = Vec::from_iter((1..=spec.cluster.nodes).map(NodeId));
+    let context = FaultContext::new(&nodes, None, &[]);
+    let exclusions = &spec.nemesis.exclusions;
+    nodes
+        .iter()
+        .all(|node| exclusions.iter().any(|one| one.forbids(fault, &[*node], context)))
+}
+
 fn assess_coverage(count: usize, noun: &str, missing: &[&String], unreached: &[String]) -> Assessment {
     let untested = |names| Assessment::untested(format!("no test exercised {names}; raise --budget"));
     match (missing, unreached) {
         ([], []) => Assessment::from_observation_count(count, counted(count, noun)),
         ([], unreached) => untested(listed(unreached)),
         (missing, _) => untested(listed(missing)).fail_if_untested(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fault_that_is_excluded_everywhere_is_not_required() {
+        for (nodes, expected) in [("--nodes=1", &["pause"][..]), ("--nodes=3", &["kill", "pause"])] {
+            let spec =
+                crate::config::resolve::tests::resolved(&[nodes, "--exclude=kill:all"], |_| {}).expect("valid flags");
+            let required = CoverageRequirements::new(&spec.config, &spec, &[FaultKind::Kill, FaultKind::Pause].into());
+            assert_eq!(Vec::from_iter(required.faults.keys()), expected);
+        }
     }
 }

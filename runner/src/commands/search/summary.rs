@@ -300,6 +300,7 @@ impl BatchCoverage for SearchSummary {
             BuiltInProperty::Faults,
             BuiltInProperty::FaultsEffective,
             BuiltInProperty::Exercised,
+            BuiltInProperty::EveryFunction,
             BuiltInProperty::CrashPoints,
         ];
         journaled.extend(self.required.is_none().then_some(BuiltInProperty::Triggers));

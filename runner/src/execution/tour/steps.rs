@@ -219,10 +219,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             TourStep::DeposedLeader => self.allows(&[(&ISOLATE, &[roles.leader])], roles),
         };
         if !is_allowed {
-            return Ok(require_effect(
-                false,
-                "skipped, because the system file rules out its faults",
-            ));
+            return Ok(require_effect(false, "skipped, because its faults are ruled out"));
         }
 
         match step {

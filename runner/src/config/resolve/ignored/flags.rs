@@ -106,6 +106,11 @@ pub(super) const RULES: &[FlagRule] = &[
         reason: "with --bandwidth, the limit on outages follows from the bandwidth",
     },
     IgnoreRule {
+        settings: "exclude",
+        when: |spec, _| spec.config.crash_test && spec.cluster.nodes == 1,
+        reason: "a crash test of one node always crashes that node",
+    },
+    IgnoreRule {
         settings: "nemesis-interval fault-timing overlap exclude",
         when: |spec, _| !(has_faults(spec) || spec.config.crash_test && spec.cluster.nodes > 1),
         reason: "the test injects no faults",

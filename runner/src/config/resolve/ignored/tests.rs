@@ -106,6 +106,7 @@ const FLAG_CASES: &str = "
     --nemesis-interval=1s | local --nemesis=steps | local
     --nemesis-interval=1s | etcd -w lease | etcd -w lease --nemesis=pause,kill
     --nemesis-interval=1s | etcd --nemesis=majority-walk | etcd
+    --exclude=all | etcd --crash-test --nodes=1 | etcd
     --exclude=all | local --nemesis=steps | local
     --snapshot-count=5 | local | etcd
     --election-timeout=2s | local --nemesis=none | local
