@@ -12,7 +12,7 @@ use self::faults::InnerFault;
 use super::{Driver, StepEnd};
 use crate::footprint::Footprint;
 use crate::target::{FaultError, NemesisRecorder, Target};
-use crate::walk::plan::{Connect, Move, Until, WalkPlan};
+use crate::walk::plan::{Connect, Move, SHORT_RUSH, Until, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
 /// Short, because a move that follows an acknowledgment must come before the next message or sync.
@@ -30,8 +30,8 @@ const FIRST_FAILOVER_WITHIN: Duration = Duration::from_secs(5);
 /// The number of failover times for which a move waits for a write. That leaves room for a split vote.
 const PATIENCE: f64 = 4.0;
 
-/// The longest rush of writes before a move.
-const RUSH_MAX: Duration = Duration::from_millis(40);
+/// Rushes grow with the failover time only up to this one, since their purpose is a number of writes.
+const RUSH_UNIT_MAX: Duration = Duration::from_millis(400);
 
 /// The number of moves that a walk makes even if a slow failover has used up its time.
 const MOVES_MIN: u32 = 2;
@@ -228,15 +228,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     /// The next move should come right after an acknowledgment, or after a late message, before another one can repair it.
     async fn await_moment_to_leave(&mut self, current: &Move, leader: NodeId) {
         let has_late_messages = current.impairment == Some(FaultKind::LinkReorder);
-        if current.ends_in_rush || has_late_messages {
+        let unit = self.scaled(1.0).min(RUSH_UNIT_MAX);
+        if current.rush > 0.0 || has_late_messages {
             self.set_load(Load::Rush(leader));
-            self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
+            self.wait(unit.mul_f64(current.rush.max(SHORT_RUSH)), |_| false).await;
         }
         self.await_write(self.scaled(0.5)).await;
 
         if has_late_messages {
             self.set_load(Load::Quiet);
-            self.wait(self.scaled(0.1).min(RUSH_MAX), |_| false).await;
+            self.wait(unit.mul_f64(SHORT_RUSH), |_| false).await;
         }
     }
 

@@ -16,6 +16,9 @@ use super::Load;
 /// Random stream of these draws, apart from those of other schedules.
 const STREAM: u64 = 9 << 32;
 
+/// The length of a rush that only has to fill the links.
+pub(crate) const SHORT_RUSH: f64 = 0.1;
+
 const OPENINGS: [Opening; 4] = [
     Opening::MissedElection,
     Opening::EmptyTerms,
@@ -52,8 +55,8 @@ pub(crate) struct Move {
     pub until: Until,
     /// The time for which the move lasts after that event.
     pub linger: f64,
-    /// True if it ends with many writes in flight.
-    pub ends_in_rush: bool,
+    /// The time after that in which the leader gets many writes, so that the move ends with some in flight.
+    pub rush: f64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -141,11 +144,12 @@ impl WalkPlan {
         use FaultKind::{Isolate, LinkDelay, LinkHold, LinkLoss, LinkReorder, Pause};
 
         let rng = &mut self.rounds;
-        let (load, until, linger) = match rng.random_range(0..20) {
-            0..3 => (Load::Reads, Until::Election, 0.3),
+        let short_rush = if rng.random_bool(0.6) { SHORT_RUSH } else { 0.0 };
+        let (load, until, linger, rush) = match rng.random_range(0..20) {
+            0..3 => (Load::Reads, Until::Election, 0.3, 0.0),
             // In a long term, the other nodes fall behind a snapshot.
-            3..5 => (Load::Mixed, Until::Write, rng.random_range(1.5..4.0)),
-            _ => (Load::Mixed, Until::Write, pick(rng, &[0.0, 0.0, 0.1, 0.4])),
+            3..5 => (Load::Mixed, Until::Write, 1.0, rng.random_range(2.0..5.0)),
+            _ => (Load::Mixed, Until::Write, pick(rng, &[0.0, 0.0, 0.1, 0.4]), short_rush),
         };
         Move {
             connect: match rng.random_bool(0.8) {
@@ -158,7 +162,7 @@ impl WalkPlan {
             ),
             is_one_way: false,
             pauses: false,
-            ends_in_rush: rng.random_bool(0.6),
+            rush,
             restarts: rng.random_bool(0.4),
             impairment: pick(
                 rng,
@@ -186,7 +190,7 @@ impl WalkPlan {
             cut: pick(&mut self.rounds, &[FaultKind::Isolate, FaultKind::LinkHold]),
             is_one_way: false,
             pauses: false,
-            ends_in_rush: false,
+            rush: 0.0,
             restarts: self.rounds.random_bool(0.15),
             impairment: self.rounds.random_bool(0.25).then_some(FaultKind::LinkDelay),
             burst: pick(&mut self.rounds, &[1, 2, 4]),

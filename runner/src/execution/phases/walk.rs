@@ -100,7 +100,10 @@ impl<W: World> PhaseRunner<'_, W> {
         while !is_over.load(Ordering::SeqCst) || clients.pool.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
                 clients.obey(order).await;
-                let is_paused = matches!(clients.load, Some(Load::Quiet | Load::Reads | Load::Rush(_)));
+                let is_paused = match clients.load {
+                    Some(Load::Rush(_)) => self.spec.walk_request_limits().total() > 0,
+                    load => matches!(load, Some(Load::Quiet | Load::Reads)),
+                };
                 is_quiet.store(is_paused, Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
                 link.complete_order();
