@@ -47,20 +47,19 @@ fn flags_and_tolerated_faults_restrict_search_space() {
 }
 
 #[test]
-fn second_test_has_heavy_load_unless_flags_rule_it_out() {
+fn heavy_load_follows_first_walk_unless_flags_rule_it_out() {
     let Some(dir) = copy_store("") else { return };
     let list = |flags: &str| tribunal(dir.path(), 0, &format!("search --list --seed 7 {flags}"));
     for (system, clients) in [("builtin", "--concurrency 100 "), ("store.toml", "--concurrency 24 ")] {
         let tests = list(&format!("--system {system}"));
-        let second = tests.lines().nth(1).expect("two tests");
-        assert!(
-            second.starts_with("heavy-load: ") && second.contains(clients),
-            "{tests}"
-        );
+        let lines = Vec::from_iter(tests.lines());
+        assert!(lines[1].starts_with("majority-walk: "), "{tests}");
+        let third = lines[2];
+        assert!(third.starts_with("heavy-load: ") && third.contains(clients), "{tests}");
         // With the usual timeouts, the backlog of a slow store would look like a hang.
         assert!(
-            second.contains("--op-timeout 8s") && second.contains("--liveness-bound 1m"),
-            "{second}"
+            third.contains("--op-timeout 8s") && third.contains("--liveness-bound 1m"),
+            "{third}"
         );
         assert_eq!(tests.matches("heavy-load: ").count(), 1, "{tests}");
     }
