@@ -1,7 +1,8 @@
 //! Adds up the results of several runs, for repeats, campaigns, shards, searches and sweeps.
 //!
-//! One violation decides a property, and so does one witness. The outcome then follows from the properties as it does
-//! for a single run. Every step is a count, a maximum or a minimum, so the order of the runs does not matter.
+//! One violation decides a property, and so does one witness, except that none makes up for unusable responses. The
+//! outcome then follows from the properties as it does for a single run. Every step is a count, a maximum or a minimum,
+//! so the order of the runs does not matter.
 //!
 //! A report has its numbers of observations only in sentences. The sum therefore counts the runs that had a witness.
 
