@@ -36,6 +36,7 @@ mod recording;
 mod serve;
 mod stalls;
 mod state;
+mod sync_gate;
 mod traps;
 
 pub use control::Control;
@@ -43,4 +44,5 @@ pub use faults::{Counts, Faults};
 pub use host::{DiskError, Mounted, run};
 pub use kinds::FileKinds;
 pub use recording::{FileOperation, RecordingSettings, monotonic_ns};
+pub use sync_gate::{DiskProgress, SyncActivity, SyncGate};
 pub use traps::{Held, Matcher, Trap};

@@ -53,10 +53,11 @@ impl Disk {
         self.lock().is_paced()
     }
 
-    /// Serves a request for a power failure, and with `writes_back` makes old changes durable.
+    /// Serves requests for a power failure or a gate, and with `writes_back` makes old changes durable.
     pub(crate) fn tick(&self, writes_back: bool) -> io::Result<()> {
         let mut state = self.lock();
         state.serve_power_request();
+        state.gate.serve_request();
         if writes_back { state.write_back() } else { Ok(()) }
     }
 
@@ -97,15 +98,29 @@ impl Disk {
         let begun = self.lock().begin_sync(number);
         match begun {
             Err(errno) => reply(Err(errno)),
-            Ok(Duration::ZERO) => reply(self.lock().finish_sync(number, scope)),
+            Ok(Duration::ZERO) => self.finish_sync(number, scope, reply),
             Ok(wait) => {
                 let disk = self.clone();
                 thread::spawn(move || {
                     thread::sleep(wait);
-                    reply(disk.lock().finish_sync(number, scope));
+                    disk.finish_sync(number, scope, reply);
                 });
             }
         }
+    }
+
+    /// The gate and the sync share one lock, so that no write can come between them.
+    fn finish_sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
+        let mut state = self.lock();
+        let Err(wait) = state.gate.admit_sync() else {
+            return reply(state.finish_sync(number, scope));
+        };
+
+        let disk = self.clone();
+        thread::spawn(move || {
+            wait();
+            disk.finish_sync(number, scope, reply);
+        });
     }
 }
 

@@ -22,6 +22,7 @@ use crate::journal::NameChange;
 use crate::power::{PowerFailurePoint, VolatileState};
 use crate::recording::{Attributes, FileAction, FileKind, FileOperation, OperationLog, SyncScope, monotonic_ns};
 use crate::stalls::{Stall, Stalls};
+use crate::sync_gate::Gatekeeper;
 use crate::traps::{Traps, wait_for_kill};
 
 /// Limit of unsynced data per file, in bytes. A file that reaches it is synced, as a system under memory pressure would
@@ -50,6 +51,7 @@ pub(crate) struct NewAttributes {
 pub(crate) struct DiskState {
     pub(crate) nodes: InodeTable,
     pub(crate) injector: FaultInjector,
+    pub(crate) gate: Gatekeeper,
     traps: Traps,
     stalls: Stalls,
     /// It stays empty if every change is durable at once.
@@ -66,6 +68,9 @@ impl DiskState {
     /// Passes the point before an operation.
     fn before_operation(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
         self.serve_power_request();
+        if operation != "sync" {
+            self.gate.note_change();
+        }
         self.pass_trap_point(
             &format!("before {operation}"),
             paths,
@@ -178,6 +183,7 @@ impl DiskState {
             injector: FaultInjector::new(control.clone()),
             is_write_through: control.keeps_all_writes(),
             traps: Traps::new(control.clone()),
+            gate: Gatekeeper::new(control.clone()),
             stalls: Stalls::new(control.clone()),
             volatile: VolatileState::new(control.clone()),
             control,
