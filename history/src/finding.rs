@@ -97,6 +97,8 @@ impl Finding {
         let shape: Vec<&str> = self
             .operations
             .iter()
+            // An invariant identifies its defect, whichever write has met it.
+            .filter(|_| self.picture.is_none())
             .map(|operation| operation.function.as_str())
             .collect();
         format!("{}/{}/{}", self.property, self.class, shape.join("-"))

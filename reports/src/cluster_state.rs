@@ -1,7 +1,7 @@
 //! The cluster state at the violation of an invariant: a row for each member, as text for any kind of page.
 
 use tribunal_history::picture::{Basis, Holding, MemberPicture};
-use tribunal_history::{LogIndex, Picture, Term};
+use tribunal_history::{Finding, LogIndex, Picture, Term};
 
 /// Maximum number of members shown.
 pub const MEMBERS_MAX: usize = 15;
@@ -17,6 +17,12 @@ pub const HEADS: [&str; 8] = [
     "committed · applied",
     "source",
 ];
+
+/// Returns the state to show as a table. The lanes of a write say it all, unless the nodes have reported their votes.
+pub(crate) fn table_of(finding: &Finding) -> Option<&Picture> {
+    let picture = finding.picture.as_ref()?;
+    (finding.operations.is_empty() || picture.members.iter().any(|member| member.term.is_some())).then_some(picture)
+}
 
 /// Returns the row of a member, in the order of [`HEADS`].
 pub fn member_row(member: &MemberPicture) -> [String; 8] {

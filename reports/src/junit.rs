@@ -146,7 +146,10 @@ fn append_finding_description(text: &mut String, finding: &Finding) {
     for line in finding.context.lines() {
         let _ = writeln!(text, "{}", sanitize_text(line));
     }
-    if let Some(drawn) = &finding.picture {
+    for lane in crate::findings::quorum::lane_lines(finding) {
+        let _ = writeln!(text, "  {}", sanitize_text(&lane));
+    }
+    if let Some(drawn) = cluster_state::table_of(finding) {
         let _ = writeln!(text, "{}:", sanitize_text(&cluster_state::caption(drawn)));
         for member in drawn.members.iter().take(cluster_state::MEMBERS_MAX) {
             let _ = writeln!(

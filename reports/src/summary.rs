@@ -8,6 +8,7 @@ use std::fmt::Write as _;
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
 use tribunal_history::{Finding, Outcome, Property, Report};
 
+use crate::findings::quorum;
 use crate::text::{fenced, markdown as escape};
 use crate::{cluster_state, words};
 
@@ -125,7 +126,11 @@ fn format_finding(index: usize, finding: &Finding) -> String {
     for (heading, lines) in excerpts {
         let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", lines));
     }
-    if let Some(drawn) = &finding.picture {
+    let lanes = quorum::lane_lines(finding);
+    if !lanes.is_empty() {
+        let _ = write!(text, "\n{}:\n\n{}", quorum::HEADING, fenced("text", &lanes.join("\n")));
+    }
+    if let Some(drawn) = cluster_state::table_of(finding) {
         let _ = write!(
             text,
             "\n{}\n\n| {} |\n|",

@@ -71,6 +71,11 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     {
         lines.push(String::new());
         lines.extend(crate::finding_lines(finding));
+        lines.extend(
+            crate::findings::quorum::lane_lines(finding)
+                .iter()
+                .map(|lane| format!("  {lane}")),
+        );
 
         let (context, excerpts) = crate::outage::split_context(finding);
         lines.extend(crate::outage::is_outage(finding).then(|| context.to_owned()));

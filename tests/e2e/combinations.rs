@@ -48,10 +48,7 @@ fn cause_of_rejection(line: &str, system: &TestSystem, host: Host) -> Option<&'s
         }
         ("crash-test", _) if system.has_key(&["role"]) => Some("has several roles"),
         ("crash-test", _) if system.has_key(&["node", "min_count"]) => Some("`min_count`"),
-        ("bench" | "quorum", _) if !system.has_etcd_api() => Some("does not use etcd's API"),
-        ("quorum", Host::Compose) => Some("services as nodes"),
-        ("quorum", Host::Ssh) => Some("an entry in `hosts`"),
-        ("quorum", Host::Running) => Some("endpoints"),
+        ("bench", _) if !system.has_etcd_api() => Some("does not use etcd's API"),
         _ => None,
     }
 }

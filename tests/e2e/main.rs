@@ -33,6 +33,7 @@ mod own_store;
 mod ports;
 mod process_world;
 mod promises;
+mod quorum;
 mod races;
 mod received;
 mod reference_store;

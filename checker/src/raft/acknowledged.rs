@@ -9,7 +9,7 @@
 //! needs a majority either of the configuration that committed the entry or of the one in force.
 
 use tribunal_history::evidence::Configuration;
-use tribunal_history::{Evidence, LogIndex};
+use tribunal_history::{DrawnOperation, Ending, Evidence, LogIndex, NodeId, ProcessId, Revision, Seq, Value};
 
 use super::{Broken, Invariant, Scene, format_holders, format_voters, holds_durably};
 
@@ -86,5 +86,25 @@ impl Invariant for AcknowledgedOnQuorum {
             return broken(" before it was committed".to_owned());
         }
         broken(format!(" before it was durable on a majority of {sets} ({who})"))
+    }
+}
+
+/// Returns what a node's evidence says about a write. Its client, key and value are only in the history.
+pub(super) fn write_seen_by_node(node: NodeId, revision: Revision, time_ns: u64) -> DrawnOperation {
+    DrawnOperation {
+        process: ProcessId(0),
+        node,
+        function: "write".to_owned(),
+        input: Value::Null,
+        output: Value::Null,
+        label: format!("the write of revision {revision}"),
+        ending: Ending::Ok,
+        cause: None,
+        invoked: Seq(0),
+        invoked_ns: time_ns,
+        completed: None,
+        completed_ns: Some(time_ns),
+        revision: Some(revision),
+        term: None,
     }
 }

@@ -86,7 +86,7 @@ pub fn capture_cluster_state(
     }
 }
 
-fn member_status(configuration: Option<&Configuration>, member: MemberId) -> Standing {
+pub(super) fn member_status(configuration: Option<&Configuration>, member: MemberId) -> Standing {
     let Some(configuration) = configuration else {
         return Standing::Unknown;
     };

@@ -41,6 +41,8 @@ use tribunal_history::evidence::{Chain, Configuration};
 use tribunal_history::text::listed;
 use tribunal_history::{AnomalyClass, Evidence, Finding, LogIndex, MemberId, NodeId, Outcome, Term};
 
+#[doc(hidden)]
+pub use proof::prove_with_finding;
 pub use proof::{IncarnationEvents, Proof, prove};
 pub use tribunal_history::evidence::{Log, Member};
 pub use view::{Committed, Moment, View};
@@ -263,7 +265,16 @@ impl Auditor {
             if let Some(found) = heard {
                 *broken += 1;
                 if *broken == 1 {
-                    let finding = violation_to_finding(property.as_ref(), found, moment.time_ns, &self.view, logs);
+                    let mut finding = violation_to_finding(property.as_ref(), found, moment.time_ns, &self.view, logs);
+                    if let Evidence::Ack { revision, .. } = evidence
+                        && property.id() == acknowledged::AcknowledgedOnQuorum::ID
+                    {
+                        finding.operations.push(acknowledged::write_seen_by_node(
+                            moment.node,
+                            *revision,
+                            moment.time_ns,
+                        ));
+                    }
                     self.findings.push(finding);
                 }
             }

@@ -15,10 +15,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use itertools::Itertools as _;
 use tribunal_history::evidence::{Configuration, Position, Stamped};
-use tribunal_history::{Evidence, Incarnation, LogIndex, MemberId, NodeId, Term};
+use tribunal_history::picture::{Holding, MemberPicture, Picture};
+use tribunal_history::{AnomalyClass, Evidence, Finding, Incarnation, LogIndex, MemberId, NodeId, Revision, Term};
 
 use super::DurableLog;
+use super::acknowledged::write_seen_by_node;
+use super::cluster_state::member_status;
 
 /// The events of one incarnation of a node.
 #[derive(Clone, Debug)]
@@ -118,6 +122,7 @@ impl ReportedLog {
 struct AcknowledgedWrite {
     node: NodeId,
     operation: u64,
+    revision: Revision,
     index: LogIndex,
     term: Term,
     at: u64,
@@ -126,6 +131,15 @@ struct AcknowledgedWrite {
 /// Proves as many acknowledged writes as possible. The `incarnations` of each node are in order; `disks` has the logs
 /// on the nodes' disks at the end, as far as they can be read.
 pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, DurableLog>) -> Proof {
+    prove_with_finding("", incarnations, disks).0
+}
+
+/// Like [`prove`], and also returns a finding of `property` for a write that could not be proved.
+pub fn prove_with_finding(
+    property: &str,
+    incarnations: &[IncarnationEvents],
+    disks: &BTreeMap<NodeId, DurableLog>,
+) -> (Proof, Option<Finding>) {
     let mut members: BTreeMap<MemberId, ReportedLog> = BTreeMap::new();
     let mut writes = Vec::new();
     let mut proof = Proof::default();
@@ -190,7 +204,10 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     .record_configuration(*index, configuration, *time_ns),
                 Evidence::Commit { index, .. } => committed = committed.max(Some(*index)),
                 Evidence::Ack {
-                    operation, index, term, ..
+                    operation,
+                    index,
+                    term,
+                    revision,
                 } => {
                     proof.acknowledged += 1;
                     // A new leader may pass on the response to a request that it had forwarded to the previous one.
@@ -207,6 +224,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
                     writes.push(AcknowledgedWrite {
                         node,
                         operation: *operation,
+                        revision: *revision,
                         index: *index,
                         term: *term,
                         at: *time_ns,
@@ -217,6 +235,7 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
         }
     }
     let mut on_disks = 0;
+    let mut unproved = Vec::new();
     for (number, write) in (0..).zip(&writes) {
         let held = |member: MemberId| {
             let known = members.get(&member);
@@ -238,11 +257,71 @@ pub fn prove(incarnations: &[IncarnationEvents], disks: &BTreeMap<NodeId, Durabl
             against("unheld", what);
         }
         let is_proved = is_held && !early.contains(&number);
+        unproved.extend((!is_proved).then_some((write, is_held)));
         proof.proved += u64::from(is_proved);
         on_disks += u64::from(is_proved && is_on_majority_of_disks(write, &members, disks));
     }
     proof.on_disks = (!disks.is_empty()).then_some(on_disks);
-    proof
+
+    // A write with a revision of its own can be found in the history, and certainly changed something.
+    let uses = writes.iter().counts_by(|write| write.revision);
+    let clearest = unproved
+        .into_iter()
+        .min_by_key(|(write, is_held)| (*is_held, uses[&write.revision] > 1, write.at));
+    (
+        proof,
+        clearest.map(|(write, is_held)| unproved_write_finding(property, write, is_held, &members)),
+    )
+}
+
+fn unproved_write_finding(
+    property: &str,
+    write: &AcknowledgedWrite,
+    is_held: bool,
+    members: &BTreeMap<MemberId, ReportedLog>,
+) -> Finding {
+    let AcknowledgedWrite {
+        node,
+        operation,
+        revision,
+        index,
+        term,
+        at,
+    } = *write;
+    let leader = members.values().find(|log| log.led.contains(&term));
+    let configuration = leader.and_then(|log| log.configurations(index, at).last());
+
+    let drawn = members.iter().map(|(member, log)| MemberPicture {
+        node: Some(log.node),
+        member: *member,
+        standing: member_status(configuration, *member),
+        leads: log.led.get(&term).copied(),
+        durable_last: log
+            .claims
+            .iter()
+            .filter(|claim| claim.at <= at)
+            .map(|claim| claim.to)
+            .max(),
+        holds: if log.was_durable_by(index, term, at) {
+            Holding::Log
+        } else {
+            Holding::No
+        },
+        ..MemberPicture::default()
+    });
+    let missing = if is_held { "committed" } else { "durable on a majority" };
+    let sentence =
+        format!("{node} acknowledged operation {operation} (entry {index} of term {term}) before it was {missing}");
+    Finding {
+        operations: vec![write_seen_by_node(node, revision, at)],
+        picture: Some(Picture {
+            entry: Some(index),
+            term: Some(term),
+            chain: None,
+            members: drawn.sorted_by_key(|member| member.node).collect(),
+        }),
+        ..Finding::new(property, AnomalyClass::BrokenPromise, sentence)
+    }
 }
 
 /// Returns whether a majority of the readable disks holds an entry, or a snapshot that covers it.

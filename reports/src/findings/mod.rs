@@ -8,6 +8,7 @@
 //! | watch | [`watch`]: the responses of the watch on a revision axis |
 //! | missing set elements | [`set`]: the acknowledged elements of each node over time |
 //! | crash state | [`disk`]: the file operations, with the lost ones marked |
+//! | write without a quorum | [`quorum`]: each node at the response |
 //! | lock | [`lock`]: the holders over time |
 //!
 //! Pictures are drawn from the finding and the history, so they also appear when a report is rebuilt. Those with a time
@@ -27,6 +28,7 @@ mod cycle;
 mod disk;
 mod lock;
 mod prose;
+pub(crate) mod quorum;
 mod set;
 mod watch;
 
@@ -81,6 +83,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
             caption: "The shortest sequence of steps that leads to the violation. Green marks a leader.".to_owned(),
         }),
         None => cycle::draw(&name, finding, &edges)
+            .or_else(|| quorum::draw(&name, finding))
             .or_else(|| watch::draw(&name, finding))
             .or_else(|| set::draw(&name, finding, report, events))
             .or_else(|| lock::draw(&name, finding, report, events)),
@@ -111,7 +114,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         statements => extras.dir.filter(|_| is_drawn).and_then(|dir| crate::statements::script_for_finding(dir, finding)),
         disk => extras.dir.filter(|_| is_drawn).and_then(|dir| disk::file_operations_table(dir, index + 1)),
         legend => prose::legend(finding),
-        table => finding.picture.as_ref().map(cluster_state_table),
+        table => cluster_state::table_of(finding).map(cluster_state_table),
         messages => messages.map(TemplateValue::from_safe_string),
         footnote => extras.trace.is_none().then(|| sanitize_text(&prose::footnote(finding))),
     };

@@ -19,6 +19,7 @@ use tribunal_reports::outage::is_outage;
 
 use super::plan::sanitize_name;
 use crate::checks::evidence::ACKNOWLEDGED;
+use crate::checks::quorum::is_from_probe;
 
 /// Returns the failures of a run with the faults `nemesis`, each once.
 pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
@@ -43,14 +44,15 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
     };
     let faults = sanitize_name(nemesis);
 
-    // The ID of a crash or an outage comes from its property.
+    // The ID of a crash, an outage or an unproved write comes from its property.
     let mut findings = report
         .findings
         .iter()
-        .filter(|finding| !is_outage(finding))
+        .filter(|finding| !is_outage(finding) && finding.property != ACKNOWLEDGED)
         .collect_vec();
     findings.sort_by_key(|finding| match finding.class {
-        AnomalyClass::BrokenPromise => (false, finding.time_ns),
+        // The probes come last, and must not rename what a baseline knows from the run before them.
+        AnomalyClass::BrokenPromise if !is_from_probe(finding) => (false, finding.time_ns),
         _ => (true, 0),
     });
     for finding in &findings {
@@ -121,7 +123,10 @@ fn revealing_operation(finding: &Finding) -> &'static str {
         // Cycles and watches had their IDs before their findings marked an operation.
         .filter(|blocked| Dependency::parse(&blocked.why).is_none() && WatchViolation::parse(&blocked.why).is_none())
         .and_then(|blocked| finding.operations.get(blocked.operation));
-    match blocked.or(finding.operations.last()) {
+    match blocked
+        .or(finding.operations.last())
+        .filter(|_| finding.picture.is_none())
+    {
         None => "",
         Some(shown) if ["read", "get", "range"].contains(&shown.function.as_str()) => "read",
         Some(_) => "update",

@@ -5,10 +5,10 @@ use std::fs::{self, File};
 use std::io::{Read as _, Seek as _, SeekFrom};
 use std::path::{Path, PathBuf};
 
-use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove};
+use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove_with_finding};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::text::plural;
-use tribunal_history::{Evidence, Incarnation, NodeId, Property};
+use tribunal_history::{Evidence, Finding, Incarnation, NodeId, Property};
 
 use crate::support::grouped;
 use crate::verdict::{Assessment, BuiltInProperty};
@@ -19,10 +19,18 @@ pub const ACKNOWLEDGED: &str = BuiltInProperty::QuorumDurability.id();
 /// Checks that each acknowledged write was committed before the acknowledgement and durable on a majority, by the
 /// evidence of the nodes and by the disks that they left. `dir` is the run directory; its nodes have ended.
 pub fn acknowledged(dir: &Path) -> Property {
-    BuiltInProperty::QuorumDurability.property(match read_folder(&dir.join("evidence")) {
-        Err(why) => Assessment::undecided(format!("not checked: {why}")),
-        Ok(RunEvidence { lives, .. }) => assess_durability_proof(&prove(&lives, &read_disk_logs(&dir.join("nodes")))),
-    })
+    check_acknowledged_writes(dir).0
+}
+
+pub(crate) fn check_acknowledged_writes(dir: &Path) -> (Property, Option<Finding>) {
+    let (assessment, finding) = match read_folder(&dir.join("evidence")) {
+        Err(why) => (Assessment::undecided(format!("not checked: {why}")), None),
+        Ok(RunEvidence { lives, .. }) => {
+            let (proof, finding) = prove_with_finding(ACKNOWLEDGED, &lives, &read_disk_logs(&dir.join("nodes")));
+            (assess_durability_proof(&proof), finding)
+        }
+    };
+    (BuiltInProperty::QuorumDurability.property(assessment), finding)
 }
 
 fn assess_durability_proof(proof: &Proof) -> Assessment {

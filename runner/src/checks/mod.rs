@@ -13,6 +13,7 @@ pub(crate) mod history;
 pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod observations;
+pub(crate) mod quorum;
 pub mod replica_dumps;
 pub(crate) mod responses;
 pub(crate) mod run;

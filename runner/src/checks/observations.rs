@@ -10,7 +10,7 @@ use tribunal_checker::raft::Judged;
 #[cfg(feature = "bundled")]
 use tribunal_history::Outcome;
 use tribunal_history::text::listed;
-use tribunal_history::{Event, NodeId, Phase, Property, Value};
+use tribunal_history::{Event, Finding, NodeId, Phase, Property, Value};
 use tribunal_reports::grouped;
 #[cfg(feature = "bundled")]
 use tribunal_reports::plural;
@@ -21,6 +21,7 @@ use tribunal_world_simulation::Audited;
 use crate::checks::agreement::{Agreement, MinimalRepro};
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{MachineLoad, format_percent};
+use crate::checks::quorum::QuorumProbes;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::extensions::NodeOutput;
 use crate::support::counted;
@@ -101,6 +102,9 @@ pub(crate) struct Measurements {
     pub output: NodeOutput,
     /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
     pub followers: Option<FollowerProbeResult>,
+    pub quorum: Option<QuorumProbes>,
+    /// An example of what violates [`Observations::acknowledged`].
+    pub unproved_write: Option<Finding>,
     /// The nodes that have created no file in their data directories.
     pub nodes_without_files: Vec<NodeId>,
     /// The files that nodes had open for writing, and that no power failure affects.

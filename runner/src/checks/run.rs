@@ -13,6 +13,7 @@ use super::history::CheckedHistory;
 use super::liveness;
 use super::load::MachineLoad;
 use super::observations::{self, FollowerProbeResult, Measurements, Observations};
+use super::quorum::is_probe;
 use crate::config::planted;
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
@@ -87,12 +88,19 @@ impl<'a> LiveRun<'a> {
     /// Adds the properties that each phase did its work. A valid history means little without them.
     pub(super) fn add_phase_coverage(&self, properties: &mut Vec<Property>) {
         let FinishedRun { spec, seen, .. } = self.run;
-        let recorded = self.faults.iter().filter(|fault| fault.kind == FaultKind::Recorded);
+        let recorded = self
+            .faults
+            .iter()
+            .filter(|fault| fault.kind == FaultKind::Recorded && !is_probe(fault));
         let custom = spec.nemesis.custom_names().into_iter();
         let names = custom.chain(recorded.map(fault_name)).unique().collect_vec();
 
         let Property { verdict, detail, .. } = self.injected.property_with(&names, self.checked.events);
-        let effective = self.faults.iter().filter(|fault| fault.effective).count();
+        let effective = self
+            .faults
+            .iter()
+            .filter(|fault| fault.effective && !is_probe(fault))
+            .count();
         let effective = Assessment::from_external_verdict(verdict, effective, detail);
 
         properties.push(self.run.final_reads_property(self.checked));

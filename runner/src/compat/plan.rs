@@ -134,6 +134,7 @@ impl From<&Plan> for Test {
             seed: plan.seed,
             time_limit: plan.time_limit,
             cluster: ClusterSpec {
+                can_hold_syncs: false,
                 nodes: plan.nodes,
                 usual_nodes: plan.nodes,
                 heartbeat: plan.heartbeat,

@@ -11,6 +11,7 @@ use tribunal_workload::definition::Protocol;
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::client::ClientChoice;
+use crate::config::quorum::QuorumPromise;
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
 
@@ -191,6 +192,12 @@ pub(crate) struct SystemTraits {
     pub routes_to_leader: bool,
     /// True if the system file promises that any majority elects a leader.
     pub promises_failover: bool,
+    /// What the system promises about each acknowledged write.
+    pub quorum: Option<QuorumPromise>,
+    /// The number of voters that hold each key, unless all do.
+    pub replicas: Option<usize>,
+    /// True for a cluster of processes.
+    pub can_probe_quorum: bool,
     /// True if the client opens the data itself, so that there can be only one.
     pub is_embedded: bool,
     /// True for the bundled store, and for etcd since 3.6.
@@ -243,6 +250,9 @@ impl SystemTraits {
             leadership: Leadership::Elected,
             routes_to_leader: false,
             promises_failover: false,
+            quorum: None,
+            replicas: None,
+            can_probe_quorum: false,
             is_embedded: false,
             takes_catchup_entries: false,
             value_bytes: None,

@@ -287,7 +287,7 @@ pub(crate) fn with_distinct_ids(results: Vec<CheckResult>) -> impl Iterator<Item
 }
 
 /// Returns the text on an operation's bar, such as `take {"lot": 2} → {"ticket": 17}`.
-fn operation_label(operation: &Operation) -> String {
+pub(crate) fn operation_label(operation: &Operation) -> String {
     let part = |separator: &str, value: &Value| match value.is_null() || *value == Value::map([]) {
         true => String::new(),
         false => format!("{separator}{value}"),

@@ -9,6 +9,7 @@ pub(crate) mod fault;
 pub(crate) mod model;
 pub(crate) mod nemesis;
 pub(crate) mod planted;
+pub(crate) mod quorum;
 mod registry;
 pub(crate) mod resolve;
 pub(crate) mod search_table;

@@ -48,6 +48,8 @@ pub(crate) struct ClusterSpec {
     pub election_timeout: Duration,
     /// True if the nodes' data is on Tribunal's file system, which loses unsynced writes and can fail.
     pub has_volatile_disks: bool,
+    /// True if the nodes use that file system for the probes of the quorum.
+    pub can_hold_syncs: bool,
     /// Never [`NetworkMode::Auto`].
     pub network: NetworkMode,
     /// The version that the fault `upgrade` switches to.

@@ -3,7 +3,7 @@
 //! ```text
 //! safety       clients issue operations while the nemesis injects faults
 //! heal         every fault has been undone
-//! liveness     each node must serve a write and a read within the liveness bound
+//! liveness     each node must serve a write and a read within the liveness bound; the quorum is probed
 //! final reads  each key is read through each node, and the replicas are compared
 //! ```
 //!
@@ -12,6 +12,7 @@
 
 mod followers;
 mod pile_ups;
+mod quorum;
 mod restart;
 mod walk;
 
@@ -38,7 +39,7 @@ use tribunal_world_process::{Cluster, Harness};
 #[cfg(feature = "bundled")]
 pub(crate) use self::restart::FINAL_RESTART;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
-use crate::checks::observations::{FollowerProbeResult, Observations};
+use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::RunSpec;
@@ -88,7 +89,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
-    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Option<FollowerProbeResult> {
+    pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Measurements {
         let (keys, walk) = self.run_safety_phase(schedule, seen).await;
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
@@ -98,13 +99,23 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             self.run_liveness_phase(&walk, seen).await
         };
         let followers = self.failed_failover(&walk, seen).or(followers);
+        let quorum = match walk.outage {
+            None => self.probe_quorum(seen).await,
+            Some(_) => None,
+        };
         if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {
             self.final_restart(&keys, seen).await;
         }
         if !self.is_stopped() {
             self.run_final_reads(keys, seen).await;
         }
-        followers
+
+        Measurements {
+            followers,
+            quorum,
+            properties: Vec::from_iter(self.recall_majorities(seen).await),
+            ..Measurements::default()
+        }
     }
 
     /// Writes and reads through each node.

@@ -182,6 +182,7 @@ impl ReportWithoutHistory {
 
     /// Applies `--allow-untested`. Such a task has no faults, so all of its gaps count as `exercised`.
     pub fn allow_untested(&mut self, flags: &CoverageFlags) {
+        allow_coverage_gaps(&flags.allow_untested, &mut self.properties);
         if self.outcome() != RunOutcome::InsufficientCoverage {
             return;
         }

@@ -8,12 +8,14 @@ use tribunal_history::{Direction, Fault, FaultKind, Report};
 use tribunal_nemesis::walk::{INNER_STEPS, is_walk};
 use tribunal_reports::outage::add_excerpt;
 
+use crate::checks::quorum::{is_from_probe, is_probe};
+
 /// The number of moves that are shown from a finding's first operation on, and also before its violation.
 const SHOWN: usize = 5;
 
 pub(crate) fn add_to_findings(report: &mut Report) {
     let moves = describe_moves(report);
-    for finding in &mut report.findings {
+    for finding in report.findings.iter_mut().filter(|finding| !is_from_probe(finding)) {
         let first_ns = finding.operations.iter().map(|one| one.invoked_ns).min();
         let lines = select_moves(&moves, first_ns, finding.time_ns);
         add_excerpt(finding, "The walk before the violation", &lines);
@@ -36,7 +38,10 @@ fn select_moves(moves: &[(u64, String)], first_ns: Option<u64>, violation_ns: u6
 
 /// Returns the time and the line of each change of the connected nodes.
 fn describe_moves(report: &Report) -> Vec<(u64, String)> {
-    let inner = report.faults.iter().filter(|fault| INNER_STEPS.contains(&fault.step));
+    let inner = report
+        .faults
+        .iter()
+        .filter(|fault| INNER_STEPS.contains(&fault.step) && !is_probe(fault));
     let inner = inner.sorted_by_key(|fault| fault.step).collect_vec();
     let members = inner
         .iter()

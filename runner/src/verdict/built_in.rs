@@ -31,6 +31,7 @@ built_in! {
     Durability: Safety, "durability", "Acknowledged writes are present at the end";
     Conditions: Safety, "conditions", "Conditional requests are decided by their condition";
     MembersAgree: Safety, "members-agree", "All replicas have the same data";
+    Quorum: Safety, "acknowledged-on-quorum", "Writes commit only on a quorum";
     QuorumDurability: Safety, "acknowledged-writes-proved", "Each acknowledged write was durable on a majority";
     ProtocolInvariant: Safety, "", "";
     NoCrash: Safety, "no-crash", "No node crashes unexpectedly";
@@ -59,6 +60,7 @@ built_in! {
     PowerFailure: Coverage, "power-failure", "Power failures";
     LeaderChange: Coverage, "leader-change", "Leadership changed";
     MinorityFault: Coverage, "minority-fault", "A minority was faulty for long enough";
+    QuorumProbes: Coverage, "quorum", "The quorum was probed";
     Triggers: Coverage, "triggers", "Triggers fired";
     CrashPoints: Coverage, "crash-points", "Crash points tried";
     Snapshots: Coverage, "snapshots", "Snapshots brought members up to date";
@@ -82,8 +84,7 @@ built_in! {
     HeavyLoad: Coverage, "heavy-load", "A heavy load was tested";
 
     // `tribunal quorum` and `tribunal explore`
-    QuorumSize: Safety, "", "";
-    MajorityRecall: Safety, "", "";
+    MajorityRecall: Safety, "majority-recall", "Every majority has all acknowledged writes";
     ModelInvariant: Safety, "", "";
     StoreFollowsModel: Safety, "store-follows-model", "The store matches the model";
     EvidenceExplained: Safety, "evidence-explained", "The model explains every event that the nodes recorded";

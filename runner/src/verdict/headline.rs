@@ -44,11 +44,14 @@ pub fn headline(
 /// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
 /// except for a lost update under a lock.
 pub(crate) fn sort_causes_first(findings: &mut [Finding]) {
-    let seen_by_clients = findings.iter().filter(|finding| !finding.operations.is_empty());
+    let is_internal = |finding: &Finding| finding.operations.is_empty() || finding.picture.is_some();
+    let seen_by_clients = findings.iter().filter(|finding| !is_internal(finding));
     let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
     // An update under a lock is lost because two clients held it.
     let is_symptom = |finding: &Finding| finding.property == "lock" && finding.class == AnomalyClass::LostUpdate;
-    findings.sort_by_key(|finding| match (finding.operations.is_empty(), finding.class) {
+    findings.sort_by_key(|finding| match (is_internal(finding), finding.class) {
+        // Saved tests and baselines know such a failure by what its clients saw.
+        _ if finding.property == BuiltInProperty::QuorumDurability.id() => 5,
         (true, AnomalyClass::BrokenPromise) if first_seen_ns.is_none_or(|ns| finding.time_ns <= ns) => 0,
         (false, _) if is_symptom(finding) => 2,
         (false, _) => 1,

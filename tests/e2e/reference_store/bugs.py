@@ -22,6 +22,7 @@ class Bug(Enum):
     # Files
     NO_FSYNC = "no-fsync"
     FOLLOWER_SKIPS_SYNC = "follower-skips-sync"
+    LEADER_COUNTS_UNSYNCED = "leader-counts-unsynced"
     TORN_RECORD = "torn-record"
     DELETE_THEN_RENAME = "delete-then-rename"
     RENAME_BEFORE_SYNC = "rename-before-sync"

@@ -155,7 +155,7 @@ class Node:
     # Commitment
 
     def _propose(self, command: Message) -> None:
-        self.log.append(self.log.last, [Entry(self.term, command)])
+        self.log.append(self.log.last, [Entry(self.term, command)], sync=not Bug.LEADER_COUNTS_UNSYNCED.is_on)
         self.wake_senders.notify_all()
         self._commit()
 

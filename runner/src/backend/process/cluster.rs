@@ -21,7 +21,7 @@ use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
-use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
+use crate::checks::observations::{Measurements, Observations};
 use crate::config::spec::RunSpec;
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
@@ -39,6 +39,9 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let dir = run.dir.path();
     let mut seen = Observations::default();
 
+    // `tribunal quorum` tests the bundled store like any other.
+    let has_evidence = system.writes_evidence() && spec.config.quorum_experiment.is_none();
+
     run.progress.stage(Stage::Start);
     let config = ClusterConfig {
         heartbeat: spec.cluster.heartbeat,
@@ -46,7 +49,8 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         spares: spec.spare_node_count(),
         seed: spec.seed,
         snapshots: spec.config.snapshots(),
-        own_disks: spec.cluster.has_volatile_disks || spec.nemesis.triggers.needs_disks,
+        own_disks: spec.cluster.has_volatile_disks || spec.watches_disks(),
+        no_evidence: !has_evidence,
         upgrade_to: spec.cluster.upgrade_to.clone(),
         // The verdict decides later whether the data is kept.
         keep_data: true,
@@ -86,15 +90,15 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
 
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
-    let measured = Measurements {
-        followers: monitor_cluster(run, Some(&cluster), phases).await,
+    let probed = monitor_cluster(run, Some(&cluster), phases).await;
+    let mut measured = Measurements {
         nodes_without_files: cluster.nodes_without_files(),
         files_outside_data: if spec.cluster.has_volatile_disks {
             cluster.files_outside_data()
         } else {
             [].into()
         },
-        ..Measurements::default()
+        ..probed
     };
 
     seen.troubles = cluster.troubles().all();
@@ -109,7 +113,11 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     }
 
     // The nodes have stopped, so their evidence files no longer change.
-    seen.acknowledged = system.writes_evidence().then(|| evidence::acknowledged(dir));
+    if has_evidence {
+        let (property, finding) = evidence::check_acknowledged_writes(dir);
+        seen.acknowledged = Some(property);
+        measured.unproved_write = finding;
+    }
     seen.snapshots = compacts_raft_logs(system, spec).then(|| Snapshots::count(dir));
     (seen, measured)
 }
@@ -143,7 +151,7 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
     }
 }
 
-async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Option<FollowerProbeResult> {
+async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Measurements {
     let mut world = TestWorld {
         spec: run.spec,
         cluster,
@@ -156,7 +164,7 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
     let triggers = RunningTriggers::start(run, cluster, |fault, node| target.may_hit(fault, node));
     world.triggers = triggers.as_ref().map(RunningTriggers::nemesis_handle);
 
-    let followers = match prepare_workload(run.spec).await {
+    let measured = match prepare_workload(run.spec).await {
         Ok(()) => {
             let mut phases = PhaseRunner::new(run, &world);
             phases.load = Some(Arc::clone(&world.load));
@@ -170,21 +178,21 @@ async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observatio
                 std::future::pending().await
             };
             tokio::select! {
-                followers = phases.run(run.schedule, seen) => followers,
+                measured = phases.run(run.schedule, seen) => measured,
                 never = tour => never,
             }
         }
         Err(error) => {
             seen.harness_errors.push(error.to_string());
             run.stop.store(true, Ordering::SeqCst);
-            None
+            Measurements::default()
         }
     };
 
     if let Some(Err(error)) = triggers.map(|triggers| triggers.finish(run.dir.path())) {
         seen.harness_errors.push(error.to_string());
     }
-    followers
+    measured
 }
 
 /// Returns true if the nodes make snapshots and purge their logs in this run, and record that they do.

@@ -30,6 +30,7 @@ use crate::config::capabilities::{
 };
 use crate::config::client::ClientChoice;
 use crate::config::extensions::Extensions;
+use crate::config::quorum::QuorumPromise;
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
 use crate::config::variation::with_options;
@@ -60,6 +61,8 @@ impl BackendDriver for System {
         let mut traits = SystemTraits::new(format!("{} {}", self.name(), self.version()).trim_end().to_owned());
         traits.takes_catchup_entries = self.keeps_entries();
         traits.network = NetworkMode::of(self);
+        traits.can_probe_quorum = true;
+        traits.quorum = Some(QuorumPromise::Durable);
         traits.program = Some(self.program().to_owned());
         match self {
             Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
@@ -182,9 +185,9 @@ impl BackendDriver for System {
         })
     }
 
-    /// Makes disks that exist only to show file operations to triggers keep every write, as the real disk would.
+    /// Makes disks that exist only to show file operations keep every write, as the real disk would.
     fn prepare(&self, spec: &RunSpec, dir: &Path, _schedule: &Schedule) -> Result<(), RunError> {
-        if !spec.nemesis.triggers.needs_disks || spec.disk_model().loses_unsynced_writes() {
+        if !spec.watches_disks() || spec.disk_model().loses_unsynced_writes() {
             return Ok(());
         }
         let mut nodes = (1..=spec.cluster.nodes + spec.spare_node_count()).map(NodeId);
@@ -291,6 +294,11 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     let details = file.details().unwrap_or_default();
     traits.routes_to_leader = details.route == Route::Leader;
     traits.promises_failover = details.promises_failover();
+    traits.quorum = details.quorum().map(|quorum| match quorum.is_durable() {
+        true => QuorumPromise::Durable,
+        false => QuorumPromise::Replicated,
+    });
+    traits.replicas = details.quorum().and_then(|quorum| quorum.replicas());
     traits.has_declared_client = details.has_declared_client();
     traits.is_embedded = details.is_embedded();
     traits.value_bytes = details.value_bytes();

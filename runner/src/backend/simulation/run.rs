@@ -243,7 +243,7 @@ fn simulate(
                     ends_workload: &stop,
                     progress,
                 };
-                followers.set(phases.run(schedule, &mut seen).await);
+                followers.set(phases.run(schedule, &mut seen).await.followers);
             }
             Err(error) => seen.harness_errors.push(format!("the system did not start: {error}")),
         }

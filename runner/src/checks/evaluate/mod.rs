@@ -56,7 +56,6 @@ enum Unobserved {
     NoSystem,
     NotStored,
     NoSchedule,
-    NoWorkload,
     NoUsableRecording,
 }
 
@@ -67,7 +66,6 @@ impl Unobserved {
             Self::EvaluatedElsewhere | Self::NoSystem => None,
             Self::NotStored => Some("only the run itself could observe them"),
             Self::NoSchedule => Some("they need the fault schedule of a run"),
-            Self::NoWorkload => Some("they need the workload of a run"),
             Self::NoUsableRecording => Some("this test has no usable recording"),
         }
     }

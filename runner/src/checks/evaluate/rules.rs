@@ -6,7 +6,8 @@ use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, Property, P
 use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
 use crate::checks::liveness::{STALL_MAX, recovery_property};
-use crate::checks::{exercised, observations};
+use crate::checks::run::FinishedRun;
+use crate::checks::{exercised, observations, quorum};
 use crate::config::CheckResult;
 use crate::config::check::with_distinct_ids;
 use crate::verdict::{Assessment, BuiltInProperty};
@@ -22,6 +23,7 @@ pub(super) const RULES: &[(&str, Rule)] = &[
     ("experiments", experiments),
     ("lost writes", lost_writes),
     ("replicas", replicas),
+    ("the quorum", quorum),
     ("crashes", crashes),
     ("recovery", recovery),
     ("availability", availability),
@@ -160,6 +162,31 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
         findings.extend(dumps.finding(events.last().map_or(0, Event::time_ns)));
     }
     properties.extend(seen.acknowledged.clone());
+    Ok(())
+}
+
+/// Runs after `replicas`, which adds the findings of a simulation's auditor.
+fn quorum(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
+    let live = test.live_run?;
+    let FinishedRun {
+        spec, measured, seen, ..
+    } = live.run;
+    let events = live.checked.events;
+
+    found.findings.extend(measured.unproved_write.clone());
+    quorum::identify_writes(&mut found.findings, events, &spec.clients.roles);
+
+    // A disk or a switch that has failed may have let a write through.
+    if seen.harness_errors.is_empty() {
+        let probes = measured.quorum.as_ref();
+        found
+            .properties
+            .extend(quorum::properties(spec, probes, seen.acknowledged.is_some()));
+        let probed = probes.zip(spec.config.quorum);
+        found
+            .findings
+            .extend(probed.and_then(|(probes, promise)| probes.finding(promise, events)));
+    }
     Ok(())
 }
 

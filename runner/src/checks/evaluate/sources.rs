@@ -4,7 +4,7 @@
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Property, Report};
 
-use super::Unobserved::{EvaluatedElsewhere, NoSchedule, NoSystem, NoUsableRecording, NoWorkload, NotStored};
+use super::Unobserved::{EvaluatedElsewhere, NoSchedule, NoSystem, NoUsableRecording, NotStored};
 use super::{HistoryResults, NodeStates, ObservedTest, RecoveryProbe};
 use crate::checks::activity::ClientActivity;
 use crate::checks::load::MachineLoad;
@@ -140,22 +140,6 @@ impl<'a> ObservedTest<'a> {
             experiments: crash_states,
             original: None,
             allowed_gaps,
-        }
-    }
-
-    /// `probes` are the results of so many `requests` to clusters of up to `count` nodes.
-    pub fn of_quorum_probes(probes: &'a [Property], seen: &'a Observations, count: usize, requests: u64) -> Self {
-        Self {
-            spec: Err(NoWorkload),
-            history: Err(NoWorkload),
-            responses: Err(NoWorkload),
-            output: Err(NoWorkload),
-            nodes: Ok(NodeStates { seen, count, requests }),
-            recovery: Err(NoWorkload),
-            live_run: Err(NoSchedule),
-            experiments: probes,
-            original: None,
-            allowed_gaps: None,
         }
     }
 

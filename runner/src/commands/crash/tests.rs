@@ -332,12 +332,15 @@ fn every_promise_has_a_row_or_belongs_to_one_command() {
     {
         let id = match property {
             // They need the faults of a run.
-            Property::Followers | Property::MaxOutage | Property::SlowLinks | Property::SuccessRate => continue,
+            Property::Followers
+            | Property::Quorum
+            | Property::MaxOutage
+            | Property::SlowLinks
+            | Property::SuccessRate => continue,
             // They need the bundled store's evidence, or the simulator.
             Property::QuorumDurability | Property::ProtocolInvariant | Property::NoPanic => continue,
             // They are the experiments of `crash-test`, `quorum` and `explore`.
             Property::CrashRecovery
-            | Property::QuorumSize
             | Property::MajorityRecall
             | Property::ModelInvariant
             | Property::StoreFollowsModel

@@ -194,6 +194,7 @@ impl SearchSpace {
             };
             config.disk = Some(disk.name().to_owned());
         }
+        config.probes_usual_quorum = round % 4 == 3;
         if round.is_multiple_of(4) {
             let largest = self.table.nodes.iter().copied().max();
             config.nodes = config.nodes.or(largest).or(self.takes_etcd_flags.then_some(5));
@@ -254,6 +255,7 @@ impl SearchSpace {
             config.disk = Some(disk.name().to_owned());
         }
         config.final_restart |= self.survives_restart;
+        config.probes_usual_quorum = self.base.nemesis.is_none();
         config.nemesis = Some(fault_list(faults.into_iter()));
         TestSettings {
             config,

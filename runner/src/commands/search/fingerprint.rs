@@ -70,7 +70,10 @@ fn failure_id_with_faults(failure: &Failure, report: &Report, maintenance: &[Str
         .iter()
         .filter(|one| failure::symptom_id(&one.property, one) == symptom);
     let found_ns = findings.map(|finding| finding.time_ns).min().unwrap_or(u64::MAX);
-    let before = report.faults.iter().filter(|fault| fault.start_ns <= found_ns);
+    let before = report
+        .faults
+        .iter()
+        .filter(|fault| fault.start_ns <= found_ns && !crate::checks::quorum::is_probe(fault));
 
     // Only the first test looks for the request behind a divergence, which would give it another ID.
     let symptom = if symptom.starts_with(DIVERGENCE) {

@@ -268,6 +268,7 @@ impl SearchSpace {
                 nodes: Some(usual.cluster.nodes),
                 nemesis: None,
                 final_restart: false,
+                quorum: None,
                 ..given.clone()
             },
             usual_faults: usual_kinds.chain(usual.nemesis.custom.clone()).collect(),

@@ -6,6 +6,7 @@
 pub(crate) mod crash_test;
 pub mod ignored;
 mod nemesis;
+mod quorum;
 pub(crate) mod slow_links;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -110,6 +111,7 @@ pub(crate) fn resolve(
         heartbeat: config.heartbeat_interval.unwrap_or(defaults.heartbeat),
         election_timeout: config.election_timeout.unwrap_or(defaults.election_timeout),
         has_volatile_disks: false,
+        can_hold_syncs: false,
         network: capabilities.network.unwrap_or_default(),
         upgrade_to: capabilities.upgrade_to.clone(),
     };
@@ -193,6 +195,7 @@ pub(crate) fn resolve(
     triggers::resolve(&mut spec, &capabilities)?;
     slow_links::schedule_slow_links(&mut spec);
     walk::resolve(&mut spec, &request, &capabilities)?;
+    quorum::resolve(&mut spec, &capabilities)?;
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);

@@ -84,6 +84,10 @@ fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
         spec.config.final_restart = true;
         additions.push(("final-restart", true.to_string()));
     }
+    if spec.config.quorum.is_none() {
+        spec.config.quorum = spec.usual_quorum_probes(capabilities);
+        additions.extend(spec.config.quorum.map(|promise| ("quorum", promise.name().to_owned())));
+    }
 
     let spares_leader = |exclusion: &Exclusion| exclusion.is_leader() && exclusion.fault().is_none();
     let is_name_taken = spec.checks.extensions.faults.contains_key(NAME);
@@ -130,7 +134,7 @@ impl RunSpec {
 
         let mut spec = self.without_walk();
         let flags = &mut spec.record.flags;
-        flags.retain(|flag, _| !["final-restart", "write-once-keys"].contains(&flag.as_str()));
+        flags.retain(|flag, _| !["final-restart", "quorum", "write-once-keys"].contains(&flag.as_str()));
         flags.insert("time-limit".to_owned(), format!("{}s", spec.time_limit.as_secs()));
         if let Some(list) = flags.get_mut("nemesis") {
             *list = itertools::join(list.split(',').filter(|name| *name != NAME), ",");

@@ -32,6 +32,7 @@ use self::values::{
     FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, nodes, parse_etcd_flag, parse_isolation,
     parse_share, per_node, positive_duration, rate, size,
 };
+use crate::config::quorum::{QuorumExperiment, QuorumPromise};
 use crate::config::settings::values::LoadShape;
 use crate::verdict::untested::CoverageGap;
 
@@ -203,6 +204,10 @@ pub struct RunConfig {
     /// [default: not checked, or that of the system file]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) max_outage: Option<Duration>,
+    /// Probe that a majority has each acknowledged write: `replicated` or `durable` [default: the system's promise, in a
+    /// default run]
+    #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, hide_possible_values = true, value_name = "PROMISE")]
+    pub(crate) quorum: Option<QuorumPromise>,
     /// Pass despite these gaps in the coverage, such as `faults,triggers`
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "PARTS")]
     pub(crate) allow_untested: Vec<CoverageGap>,
@@ -257,6 +262,13 @@ pub struct RunConfig {
     #[arg(skip)]
     #[serde(skip)]
     pub(crate) skips_narrowing: bool,
+    /// Chooses `quorum` as a default run does.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) probes_usual_quorum: bool,
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) quorum_experiment: Option<QuorumExperiment>,
 }
 
 /// Parses the name of a directory, which must not lead out of the directory above.

@@ -16,6 +16,7 @@ use tribunal_world_process::System;
 
 use super::RunConfig;
 use super::secrets::redact_value;
+use crate::config::quorum::suitable_workloads;
 
 /// The flags that a run records, with their defaults.
 static RECORDED: LazyLock<Map<String, Value>> = LazyLock::new(|| RunConfig::default().to_json_fields());
@@ -139,6 +140,15 @@ impl RunConfig {
             recorded.remove("final-restart");
         }
 
+        // Its probes of the quorum may not suit another workload.
+        if self
+            .workload
+            .as_deref()
+            .is_some_and(|name| !suitable_workloads(None).contains(&name))
+        {
+            recorded.remove("quorum");
+        }
+
         for (flag, mut value) in self.flags() {
             match (flag.as_str(), recorded.get(&flag)) {
                 // `repeating` passes these on as they were typed, with their passwords.
@@ -203,7 +213,7 @@ mod tests {
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
-        bandwidth=4096 final-restart=true no-pile-ups=true \
+        bandwidth=4096 final-restart=true no-pile-ups=true quorum=durable \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
         delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \

@@ -175,7 +175,7 @@ impl<W: World> PhaseRunner<'_, W> {
 
 impl<E, C: Client> ClientState<E, C> {
     /// Returns the node that served the last request.
-    fn serving_node(&self) -> NodeId {
+    pub(super) fn serving_node(&self) -> NodeId {
         self.client.redirected_to().unwrap_or(self.client.node())
     }
 }

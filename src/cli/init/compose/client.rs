@@ -12,6 +12,7 @@ use super::roles::ServiceGroup;
 use super::service::Service;
 
 const ETCD: &str = r#"leader = "@client"
+quorum = "replicated"
 
 [client]
 api = "etcd"
@@ -117,6 +118,11 @@ impl ClientConfig {
     ) -> anyhow::Result<Self> {
         let mut table: Table = shipped.text().parse()?;
         table.retain(|key, _| !["node", "role", "network", "path", "build"].contains(&key));
+
+        // Tribunal cannot hold the syncs of containers. Larger projects may have observers, and Kafka's quorum is a setting.
+        if table.remove("quorum").is_some() && nodes.services.len() == 3 && shipped.name != "kafka" {
+            table.insert("quorum".to_owned(), "replicated".into());
+        }
         if let Some(requires) = table.get_mut("requires").and_then(Value::as_table_mut) {
             requires.remove("programs");
         }

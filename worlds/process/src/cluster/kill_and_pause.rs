@@ -42,6 +42,17 @@ pub(super) async fn kill_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Ef
 }
 
 pub(super) async fn pause_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
+    let effect = stopped_threads(supervisor, nodes).await;
+    if let Effect::Proved(_) = effect
+        && let Some(id) = first_responding(supervisor, nodes).await
+    {
+        return escaped_process_effect(id, "responds");
+    }
+    effect
+}
+
+/// Returns the first part of the proof of a pause.
+pub(super) async fn stopped_threads(supervisor: &Supervisor, nodes: &[NodeId]) -> Effect {
     let mut proofs = Vec::new();
     for &id in nodes {
         let Some(program) = supervisor.program(id) else {
@@ -62,10 +73,7 @@ pub(super) async fn pause_effect(supervisor: &Supervisor, nodes: &[NodeId]) -> E
         };
         proofs.push(format!("{id} ({which}) is paused: {all} of {all} threads stopped"));
     }
-    match first_responding(supervisor, nodes).await {
-        Some(id) => escaped_process_effect(id, "responds"),
-        None => Effect::Proved(proofs.join(", ")),
-    }
+    Effect::Proved(proofs.join(", "))
 }
 
 /// Returns the first of these nodes whose client port is served.

@@ -5,6 +5,8 @@ use std::sync::Arc;
 use std::{fs, io};
 
 pub use tribunal_disk::{Control, Held, Matcher, Trap};
+#[doc(hidden)]
+pub use tribunal_disk::{DiskProgress, SyncActivity, SyncGate};
 use tribunal_history::{Incarnation, NodeId};
 
 use super::Cluster;
@@ -35,6 +37,16 @@ pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
 }
 
 impl Cluster {
+    /// Returns the members that vote and hold data.
+    #[doc(hidden)]
+    pub fn voters(&self) -> Vec<NodeId> {
+        let details = &self.layout.details;
+        let declared = |node| details.quorum.as_ref()?.is_voter(node, &details.roles);
+        let mut nodes = self.nodes();
+        nodes.retain(|node| declared(*node).unwrap_or_else(|| self.serves_clients(*node)));
+        nodes
+    }
+
     /// Returns the view of this cluster that triggers use.
     pub fn observer(&self) -> Observer {
         Observer(Arc::clone(&self.target.supervisor))

@@ -82,6 +82,18 @@ impl ClusterTarget {
         self.monitor.wait_until_ready(within, false).await
     }
 
+    /// Returns whether a fault acts on everything that happens from now on. That can be known before [`Target::effect`],
+    /// which waits for traffic and looks for ways around the fault.
+    #[doc(hidden)]
+    pub async fn onset(&mut self, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let is_own = FaultCommands::for_fault(&self.supervisor.layout, fault).is_none();
+        match fault {
+            Fault::Pause { .. } if is_own => kill_and_pause::stopped_threads(&self.supervisor, nodes).await,
+            Fault::Isolate { .. } if is_own => Effect::Proved("its links are cut".to_owned()),
+            _ => self.effect(fault, nodes).await,
+        }
+    }
+
     async fn kill(&self, nodes: &[NodeId]) -> Result<(), FaultError> {
         require_any_signaled(self.supervisor.kill(nodes).await, nodes)
     }

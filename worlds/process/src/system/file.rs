@@ -14,6 +14,7 @@ mod faults;
 mod image;
 mod node;
 pub(crate) mod options;
+mod quorum;
 mod references;
 mod requires;
 mod roles;

@@ -21,13 +21,14 @@ use crate::config::resolve::{CallerOptions, RunRequest, resolve};
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
     trigger seed world defect crash-test crash-state filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
     liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast \
-    no-pile-ups final-restart bandwidth";
+    no-pile-ups final-restart bandwidth quorum";
 
 /// The keys of each table of a system file that some command applies, unless the file is rejected.
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     (
         "",
-        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader holds model",
+        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader holds model \
+         quorum",
     ),
     ("requires.", "programs.* python.*"),
     ("timeouts.", "start probe operation recovery outage"),

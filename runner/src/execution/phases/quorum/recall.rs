@@ -1,183 +1,141 @@
 //! Majority recall: after all nodes have crashed, each majority alone must have every acknowledged write.
 //!
-//! Clients write their own keys while nodes are killed, paused and cut off. After the heal, while clients still write,
-//! all nodes are killed at once and their data is copied. Then each majority is started on its own from these copies,
-//! and every key is read through each of its members.
+//! Clients write while the leader is killed, paused and cut off. After the heal, while they still write, all voters are killed
+//! at once and their data is copied. Then each majority is started on its own from these copies, and read through each member.
 //!
-//! A kill only loses writes that the process had not passed to the system. The bundled store holds back its unsynced
-//! writes (`--disk volatile`), so for it this tests durability; for others it tests replication.
+//! An indeterminate write may survive in one majority and not in another, so none of this is part of the run's history.
 
-use std::collections::BTreeMap;
+use std::cell::Cell;
+use std::collections::BTreeSet;
+use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 use std::{fs, io};
 
 use anyhow::Context as _;
-use bytes::Bytes;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
-use tribunal_env::AsyncRuntime as _;
-use tribunal_history::text::plural;
-use tribunal_history::{Direction, Fault, NodeId, Property, Select};
-use tribunal_nemesis::Target as _;
-use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
-use tribunal_workload::{Call, Client as _, Response};
-use tribunal_world::World as _;
-use tribunal_world_process::{Cluster, ClusterTarget, ProcessWorld, ToolEnv, ToolRuntime};
+use tribunal_env::{AsyncRuntime as _, Env as _};
+use tribunal_history::text::{listed, plural};
+use tribunal_history::{Direction, Event, Fault, NodeId, Property, Select, Value};
+use tribunal_nemesis::{FaultContext, FaultError, Target as _};
+use tribunal_workload::Op;
+use tribunal_world::World;
+use tribunal_world_process::{Cluster, ToolEnv, ToolRuntime};
 
-use super::ProbeResult;
-use crate::support::grouped;
+use super::PhaseRunner;
+use super::writers::Writer;
+use crate::checks::observations::Observations;
+use crate::config::quorum::QuorumExperiment;
+use crate::execution::recorder::Recorder;
+use crate::support::waiting::unless_stopped;
 use crate::verdict::{Assessment, BuiltInProperty};
 
-/// Number of concurrent clients.
-const WRITERS: u32 = 4;
+/// The pause between two writes. Each one is read many times, so only the last ones before the crash come faster.
+const PAUSE: Duration = Duration::from_millis(100);
+const RUSH_PAUSE: Duration = Duration::from_millis(5);
+const RUSH: Duration = Duration::from_millis(300);
 
-/// Pause of a client between two writes: short enough for many keys, long enough that one response holds them all.
-const PAUSE: Duration = Duration::from_millis(10);
-
-/// Time limit of a request.
-const WITHIN: Duration = Duration::from_secs(1);
-
-/// Duration of a fault, longer than an election, so that writes continue during each fault.
+/// Duration of a fault, longer than most elections.
 const FAULT: Duration = Duration::from_secs(3);
 
-/// Time limit for a majority to answer reads after its start, on a busy machine too.
+/// Shortest time limit for a majority to answer reads after its start, on a busy machine too.
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
 
-/// Prefix of every key.
-const PREFIX: &str = "recall/";
-
-/// The acknowledged writes, by key.
-type AcknowledgedWrites = BTreeMap<String, u64>;
-
-/// Checks that each majority alone has every acknowledged write.
-/// `dir` is the cluster's directory; its nodes are down afterwards.
-pub(super) async fn check_majorities_keep_writes(
-    cluster: &Cluster,
-    dir: &Path,
-    loses_unsynced: bool,
-) -> anyhow::Result<ProbeResult> {
-    let world = ProcessWorld::new(ToolEnv::new(0), cluster);
-    let mut target = world.target();
-    let nodes = cluster.nodes();
-    let is_over = AtomicBool::new(false);
-    let writers = join_all((0..WRITERS).map(|writer| write_until_stopped(&world, &nodes, writer, &is_over)));
-    let faults = async {
-        let result = inject_faults(&mut target, &nodes).await;
-        is_over.store(true, Ordering::SeqCst);
-        result
-    };
-    let (written, disturbed) = join(writers, faults).await;
-    disturbed?;
-    let written: AcknowledgedWrites = written.into_iter().flatten().collect();
-
-    let image = dir.join("image");
-    for node in &nodes {
-        copy_dir(&data_dir(dir, *node), &image.join(node.to_string())).context("cannot copy the nodes' data")?;
+impl<W: World> PhaseRunner<'_, W> {
+    /// The voters are down afterward.
+    pub(in crate::execution::phases) async fn recall_majorities(&self, seen: &mut Observations) -> Option<Property> {
+        let is_wanted = self.spec.config.quorum_experiment == Some(QuorumExperiment::Recall);
+        let cluster = self.cluster.filter(|_| is_wanted && !seen.has_unrecovered_node())?;
+        let recalled = unless_stopped(self.stop, self.crash_and_recall(cluster)).await?;
+        let assessment = recalled
+            .map_err(|error| seen.harness_errors.push(format!("{error:#}")))
+            .ok()?;
+        Some(BuiltInProperty::MajorityRecall.property(assessment))
     }
-    let size = nodes.len() / 2 + 1;
-    let mut majorities = 0_u64;
-    let mut failure = None;
-    for majority in combinations(&nodes, size) {
-        for node in &majority {
-            let data = data_dir(dir, *node);
-            fs::remove_dir_all(&data)
-                .and_then(|()| copy_dir(&image.join(node.to_string()), &data))
-                .context("cannot restore the nodes' data")?;
-        }
-        target.stop(&kill_fault(&nodes), &majority).await?;
-        failure = verify_majority_has_writes(&world, &majority, &written).await.err();
-        kill(&mut target, &majority).await?;
-        if failure.is_some() {
-            break;
-        }
-        majorities += 1;
-    }
-    fs::remove_dir_all(&image).context("cannot remove the copies")?;
-    let image = if loses_unsynced {
-        "lost"
-    } else {
-        "kept by the operating system"
-    };
-    Ok(ProbeResult {
-        acknowledged_writes: written.len(),
-        property: majority_durability_property(nodes.len(), failure.map_or(Ok(majorities), Err), written.len(), image),
-    })
-}
 
-/// Returns the property, given the number of majorities that have all `writes`, or the problem with one of them.
-fn majority_durability_property(
-    nodes: usize,
-    majorities: Result<u64, Assessment>,
-    writes: usize,
-    unsynced: &str,
-) -> Property {
-    let assessment = match majorities {
-        Err(problem) => problem,
-        Ok(count) => Assessment::pass_if_observed(
-            writes,
-            |writes| {
-                format!(
-                    "each of the {count} majorities has all {writes} acknowledged writes; unsynced data was {unsynced}"
-                )
-            },
-            "no write was acknowledged",
-        ),
-    };
-    let title = format!(
-        "With {nodes} nodes, any {} of them have all acknowledged writes",
-        nodes / 2 + 1
-    );
-    BuiltInProperty::MajorityRecall.property_with_name(&format!("majority-recall-of-{nodes}"), &title, assessment)
-}
+    async fn crash_and_recall(&self, cluster: &Cluster) -> anyhow::Result<Assessment> {
+        let voters = cluster.voters();
+        if !self.may_inject(&kill(&voters), &voters, None) {
+            return Ok(Assessment::untested(
+                "it kills all voters, which the system file rules out",
+            ));
+        }
+        let written = self.write_until_crash(&voters).await?;
 
-/// Writes one key after the other until `is_over` is set, and returns the acknowledged writes.
-async fn write_until_stopped(
-    world: &ProcessWorld<'_>,
-    nodes: &[NodeId],
-    writer: u32,
-    is_over: &AtomicBool,
-) -> Vec<(String, u64)> {
-    let mut acknowledged = Vec::new();
-    let mut number = 0;
-    for node in nodes.iter().cycle().skip(writer as usize) {
-        let mut client = world.pinned(*node);
-        if client.connect(WITHIN).await.is_ok() {
-            loop {
-                if is_over.load(Ordering::SeqCst) {
-                    return acknowledged;
-                }
-                number += 1;
-                let key = format!("{PREFIX}{writer}-{number}");
-                let put = PutRequest {
-                    key: key.clone().into(),
-                    value: number.to_string().into(),
-                    ..PutRequest::default()
-                };
-                if client.call(Call::Put(put), WITHIN).await.is_err() {
-                    break;
-                }
-                acknowledged.push((key, number));
-                ToolRuntime::sleep(PAUSE).await;
+        let image = |node: NodeId| cluster.data_dir(node).with_extension("crashed");
+        for &node in &voters {
+            copy_dir(&cluster.data_dir(node), &image(node)).context("cannot copy the nodes' data")?;
+        }
+
+        let mut target = cluster.target();
+        cluster.observer().hurry(true);
+        let mut majorities = 0;
+        for majority in voters.iter().copied().combinations(voters.len() / 2 + 1) {
+            for &node in &majority {
+                let data = cluster.data_dir(node);
+                fs::remove_dir_all(&data)
+                    .and_then(|()| copy_dir(&image(node), &data))
+                    .context("cannot restore the nodes' data")?;
             }
-        }
-        if is_over.load(Ordering::SeqCst) {
-            break;
-        }
-        ToolRuntime::sleep(PAUSE).await;
-    }
-    acknowledged
-}
 
-/// Kills the leader, pauses it, and cuts it off, one after the other. Then heals the cluster, and kills all nodes.
-async fn inject_faults(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
-    ToolRuntime::sleep(FAULT).await;
-    // With fewer nodes, a fault stops the whole cluster, and shows nothing.
-    if nodes.len() > 2 {
-        for turn in 0..3 {
-            let node = target.leader().await.unwrap_or(nodes[0]);
-            let select = Select::Nodes { nodes: vec![node] };
+            target.stop(&kill(&majority), &majority).await?;
+            let mut serving = self.world.nodes();
+            serving.retain(|node| majority.contains(node) || !voters.contains(node));
+            let reads = join_all(serving.iter().map(|node| self.recall_on(*node, &majority, &written))).await;
+            if let Some(problem) = reads.into_iter().flatten().next() {
+                return Ok(problem);
+            }
+            target.start(&kill(&majority), &majority).await?;
+            majorities += 1;
+        }
+
+        voters
+            .iter()
+            .try_for_each(|node| fs::remove_dir_all(image(*node)))
+            .context("cannot remove the copies")?;
+        Ok(assess_complete_recall(
+            majorities,
+            written.len(),
+            self.spec.disk_model().loses_unsynced_writes(),
+        ))
+    }
+
+    /// Returns the acknowledged writes.
+    async fn write_until_crash(&self, voters: &[NodeId]) -> Result<Vec<Op>, FaultError> {
+        let pause = Cell::new(Some(PAUSE));
+        let writers = Writer::at_each_node(self).await.into_iter().map(async |mut writer| {
+            writer.state.recorder = self.side_recorder();
+            let mut acknowledged = Vec::new();
+            while let Some(pause) = pause.get() {
+                let attempt = writer.write(self.spec.config.op_timeout()).await;
+                acknowledged.extend(attempt.filter(|one| one.is_acknowledged).map(|one| one.op));
+                ToolRuntime::sleep(pause).await;
+            }
+            acknowledged
+        });
+
+        let faults = async {
+            let disturbed = self.disturb_leaders(voters).await;
+            pause.set(Some(RUSH_PAUSE));
+            ToolRuntime::sleep(RUSH).await;
+            let killed = self.world.target().start(&kill(voters), voters).await;
+            pause.set(None);
+            disturbed.and(killed)
+        };
+        let (written, crashed) = join(join_all(writers), faults).await;
+        crashed.map(|()| written.into_iter().flatten().collect())
+    }
+
+    async fn disturb_leaders(&self, voters: &[NodeId]) -> Result<(), FaultError> {
+        let mut target = self.world.target();
+
+        // With fewer nodes, a fault stops the whole cluster, and shows nothing.
+        for turn in (0..3).filter(|_| voters.len() > 2) {
+            ToolRuntime::sleep(FAULT / 2).await;
+            let leader = target.leader().await;
+            let nodes = [leader.unwrap_or(voters[turn])];
+            let select = Select::Nodes { nodes: nodes.to_vec() };
             let fault = match turn {
                 0 => Fault::Kill { select },
                 1 => Fault::Pause { select },
@@ -186,116 +144,135 @@ async fn inject_faults(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::
                     direction: Direction::Both,
                 },
             };
-            target.start(&fault, &[node]).await?;
-            ToolRuntime::sleep(FAULT).await;
-            target.stop(&fault, &[node]).await?;
-            ToolRuntime::sleep(FAULT / 2).await;
+            if self.may_inject(&fault, &nodes, leader) {
+                target.start(&fault, &nodes).await?;
+                ToolRuntime::sleep(FAULT).await;
+                target.stop(&fault, &nodes).await?;
+            }
+        }
+        ToolRuntime::sleep(FAULT).await;
+        Ok(())
+    }
+
+    fn may_inject(&self, fault: &Fault, nodes: &[NodeId], leader: Option<NodeId>) -> bool {
+        let target = self.world.target();
+        let members = target.nodes();
+        let context = FaultContext::new(&members, leader, &[]);
+        target.abilities().contains(&fault.kind())
+            && nodes.iter().all(|node| target.may_hit(fault, *node))
+            && !self
+                .spec
+                .nemesis
+                .exclusions
+                .iter()
+                .any(|one| one.forbids(fault, nodes, context))
+    }
+
+    /// Reads every write through a node, and returns why the majority fails the test, if it does.
+    async fn recall_on(&self, node: NodeId, majority: &[NodeId], written: &[Op]) -> Option<Assessment> {
+        let bound = SERVES_WITHIN.max(self.spec.checks.liveness_bound);
+        let mut state = self.new_client_state(node, self.spec.clients.count + u32::from(node.0) - 1);
+        let mut missing = written.iter().collect_vec();
+        let mut catches_up_by = None;
+        loop {
+            state.recorder = self.side_recorder();
+            let keys = BTreeSet::from_iter(missing.iter().flat_map(|op| state.generator.touched(op)));
+            let (worker, generator) = state.worker_and_generator();
+            if !tribunal_workload::final_reads(worker, generator, &keys, bound)
+                .await
+                .unread
+                .is_empty()
+            {
+                let detail = format!(
+                    "without the other nodes, {} served no read on {node} within {bound:?}",
+                    listed(majority)
+                );
+                return Some(Assessment::undecided(detail));
+            }
+
+            let events = state.recorder.events().expect("the recorder has no file");
+            let present = BTreeSet::from_iter(events.iter().flat_map(|event| match event {
+                Event::Ok(read) => numbers_in(&read.output),
+                _ => Vec::new(),
+            }));
+            missing.retain(|op| {
+                !numbers_in(&op.input)
+                    .last()
+                    .is_some_and(|value| present.contains(value))
+            });
+            let first = missing.first()?;
+
+            let now = self.recorder.elapsed();
+            if !self.spec.checks.allows_stale_reads()
+                || now > *catches_up_by.get_or_insert(now + self.spec.checks.liveness_bound)
+            {
+                return Some(Assessment::violated(format!(
+                    "without the other nodes, {} lost {} of {}, such as {} {} (read on {node})",
+                    listed(majority),
+                    missing.len(),
+                    plural(written.len(), "acknowledged write"),
+                    first.function,
+                    first.input
+                )));
+            }
+            ToolRuntime::sleep(PAUSE).await;
         }
     }
-    target.heal().await?;
-    ToolRuntime::sleep(FAULT).await;
-    kill(target, nodes).await
+
+    fn side_recorder(&self) -> Recorder {
+        Recorder::in_memory(Box::new(*ToolEnv::new(0).clock()), self.spec.total_clients())
+    }
 }
 
-fn kill_fault(nodes: &[NodeId]) -> Fault {
+fn assess_complete_recall(majorities: usize, writes: usize, loses_unsynced: bool) -> Assessment {
+    let unsynced = if loses_unsynced {
+        "lost"
+    } else {
+        "kept by the operating system"
+    };
+    Assessment::pass_if_observed(
+        writes,
+        |writes| {
+            format!(
+                "each of the {majorities} majorities has all {writes} acknowledged writes; unsynced data was {unsynced}"
+            )
+        },
+        "no write was acknowledged",
+    )
+}
+
+/// Keys are text, and each write has a number of its own, so a read that has the number has the write.
+fn numbers_in(value: &Value) -> Vec<i64> {
+    match value.as_elements() {
+        Some(elements) => elements.iter().flat_map(numbers_in).collect(),
+        None => Vec::from_iter(value.get("value").unwrap_or(value).as_int()),
+    }
+}
+
+fn kill(nodes: &[NodeId]) -> Fault {
     Fault::Kill {
         select: Select::Nodes { nodes: nodes.to_vec() },
     }
 }
 
-/// Kills nodes at once, and waits until they are gone.
-async fn kill(target: &mut ClusterTarget, nodes: &[NodeId]) -> anyhow::Result<()> {
-    target.start(&kill_fault(nodes), nodes).await?;
-    Ok(())
-}
-
-/// Reads every key through each of these nodes, and returns why the majority fails the test, if it does.
-async fn verify_majority_has_writes(
-    world: &ProcessWorld<'_>,
-    majority: &[NodeId],
-    written: &AcknowledgedWrites,
-) -> Result<(), Assessment> {
-    let names = majority.iter().join(", ");
-    let begun = Instant::now();
-    for node in majority {
-        let known = loop {
-            if let Some(known) = read_all_keys(world, *node).await {
-                break known;
-            }
-            if begun.elapsed() > SERVES_WITHIN {
-                let seconds = SERVES_WITHIN.as_secs();
-                let detail = format!(
-                    "{names} did not serve requests without the other nodes: no read on {node} succeeded \
-                         within {seconds} s"
-                );
-                return Err(Assessment::undecided(detail));
-            }
-            ToolRuntime::sleep(Duration::from_millis(50)).await;
-        };
-        let lost: Vec<&String> = written
-            .iter()
-            .filter(|(key, value)| known.get(*key) != Some(*value))
-            .map(|(key, _)| key)
-            .collect();
-        if let Some(first) = lost.first() {
-            let [lost, all] = [lost.len(), written.len()].map(|count| count as u64);
-            let detail = format!(
-                "without the other nodes, {names} are missing {lost} of {all}, starting with {first} (read \
-                     on {node})",
-                lost = grouped(lost),
-                all = plural(all, "acknowledged write")
-            );
-            return Err(Assessment::violated(detail));
-        }
-    }
-    Ok(())
-}
-
-/// Returns all keys, by a linearizable read through a node.
-async fn read_all_keys(world: &ProcessWorld<'_>, node: NodeId) -> Option<AcknowledgedWrites> {
-    let mut client = world.pinned(node);
-    client.connect(WITHIN).await.ok()?;
-    let range = RangeRequest {
-        key: Bytes::from_static(PREFIX.as_bytes()),
-        // `0` is the character after the slash.
-        range_end: Bytes::from_static(b"recall0"),
-        ..RangeRequest::default()
-    };
-    let Response::Range(answer) = client.call(Call::Range(range), 5 * WITHIN).await.ok()? else {
-        return None;
-    };
-    let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    // A value that is not a number was written by no client, and equals none.
-    let pairs = answer
-        .kvs
-        .iter()
-        .map(|pair| (text(&pair.key), text(&pair.value).parse().unwrap_or(0)));
-    Some(pairs.collect())
-}
-
-fn data_dir(dir: &Path, node: NodeId) -> std::path::PathBuf {
-    dir.join("nodes").join(node.to_string()).join("data")
-}
-
-/// Copies a directory with its contents and permissions.
+/// Copies a directory with its owners and permissions. Sockets and pipes hold no data.
 fn copy_dir(from: &Path, to: &Path) -> io::Result<()> {
-    fs::create_dir_all(to)?;
-    fs::set_permissions(to, fs::metadata(from)?.permissions())?;
-    for entry in fs::read_dir(from)? {
-        let entry = entry?;
-        let target = to.join(entry.file_name());
-        if entry.file_type()?.is_dir() {
-            copy_dir(&entry.path(), &target)?;
-        } else {
-            fs::copy(entry.path(), &target)?;
+    let metadata = fs::symlink_metadata(from)?;
+    if metadata.is_dir() {
+        fs::create_dir(to)?;
+        for entry in fs::read_dir(from)? {
+            let name = entry?.file_name();
+            copy_dir(&from.join(&name), &to.join(name))?;
         }
+        fs::set_permissions(to, metadata.permissions())?;
+    } else if metadata.is_symlink() {
+        symlink(fs::read_link(from)?, to)?;
+    } else if metadata.is_file() {
+        fs::copy(from, to)?;
+    } else {
+        return Ok(());
     }
-    Ok(())
-}
-
-/// Returns every combination of `size` nodes.
-fn combinations(nodes: &[NodeId], size: usize) -> Vec<Vec<NodeId>> {
-    nodes.iter().copied().combinations(size).collect()
+    lchown(to, Some(metadata.uid()), Some(metadata.gid()))
 }
 
 #[cfg(test)]
@@ -303,24 +280,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_majority_is_tested() {
-        let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
-        let names = |chosen: &Vec<NodeId>| chosen.iter().map(|node| node.0).collect::<Vec<_>>();
-        let of_three: Vec<Vec<u16>> = combinations(&nodes[..3], 2).iter().map(names).collect();
-        assert_eq!(of_three, [[1, 2], [1, 3], [2, 3]]);
-        assert_eq!(combinations(&nodes, 3).len(), 10);
-        assert_eq!(combinations(&nodes[..1], 1).len(), 1);
-    }
-
-    #[test]
     fn majority_recall_passes_only_with_acknowledged_writes() {
         let cases = [
-            (Ok(3), 9),
-            (Err(Assessment::violated("n1 and n2 lack a write")), 9),
-            (Ok(3), 0),
+            assess_complete_recall(3, 9, true),
+            Assessment::violated("n1 and n2 lost a write"),
+            assess_complete_recall(3, 0, true),
         ];
-        BuiltInProperty::MajorityRecall.assert_expected_outcomes(
-            cases.map(|(majorities, writes)| majority_durability_property(3, majorities, writes, "lost")),
-        );
+        BuiltInProperty::MajorityRecall
+            .assert_expected_outcomes(cases.map(|case| BuiltInProperty::MajorityRecall.property(case)));
     }
 }

@@ -34,6 +34,7 @@ pub struct Details {
     pub route: Route,
     /// True if any majority of the nodes elects a leader by itself.
     pub(crate) promises_failover: bool,
+    pub(crate) quorum: Option<super::quorum::DeclaredQuorum>,
     pub(crate) value_bytes: Option<u32>,
     pub(crate) is_embedded: bool,
     /// The share of the operations that read, if the file sets one.
@@ -76,6 +77,11 @@ impl Details {
     /// Returns true if the file declares its client's requests.
     pub fn has_declared_client(&self) -> bool {
         self.declared.is_some()
+    }
+
+    /// Returns `quorum`.
+    pub fn quorum(&self) -> Option<&super::quorum::DeclaredQuorum> {
+        self.quorum.as_ref()
     }
 
     /// Returns `client.value_bytes`.

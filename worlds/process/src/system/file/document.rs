@@ -15,6 +15,7 @@ use super::error::SpannedError;
 use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, validate_endpoints};
 use super::options::Options;
+use super::quorum::{DeclaredQuorum, QuorumKey};
 use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
@@ -97,6 +98,10 @@ pub struct Document {
     /// The consistency model that the system guarantees, by workload, such as "eventual". The default is the workload's strongest model.
     #[serde(default)]
     guarantees: BTreeMap<Spanned<String>, Spanned<String>>,
+    /// The promise that a majority has received ("replicated") or synced ("durable") each acknowledged write. A table
+    /// can add which roles or nodes count, and how many of them hold each key:
+    /// `{ promise = "durable", voters = ["storage"], replicas = 3 }`. Default: "none".
+    quorum: Option<Spanned<QuorumKey>>,
 
     /// Faults that your own commands inject, by name.
     #[serde(default)]
@@ -249,6 +254,11 @@ impl Document {
             .map(|table| faults::validate_membership_table(table, &nodes));
 
         let details = Details {
+            quorum: self
+                .quorum
+                .map(|key| DeclaredQuorum::parse(key, &roles))
+                .transpose()?
+                .flatten(),
             // The settings that `SystemFile` has no field for.
             has_volatile_disk,
 

@@ -1,0 +1,136 @@
+//! The finding of a write without a quorum. Whatever its source, it has the client's operation and the state of each node.
+
+use itertools::Itertools as _;
+use tribunal_checker::explain::labelled;
+use tribunal_history::operation::pair;
+use tribunal_history::picture::{Holding, MemberPicture, Standing};
+use tribunal_history::text::listed;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, Term};
+use tribunal_workload::FunctionRoles;
+use tribunal_world_process::cluster::observer::DiskProgress;
+
+use super::{Acknowledgment, Probe, QuorumProbes};
+use crate::config::check::operation_label;
+use crate::config::quorum::QuorumPromise;
+use crate::verdict::BuiltInProperty;
+
+/// Unlike the auditor of a simulation, a probe knows no log entry.
+pub(crate) fn is_from_probe(finding: &Finding) -> bool {
+    finding.property == BuiltInProperty::Quorum.id()
+        && finding.picture.as_ref().is_some_and(|picture| picture.entry.is_none())
+}
+
+/// Replaces each write that a finding knows only from a node's evidence with the client's operation. The response may never
+/// have reached a client, and then the finding has none.
+pub(crate) fn identify_writes(findings: &mut [Finding], events: &[Event], roles: &FunctionRoles) {
+    for finding in findings.iter_mut().filter(|finding| finding.picture.is_some()) {
+        let Some(seen) = finding.operations.pop() else { continue };
+
+        let mut writes = successful_operations(events);
+        writes.retain(|one| one.revision == seen.revision && roles.of(&one.function, &one.input).is_write());
+
+        // A rejected compare-and-set has the revision of the write before it.
+        if writes.len() > 1 {
+            writes.retain(|one| {
+                one.node == seen.node && one.invoked_ns <= finding.time_ns && one.completed_ns >= Some(finding.time_ns)
+            });
+        }
+        if let [write] = &writes[..] {
+            add_write(finding, write);
+        }
+    }
+}
+
+/// The check of the history reports events that do not pair up.
+fn successful_operations(events: &[Event]) -> Vec<Operation> {
+    pair(events)
+        .into_iter()
+        .flatten()
+        .filter(|one| one.ending == Ending::Ok)
+        .collect()
+}
+
+fn add_write(finding: &mut Finding, write: &Operation) {
+    let key = write
+        .input
+        .get("key")
+        .map(|key| key.as_name().map_or_else(|| key.to_string(), str::to_owned));
+    let label = match (&key, write.input.get("value")) {
+        (Some(key), Some(value)) => format!("{} {key} = {value}", write.function),
+        (None, Some(value)) => format!("{} {value}", write.function),
+        (_, None) => operation_label(write),
+    };
+
+    let answered_ns = write.completed_ns.unwrap_or(write.invoked_ns);
+    let seconds = answered_ns as f64 / 1e9;
+    finding.sentence += &format!(
+        ". Client {} got the response to `{label}` at {seconds:.3} s.",
+        write.process
+    );
+    if finding.time_ns == 0 {
+        finding.time_ns = answered_ns;
+    }
+    finding.key = key;
+    finding.operations = vec![labelled(write, label)];
+}
+
+impl QuorumProbes {
+    pub fn finding(&self, promise: QuorumPromise, events: &[Event]) -> Option<Finding> {
+        let (probe, acknowledgment) = self.violation(promise)?;
+        let able = match &probe.able[..] {
+            [] => "no node".to_owned(),
+            nodes => format!("only {}", listed(nodes.iter().sorted())),
+        };
+        let sentence = format!(
+            "{} acknowledged a write that {able} could {}, but a quorum is {} of {}",
+            acknowledgment.node,
+            probe.means.promise().verb(),
+            self.majority(),
+            self.replicas
+        );
+
+        let nodes = self.voters.iter().chain(&self.bystanders);
+        let mut finding = Finding {
+            context: "The write was sent after the fault was confirmed, and acknowledged before the fault ended."
+                .to_owned(),
+            picture: Some(Picture {
+                members: nodes.map(|node| self.draw_node(*node, probe, acknowledgment)).collect(),
+                ..Picture::default()
+            }),
+            ..Finding::new(BuiltInProperty::Quorum.id(), AnomalyClass::BrokenPromise, sentence)
+        };
+        if let Some(write) = successful_operations(events)
+            .iter()
+            .find(|one| one.invoked == acknowledgment.invoked)
+        {
+            add_write(&mut finding, write);
+        }
+        Some(finding)
+    }
+
+    fn draw_node(&self, node: NodeId, probe: &Probe, acknowledgment: &Acknowledgment) -> MemberPicture {
+        let is_voter = self.voters.contains(&node);
+        let is_disabled = is_voter && !probe.able.contains(&node);
+        let note = match (is_disabled, acknowledgment.disks.get(&node)) {
+            _ if !is_voter => "not counted as a voter",
+            (false, None) => "able to receive the write",
+            (false, Some(DiskProgress::Unchanged)) => "able to sync; had written nothing",
+            (false, Some(DiskProgress::Written)) => "able to sync; had only written",
+            (false, Some(DiskProgress::SyncReached)) => "had written and synced",
+            (true, None) => probe.means.describe(),
+            (true, Some(DiskProgress::Unchanged)) => "syncs held; had written nothing",
+            (true, Some(DiskProgress::Written)) => "syncs held; had only written",
+            (true, Some(DiskProgress::SyncReached)) => "syncs held; a sync was waiting",
+        };
+        MemberPicture {
+            node: Some(node),
+            member: MemberId(node.0.into()),
+            standing: if is_voter { Standing::Voter } else { Standing::Stranger },
+            // As in the history, 0 stands for an unknown term.
+            leads: (probe.leader == Some(node)).then_some(Term(0)),
+            holds: if is_disabled { Holding::No } else { Holding::Unknown },
+            note: note.to_owned(),
+            ..MemberPicture::default()
+        }
+    }
+}

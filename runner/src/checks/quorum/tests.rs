@@ -1,0 +1,85 @@
+use tribunal_history::Outcome;
+
+use super::Means::{HoldSyncs, Pause};
+use super::ProbeResponse::{Blocked, Rejected};
+use super::QuorumPromise::{Durable, Replicated};
+use super::*;
+use crate::config::resolve::tests::resolved;
+
+fn acknowledged() -> ProbeResponse {
+    ProbeResponse::Acknowledged(Acknowledgment {
+        invoked: Seq(0),
+        node: NodeId(1),
+        disks: BTreeMap::new(),
+    })
+}
+
+fn probed(voters: u16, probes: &[(Means, u16, ProbeResponse)]) -> QuorumProbes {
+    let nodes = |count| (1..=count).map(NodeId).collect();
+    let probes = probes.iter().cloned().map(|(means, able, response)| Probe {
+        means,
+        able: nodes(able),
+        leader: Some(NodeId(1)),
+        response,
+    });
+    QuorumProbes {
+        voters: nodes(voters),
+        replicas: voters.into(),
+        probes: probes.collect(),
+        has_served: true,
+        ..QuorumProbes::default()
+    }
+}
+
+fn assess(probes: &QuorumProbes, promise: QuorumPromise) -> Vec<Property> {
+    probes.properties(&resolved(&[], |_| {}).expect("valid flags"), promise, false)
+}
+
+#[test]
+fn only_a_blocked_write_is_a_witness() {
+    let row = |index: usize| {
+        move |response| {
+            assess(
+                &probed(3, &[(Pause, 2, acknowledged()), (Pause, 1, response)]),
+                Replicated,
+            )
+            .remove(index)
+        }
+    };
+    BuiltInProperty::Quorum.assert_expected_outcomes([Blocked, acknowledged(), Rejected].map(row(0)));
+    BuiltInProperty::QuorumProbes.assert_expected_outcomes([Blocked, Rejected].map(row(1)));
+}
+
+#[test]
+fn half_of_the_voters_is_no_quorum() {
+    for (voters, able, is_violated) in [(2, 1, true), (4, 2, true), (4, 3, false), (5, 2, true), (5, 3, false)] {
+        let probes = probed(voters, &[(Pause, able, acknowledged())]);
+        assert_eq!(probes.violation(Durable).is_some(), is_violated, "{able} of {voters}");
+    }
+}
+
+#[test]
+fn failed_control_and_unpromised_syncs_are_only_measured() {
+    let probes = probed(
+        3,
+        &[(Pause, 2, Blocked), (Pause, 1, Blocked), (HoldSyncs, 0, acknowledged())],
+    );
+    let property = assess(&probes, Replicated).remove(0);
+    assert_eq!(property.verdict, Outcome::Pass);
+    assert!(
+        property
+            .detail
+            .ends_with("3 of 3 able to receive it, and 0 of 3 able to sync it"),
+        "{property:?}"
+    );
+    assert_eq!(assess(&probes, Durable)[0].verdict, Outcome::Fail);
+}
+
+#[test]
+fn store_that_cannot_be_held_is_neither_accused_nor_passed() {
+    let mut probes = probed(3, &[(Pause, 1, Blocked), (HoldSyncs, 1, Blocked)]);
+    probes.obstacles.insert(Durable, Obstacle::NeverSynced);
+    let verdicts = |promise| assess(&probes, promise).iter().map(|one| one.verdict).collect_vec();
+    assert_eq!(verdicts(Durable), [Outcome::Vacuous, Outcome::Fail]);
+    assert_eq!(verdicts(Replicated), [Outcome::Pass; 2]);
+}

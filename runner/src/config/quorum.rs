@@ -1,0 +1,53 @@
+//! The settings of the probes that test whether writes commit only on a quorum.
+
+use std::time::Duration;
+
+/// The name of a probe among the faults of a history.
+pub(crate) const PROBE_FAULT: &str = "quorum-probe";
+
+/// The workloads whose writes always change data. A unique ID, for example, may come from a range that is already reserved.
+const WRITING_WORKLOADS: [&str; 7] = ["register", "set", "listing", "append", "log", "queue", "counter"];
+
+/// The values of `--quorum`. The second includes the first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum QuorumPromise {
+    Replicated,
+    Durable,
+}
+
+impl QuorumPromise {
+    pub const ALL: [Self; 2] = [Self::Replicated, Self::Durable];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Replicated => "replicated",
+            Self::Durable => "durable",
+        }
+    }
+
+    /// Returns what a majority must do with a write.
+    pub fn verb(self) -> &'static str {
+        match self {
+            Self::Replicated => "receive",
+            Self::Durable => "sync",
+        }
+    }
+}
+
+/// What `tribunal quorum` adds to a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum QuorumExperiment {
+    /// Finds the fewest nodes for both promises. The longest probes last for `silence`.
+    Measure { silence: Duration },
+    /// Restarts each majority alone.
+    Recall,
+}
+
+/// Returns the workloads that can be used, the best first. A recall must also find each value in a read.
+pub(crate) fn suitable_workloads(experiment: Option<QuorumExperiment>) -> &'static [&'static str] {
+    match experiment {
+        Some(QuorumExperiment::Recall) => &WRITING_WORKLOADS[..4],
+        _ => &WRITING_WORKLOADS,
+    }
+}

@@ -1,0 +1,130 @@
+//! The probes of the quorum, on three nodes. `.ci/full/86-evidence-and-quorum` has other sizes, and `--recall`.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::fs;
+use std::path::Path;
+
+use tempfile::TempDir;
+use tribunal_history::picture::Holding;
+use tribunal_history::{Outcome, Record as _, Report};
+
+use crate::reference_store::{copy_store, edit_system_file, tribunal};
+use crate::support::{program, skip};
+
+const SHORT_RUN: &str = "run --nemesis none --time-limit 2s --rate 20 --min-ok 1 --op-timeout 3s";
+
+fn store_with_disks(more: &str) -> Option<TempDir> {
+    tribunal::world::process::try_own_disks(program().as_ref())
+        .map_err(skip)
+        .ok()?;
+    copy_store(more)
+}
+
+#[track_caller]
+fn run(dir: &TempDir, code: i32, command: &str) -> Report {
+    tribunal(dir.path(), code, command);
+    let name = command.split(' ').next().expect("a command");
+    Report::load(&dir.path().join("runs").join(name).join("latest/report.json")).expect("a report")
+}
+
+/// Asserts that a finding names its write, and that at least two of three lanes lack it.
+#[track_caller]
+fn assert_is_drawn(report: &Report, property: &str, dir: &Path) {
+    let finding = report
+        .findings
+        .iter()
+        .find(|one| one.property == property)
+        .expect(property);
+    let key = finding.key.as_ref().expect("a key");
+    assert!(
+        finding.sentence.contains(key) && finding.time_ns >= finding.operations[0].invoked_ns,
+        "{finding:?}"
+    );
+
+    let lanes = &finding.picture.as_ref().expect("a picture").members;
+    let lacking = lanes.iter().filter(|lane| lane.holds == Holding::No);
+    assert!(lanes.len() == 3 && lacking.count() >= 2, "{lanes:?}");
+    for file in ["report.html", "junit.xml", "summary.md"] {
+        let text = fs::read_to_string(dir.join(file)).expect(file);
+        assert!(text.contains(", leader") && text.contains(key), "{file}");
+    }
+}
+
+#[test]
+fn probes_catch_bundled_defects_without_evidence() {
+    let Some(dir) = store_with_disks("") else { return };
+    for (defect, words) in [
+        ("ack-before-quorum", "could receive"),
+        ("ack-before-sync", "could sync"),
+        ("count-unsynced-follower", "could sync"),
+    ] {
+        let report = run(&dir, 1, &format!("quorum --nodes 3 --silence 1s --defect {defect}"));
+        assert!(
+            report.verdict.headline.contains(words),
+            "{defect}: {:?}",
+            report.verdict
+        );
+        assert_is_drawn(&report, "quorum-of-3", &dir.path().join("runs/quorum/latest"));
+    }
+}
+
+#[test]
+fn only_the_declared_promise_is_checked() {
+    let command = "quorum --silence 1s --system store.toml:bug=leader-counts-unsynced";
+    let Some(dir) = store_with_disks("quorum = 'replicated'") else {
+        return;
+    };
+    let headline = run(&dir, 0, command).verdict.headline;
+    assert!(headline.ends_with("1 of 3 able to sync it"), "{headline}");
+
+    edit_system_file(dir.path(), "'replicated'", "'durable'");
+    let finding = run(&dir, 1, command).findings.remove(0);
+    let lanes = finding.picture.expect("a picture").members;
+    assert!(
+        lanes
+            .iter()
+            .any(|lane| lane.leads.is_some() && lane.holds == Holding::No),
+        "{lanes:?}"
+    );
+}
+
+#[test]
+fn run_probes_a_store_without_a_leader_command() {
+    let Some(dir) = store_with_disks("") else { return };
+    edit_system_file(dir.path(), "leader = \"@client\"", "");
+    for (flags, code, verdict) in [
+        (" --quorum durable", 0, Outcome::Pass),
+        (":bug=follower-skips-sync --quorum durable", 1, Outcome::Fail),
+        (
+            ":bug=follower-skips-sync --quorum durable --exclude majority",
+            0,
+            Outcome::Vacuous,
+        ),
+        (":bug=follower-skips-sync", 0, Outcome::Vacuous),
+    ] {
+        let report = run(&dir, code, &format!("{SHORT_RUN} --system store.toml{flags}"));
+        let property = report.properties.iter().find(|one| one.id == "acknowledged-on-quorum");
+        assert_eq!(property.map(|one| one.verdict), Some(verdict), "{flags}");
+    }
+}
+
+#[test]
+fn store_with_files_elsewhere_is_not_accused() {
+    let Some(dir) = store_with_disks("") else { return };
+    edit_system_file(dir.path(), "{name} {data}", "{name} {data}/..");
+    let headline = run(&dir, 3, "quorum --silence 1s --system store.toml").verdict.headline;
+    assert!(headline.contains("the files are elsewhere"), "{headline}");
+}
+
+#[test]
+fn evidence_and_simulation_give_the_same_finding() {
+    let dir = tempfile::tempdir().expect("a directory");
+    for (world, property) in [
+        ("process", "acknowledged-writes-proved"),
+        ("simulation", "acknowledged-on-quorum"),
+    ] {
+        let flags = "--defect ack-before-sync --nodes 3";
+        let report = run(&dir, 1, &format!("{SHORT_RUN} --seed 1 --world {world} {flags}"));
+        assert_is_drawn(&report, property, &dir.path().join("runs/run/latest"));
+    }
+}
