@@ -49,6 +49,7 @@ try {
   await saveFinding("watch", "finding-watch", ".f-figure");
   await saveFinding("set", "finding-set", ".f-figure");
   await saveFinding("lock", "finding-lock", ".f-figure");
+  await saveFinding("quorum", "finding-quorum", ".f-figure");
   await saveFinding("invariant", "finding-invariant", ".f-state");
   await saveFinding("maelstrom-lin-kv", "finding-messages", ".f-figure:has(.f-messages)", ".f-messages");
   await save(await page("demo"), "report", "nav", "#finding-1 .actions");

@@ -105,7 +105,7 @@ enum CliCommand {
     Shrink(shrink::ShrinkArgs),
     /// Model-check the replication protocol
     Explore(explore::ExploreArgs),
-    /// Measure how many nodes a write needs, for each cluster size
+    /// Check that writes commit only on a quorum
     Quorum(quorum::QuorumArgs),
     /// Check a history recorded by Tribunal, Jepsen or your own tests
     Check(Box<check::CheckArgs>),

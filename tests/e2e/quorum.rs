@@ -75,7 +75,7 @@ fn only_the_declared_promise_is_checked() {
         return;
     };
     let headline = run(&dir, 0, command).verdict.headline;
-    assert!(headline.ends_with("1 of 3 able to sync it"), "{headline}");
+    assert!(headline.contains("1 of 3 nodes able to sync it"), "{headline}");
 
     edit_system_file(dir.path(), "'replicated'", "'durable'");
     let finding = run(&dir, 1, command).findings.remove(0);
@@ -106,6 +106,27 @@ fn run_probes_a_store_without_a_leader_command() {
         let property = report.properties.iter().find(|one| one.id == "acknowledged-on-quorum");
         assert_eq!(property.map(|one| one.verdict), Some(verdict), "{flags}");
     }
+}
+
+#[test]
+fn conditional_writes_are_probed_too() {
+    let Some(dir) = store_with_disks("") else { return };
+    let path = dir.path().join("raft.py");
+    let source = fs::read_to_string(&path).expect("the source");
+    let planted = source.replace(
+        "Bug.NO_QUORUM.is_on",
+        "\"'cas'\" in str(self.log.entries_after(self.log.last.slot - 1))",
+    );
+    fs::write(path, planted).expect("written");
+
+    let report = run(&dir, 1, &format!("{SHORT_RUN} --system store.toml --quorum replicated"));
+    assert!(
+        report
+            .findings
+            .iter()
+            .any(|one| one.picture.is_some() && one.operations[0].function == "cas"),
+        "{report:?}"
+    );
 }
 
 #[test]

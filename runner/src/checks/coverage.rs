@@ -10,11 +10,12 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, FaultKind, Property, Schedule, Select, Step};
+use tribunal_history::{Fault, FaultKind, Outcome, Property, Schedule, Select, Step};
 use tribunal_nemesis::walk::INNER_STEPS;
 
 use super::activity::ClientActivity;
 use super::observations::Measurements;
+use super::quorum::is_probe;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
@@ -77,7 +78,11 @@ impl RunCoverage<'_> {
     /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
     /// and everything that was not tested.
     pub fn summary(&self, properties: &[Property]) -> String {
-        let effective = self.faults.iter().filter(|fault| fault.effective).count();
+        let effective = self
+            .faults
+            .iter()
+            .filter(|fault| fault.effective && !is_probe(fault))
+            .count();
         let changes = match self.leader_change_count() {
             0 => String::new(),
             changes => format!(" and {}", counted(changes, "leader change")),
@@ -104,7 +109,14 @@ impl RunCoverage<'_> {
                 format!("; {} saw no successful operation{hint}", counted(count, "fault"))
             }
         };
-        format!("under {}{changes}{silent}{untested}", counted(effective, "fault"))
+        let was_probed = properties
+            .iter()
+            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.verdict == Outcome::Pass);
+        let quorum = if was_probed { "; writes waited for a quorum" } else { "" };
+        format!(
+            "under {}{changes}{quorum}{silent}{untested}",
+            counted(effective, "fault")
+        )
     }
 
     /// Returns the faults without the parts of a walk.
@@ -170,7 +182,11 @@ impl RunCoverage<'_> {
     fn requested_faults_property(&self) -> Option<Property> {
         let mut untested = self.untested_faults();
         if untested.is_empty() {
-            let effective = self.faults.iter().filter(|fault| fault.effective).count();
+            let effective = self
+                .faults
+                .iter()
+                .filter(|fault| fault.effective && !is_probe(fault))
+                .count();
             let all = Assessment::from_observation_count(effective, "no fault was left out".to_owned());
             return (effective > 0).then(|| BuiltInProperty::Faults.property(all));
         }

@@ -9,6 +9,7 @@ mod tests;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
@@ -43,6 +44,8 @@ pub(crate) struct Probe {
     pub means: Means,
     pub able: Vec<NodeId>,
     pub leader: Option<NodeId>,
+    /// The time after which the fault ended, unless a write was acknowledged.
+    pub window: Duration,
     pub response: ProbeResponse,
 }
 
@@ -169,13 +172,23 @@ impl QuorumProbes {
             .filter(|probe| matches!(probe.response, ProbeResponse::Blocked))
             .count();
         let counts = format!(
-            "{blocked} of {} without a quorum blocked their write",
+            "of {} without a quorum, {blocked} blocked their writes, and any others rejected them",
             counted(refuting.len(), "probe")
         );
 
         // The only node of a cluster has received whatever it acknowledges.
         let witnesses = blocked + usize::from(self.voters.len() == 1 && self.has_served);
-        let held = Assessment::from_observation_count(witnesses, measured);
+        let unpromised = self
+            .obstacles
+            .iter()
+            .find(|(other, obstacle)| **other > promise && **obstacle != Obstacle::NeverSynced);
+        let longest = refuting.iter().map(|probe| probe.window).max();
+        let waited = longest.map(|time| format!("; probes lasted up to {:.1} s", time.as_secs_f64()));
+        let note = unpromised.map(|(_, obstacle)| format!("; syncs were not measured: {obstacle}"));
+        let held = Assessment::from_observation_count(
+            witnesses,
+            measured + &waited.unwrap_or_default() + &note.unwrap_or_default(),
+        );
 
         let is_command = spec.config.quorum_experiment.is_some();
         let (property, coverage) = match self.obstacles.range(..=promise).next() {
@@ -210,6 +223,10 @@ impl QuorumProbes {
     fn describe_fewest(&self) -> String {
         let voters = self.voters.len();
         let fewest = |promise: QuorumPromise| {
+            if self.obstacles.get(&promise) == Some(&Obstacle::NeverSynced) {
+                return Some(format!("0 of {voters} nodes that had ever called fsync"));
+            }
+
             let sizes = self
                 .acknowledged()
                 .filter(|(probe, _)| probe.means.promise() == promise);
@@ -218,7 +235,7 @@ impl QuorumProbes {
             let was_probed = self.probes.iter().any(|probe| probe.means.promise() == promise)
                 || voters == 1 && promise == QuorumPromise::Replicated;
             let is_known = was_probed && !self.obstacles.contains_key(&promise) || fewest < self.majority();
-            (is_known && self.has_served).then(|| format!("{fewest} of {voters} able to {} it", promise.verb()))
+            (is_known && self.has_served).then(|| format!("{fewest} of {voters} nodes able to {} it", promise.verb()))
         };
         match QuorumPromise::ALL
             .into_iter()
@@ -227,7 +244,7 @@ impl QuorumProbes {
             .as_str()
         {
             "" => "no probe gave a result".to_owned(),
-            parts => format!("the fewest nodes for an acknowledged write were {parts}"),
+            parts => format!("a write was acknowledged with as few as {parts}"),
         }
     }
 }

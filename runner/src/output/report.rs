@@ -15,7 +15,7 @@ use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::{STAMP, nanos};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::untested::allow_coverage_gaps;
+use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
 use crate::verdict::{Assessment, BuiltInProperty, severity};
 
 mod annotations;
@@ -180,10 +180,15 @@ impl ReportWithoutHistory {
         outcome(&self.properties, self.interrupted)
     }
 
-    /// Applies `--allow-untested`. Such a task has no faults, so all of its gaps count as `exercised`.
+    /// Applies `--allow-untested`. Such a task has no fault schedule, so `exercised` covers all of its gaps.
     pub fn allow_untested(&mut self, flags: &CoverageFlags) {
         allow_coverage_gaps(&flags.allow_untested, &mut self.properties);
-        if self.outcome() != RunOutcome::InsufficientCoverage {
+        let has_own_gap = self
+            .properties
+            .iter()
+            .any(|one| BuiltInProperty::QuorumProbes.matches(one))
+            && !flags.allow_untested.contains(&CoverageGap::Exercised);
+        if self.outcome() != RunOutcome::InsufficientCoverage || has_own_gap {
             return;
         }
 

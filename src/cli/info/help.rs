@@ -12,7 +12,7 @@ use crate::cli::Cli;
 const GROUPS: [(&str, &[&str]); 5] = [
     (
         "Test your own store",
-        &["init", "doctor", "run", "search", "crash-test"],
+        &["init", "doctor", "run", "search", "quorum", "crash-test"],
     ),
     ("Investigate a run", &["report", "rerun", "shrink"]),
     (
@@ -23,7 +23,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
         "Bundled store",
         &["demo", "simulate", "replay", "explore", "node", "snapshot"],
     ),
-    ("Experiments", &["bench", "quorum", "rediscover"]),
+    ("Experiments", &["bench", "rediscover"]),
 ];
 
 const OTHER: &str = "Reference";
@@ -180,10 +180,13 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
     ("bench", &[("Compare the bundled store with etcd", "bench --vs etcd")]),
     (
         "quorum",
-        &[(
-            "Measure etcd with three to five nodes",
-            "quorum --system etcd --nodes 3..5",
-        )],
+        &[
+            ("Check your store", "quorum --system store.toml"),
+            (
+                "Measure etcd with three to five nodes",
+                "quorum --system etcd --nodes 3..5",
+            ),
+        ],
     ),
     ("rediscover", &[("Reproduce all of them", "rediscover")]),
     (

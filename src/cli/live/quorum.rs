@@ -65,7 +65,11 @@ pub fn run(args: &QuorumArgs) -> CommandResult {
     run_dir::writable(&args.report.runs_dir, "quorum")?;
 
     let interrupted = interrupt::install_flag()?;
-    let report = quorum.run(&interrupted, &|result| status!("{}: {}", result.title, result.detail))?;
+    let report = quorum.run(&interrupted, &|result| {
+        if first < last {
+            status!("{}: {}", result.id, result.detail);
+        }
+    })?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let system = shell_word(&args.system);
     let mode = match args.recall {

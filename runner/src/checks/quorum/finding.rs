@@ -105,6 +105,15 @@ impl QuorumProbes {
         {
             add_write(&mut finding, write);
         }
+        if acknowledgment
+            .disks
+            .values()
+            .max()
+            .is_some_and(|furthest| *furthest < DiskProgress::SyncReached)
+        {
+            finding.sentence += " No node had begun to sync it. If the store uses syncfs(2) or files outside {data}, which Tribunal \
+                                 cannot hold, declare quorum = \"replicated\".";
+        }
         Some(finding)
     }
 

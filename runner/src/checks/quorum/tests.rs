@@ -20,6 +20,7 @@ fn probed(voters: u16, probes: &[(Means, u16, ProbeResponse)]) -> QuorumProbes {
         means,
         able: nodes(able),
         leader: Some(NodeId(1)),
+        window: Duration::ZERO,
         response,
     });
     QuorumProbes {
@@ -69,7 +70,7 @@ fn failed_control_and_unpromised_syncs_are_only_measured() {
     assert!(
         property
             .detail
-            .ends_with("3 of 3 able to receive it, and 0 of 3 able to sync it"),
+            .contains("3 of 3 nodes able to receive it, and 0 of 3 nodes able to sync it"),
         "{property:?}"
     );
     assert_eq!(assess(&probes, Durable)[0].verdict, Outcome::Fail);

@@ -17,6 +17,7 @@ use tribunal_reports::plural;
 use tribunal_world_process::System;
 
 use crate::backend::{Backend, BackendDriver as _, Test};
+use crate::checks::quorum::is_from_probe;
 use crate::config::capabilities::Defaults;
 use crate::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads};
 use crate::config::resolve::CallerOptions;
@@ -93,7 +94,7 @@ impl Quorum {
         let mut findings = Vec::new();
         let mut was_interrupted = false;
         for nodes in self.sizes.clone() {
-            let mut report = run_until(&self.test(nodes)?, interrupted)?;
+            let (mut report, dir) = run_until(&self.test(nodes)?, interrupted)?;
             anyhow::ensure!(
                 report.verdict.outcome != RunOutcome::HarnessError,
                 "{}",
@@ -101,6 +102,9 @@ impl Quorum {
             );
             was_interrupted = interrupted.load(Ordering::SeqCst);
 
+            for finding in report.findings.iter_mut().filter(|finding| is_from_probe(finding)) {
+                finding.context += &format!(" The timeline and the logs are in {}.", dir.display());
+            }
             self.keep_results(&mut report, nodes, on_result);
             properties.extend(report.properties);
             findings.extend(report.findings);
@@ -109,6 +113,16 @@ impl Quorum {
             }
         }
 
+        // A recall has no finding, and its title would read like a pass.
+        let lost = properties
+            .iter()
+            .find(|one| one.id.starts_with(BuiltInProperty::MajorityRecall.id()) && one.verdict == Outcome::Fail);
+        let headline = match lost {
+            Some(recall) => recall.detail.clone(),
+            None => headline(outcome(&properties, was_interrupted), &properties, &findings, || {
+                self.describe_pass(&properties)
+            }),
+        };
         Ok(ReportWithoutHistory {
             name: "quorum",
             workload: "single writes".to_owned(),
@@ -120,9 +134,7 @@ impl Quorum {
             },
             started,
             took: began.elapsed(),
-            headline: headline(outcome(&properties, was_interrupted), &properties, &findings, || {
-                self.describe_pass(&properties)
-            }),
+            headline,
             properties,
             findings,
             traces: Vec::new(),
@@ -156,6 +168,9 @@ impl Quorum {
                 .find(|name| traits.functions.contains_key(**name))
                 .map(ToString::to_string),
             quorum: (!self.recall).then(|| self.promise()),
+            // A system file has its own time limits. These leave room for a busy machine.
+            op_timeout: traits.takes_etcd_flags().then_some(Duration::from_secs(3)),
+            liveness_bound: traits.takes_etcd_flags().then_some(Duration::from_secs(30)),
             quorum_experiment: Some(experiment),
             runs_dir: self.runs_dir.clone(),
             ..RunConfig::from_words(&RUN_FLAGS)
@@ -229,11 +244,11 @@ impl Quorum {
 }
 
 /// An interrupted run still undoes its faults and writes its report.
-fn run_until(test: &Test, interrupted: &AtomicBool) -> anyhow::Result<Report> {
+fn run_until(test: &Test, interrupted: &AtomicBool) -> anyhow::Result<(Report, PathBuf)> {
     let (handle, registration) = AbortHandle::new_pair();
     let interrupt = Abortable::new(pending::<()>(), registration).map(drop).boxed();
     let policy = ExitPolicy::default();
-    let (report, _) = block_on(async {
+    block_on(async {
         let mut running = test.run_processes(&policy, &Quiet, interrupt);
         tokio::select! {
             ended = &mut running => ended,
@@ -242,6 +257,5 @@ fn run_until(test: &Test, interrupted: &AtomicBool) -> anyhow::Result<Report> {
                 running.await
             }
         }
-    })?;
-    Ok(report)
+    })
 }

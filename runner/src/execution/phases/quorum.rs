@@ -14,7 +14,7 @@ use tribunal_history::NodeId;
 use tribunal_world::World;
 
 use self::faults::ProbeFaults;
-use self::writers::Writers;
+use self::writers::{WriteKind, Writers};
 use super::PhaseRunner;
 use crate::checks::observations::Observations;
 use crate::checks::quorum::{Means, Obstacle, Probe, ProbeResponse, QuorumProbes};
@@ -32,6 +32,7 @@ impl<W: World> PhaseRunner<'_, W> {
             return None;
         }
 
+        self.progress.notice("probing the quorum");
         let voters = cluster.voters();
         let mut prober = Prober {
             run: self,
@@ -145,15 +146,24 @@ impl<W: World> Prober<'_, W> {
         let also_cuts = means == Means::Pause
             && (self.writers.leader.is_none() || self.has_failed_over)
             && self.faults.allows_any(Means::Cut);
-        let cut = also_cuts.then_some((Means::Cut, 0));
+        let mut plan = Vec::from_iter(also_cuts.then_some((Means::Cut, 0, WriteKind::Fresh)));
+        plan.extend((0..turns).map(|turn| (means, turn, WriteKind::Fresh)));
+
+        // A write that waits for the syncs of a majority has also reached it, so a run needs these only once.
+        let has_registers = self.run.spec.clients.workload.profile().supports_pile_ups;
+        if has_registers && !self.has_failed_over && (means.promise() == self.promise || self.silence().is_some()) {
+            let first = plan[0].0;
+            plan.extend([WriteKind::Overwrite, WriteKind::Conditional].map(|kind| (first, 0, kind)));
+        }
 
         let mut gap = None;
         let mut has_witness = false;
-        for (used, turn) in cut.into_iter().chain((0..turns).map(|turn| (means, turn))) {
+        for (used, turn, kind) in plan {
             // Some stores give up on the quorum after a timeout.
-            let is_long =
-                (turn == 0 || self.writers.leader.is_none() && self.silence().is_some()) && !self.has_failed_over;
-            match self.probe_until_witnessed(used, size, turn, is_long).await {
+            let is_long = (turn == 0 || self.writers.leader.is_none() && self.silence().is_some())
+                && kind == WriteKind::Fresh
+                && !self.has_failed_over;
+            match self.probe_until_witnessed(used, size, turn, kind, is_long).await {
                 Ok(ProbeResponse::Acknowledged(_)) => return Ok(true),
                 Ok(response) => has_witness |= matches!(response, ProbeResponse::Blocked),
                 // The pauses decide if the nodes have another way to each other.
@@ -171,6 +181,7 @@ impl<W: World> Prober<'_, W> {
         means: Means,
         size: usize,
         turn: usize,
+        kind: WriteKind,
         is_long: bool,
     ) -> Result<ProbeResponse, Obstacle> {
         for _ in 0..ATTEMPTS {
@@ -182,7 +193,7 @@ impl<W: World> Prober<'_, W> {
             // A follower is expected to reject writes while its leader is paused.
             let reaches_leader =
                 means != Means::Pause || self.writers.leader.is_some_and(|leader| able.contains(&leader));
-            match self.probe(means, able, is_long).await? {
+            match self.probe(means, able, kind, is_long).await? {
                 ProbeResponse::Rejected if reaches_leader => {}
                 response => return Ok(response),
             }
@@ -199,7 +210,7 @@ impl<W: World> Prober<'_, W> {
                 let mut able = self.voters_from_leader();
                 able[usize::from(self.writers.leader.is_some())..].rotate_left(turn);
                 able.truncate(size);
-                if let ProbeResponse::Acknowledged(_) = self.probe(means, able, true).await? {
+                if let ProbeResponse::Acknowledged(_) = self.probe(means, able, WriteKind::Fresh, true).await? {
                     return Ok(());
                 }
             }
@@ -224,7 +235,13 @@ impl<W: World> Prober<'_, W> {
         Ok(has_served)
     }
 
-    async fn probe(&mut self, means: Means, mut able: Vec<NodeId>, is_long: bool) -> Result<ProbeResponse, Obstacle> {
+    async fn probe(
+        &mut self,
+        means: Means,
+        mut able: Vec<NodeId>,
+        kind: WriteKind,
+        is_long: bool,
+    ) -> Result<ProbeResponse, Obstacle> {
         let leader = self.writers.leader;
         let longer = self.silence().unwrap_or(self.run.spec.config.op_timeout());
         let window = self
@@ -242,7 +259,7 @@ impl<W: World> Prober<'_, W> {
         let faults = &mut self.faults;
         let written = self
             .writers
-            .write_during_fault(&unasked, window, async |is_acknowledged| {
+            .write_during_fault(kind, &unasked, window, async |is_acknowledged| {
                 let disks = match is_acknowledged && !is_control {
                     true => faults.verify(&fault).await,
                     false => Ok([].into()),
@@ -263,6 +280,7 @@ impl<W: World> Prober<'_, W> {
             means,
             able,
             leader,
+            window,
             response: response.clone(),
         });
         Ok(response)

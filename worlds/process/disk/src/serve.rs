@@ -112,7 +112,7 @@ impl Disk {
     /// The gate and the sync share one lock, so that no write can come between them.
     fn finish_sync(&self, number: INodeNo, scope: SyncScope, reply: impl FnOnce(Result<(), Errno>) + Send + 'static) {
         let mut state = self.lock();
-        let Err(wait) = state.gate.admit_sync() else {
+        let Err(wait) = state.gate.admit_sync(number) else {
             return reply(state.finish_sync(number, scope));
         };
 
@@ -148,7 +148,9 @@ impl Filesystem for Disk {
     }
 
     fn forget(&self, _: &Request, number: INodeNo, lookups: u64) {
-        self.lock().nodes.forget(number, lookups);
+        let mut state = self.lock();
+        state.gate.note_forgotten(number);
+        state.nodes.forget(number, lookups);
     }
 
     fn getattr(&self, _: &Request, number: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {

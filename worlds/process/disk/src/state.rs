@@ -68,9 +68,6 @@ impl DiskState {
     /// Passes the point before an operation.
     fn before_operation(&mut self, operation: &str, paths: &[&Path]) -> Result<(), Errno> {
         self.serve_power_request();
-        if operation != "sync" {
-            self.gate.note_change();
-        }
         self.pass_trap_point(
             &format!("before {operation}"),
             paths,
@@ -201,6 +198,7 @@ impl DiskState {
         let name = self.path_for_traps(number);
         let range = offset..offset.saturating_add(bytes.len() as u64);
         self.before_operation("write", &[&name])?;
+        self.gate.note_change(Some(number));
         let open = self.nodes.open_file_mut(number)?;
         self.injector
             .on_write(|| !open.contents.is_allocated(&open.file, range.clone()))?;
@@ -220,6 +218,7 @@ impl DiskState {
     fn truncate(&mut self, number: INodeNo, length: u64) -> Result<(), Errno> {
         let name = self.path_for_traps(number);
         self.before_operation("truncate", &[&name])?;
+        self.gate.note_change(Some(number));
         // Extending a file leaves a hole, which takes no space.
         self.injector.on_write(|| false)?;
         // A file can be truncated by path, without being open.
@@ -246,6 +245,7 @@ impl DiskState {
             );
         }
         let name = self.path_for_traps(number);
+        self.gate.note_change(Some(number));
         let OpenFile { file, contents, .. } = self.nodes.open_file_mut(number)?;
         let old_length = contents.length();
         let range = offset..offset.saturating_add(length);
@@ -434,6 +434,7 @@ impl DiskState {
         let path = self.nodes.path(parent)?.join(name);
         let below = self.nodes.backing_path(&path);
         self.before_operation("create", &[&path])?;
+        self.gate.note_change(None);
         self.injector.on_write(|| true)?;
         make(&below).map_err(to_errno)?;
         let made = fs::symlink_metadata(&below).map_err(to_errno)?;
@@ -488,6 +489,7 @@ impl DiskState {
             return Err(Errno::EEXIST);
         }
         self.before_operation("rename", &[&to, &from])?;
+        self.gate.note_change(None);
         self.injector.on_write(|| false)?;
         let replaced = target.as_ref().and_then(|target| self.open_before_unlink(&new, target));
         fs::rename(&old, &new).map_err(to_errno)?;
@@ -510,6 +512,7 @@ impl DiskState {
         let below = self.nodes.backing_path(&path);
         let metadata = fs::symlink_metadata(&below).map_err(to_errno)?;
         self.before_operation("delete", &[&path])?;
+        self.gate.note_change(None);
         self.injector.on_write(|| false)?;
         let deleted = self.open_before_unlink(&below, &metadata);
         let remove = if metadata.is_dir() {

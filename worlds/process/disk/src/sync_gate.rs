@@ -1,12 +1,14 @@
 //! A gate that keeps a disk from making anything new durable, and reports what the program does meanwhile.
 //!
-//! A sync covers everything that was written before its end, so the gate is at that end. It lets syncs pass until the first
-//! change, because they cannot cover anything new. The kernel locks a file during its sync, so holding one earlier would
-//! block the next write, and hide a program that does not wait for its syncs.
+//! A sync covers everything that was written before its end, so the gate is at that end. It lets a sync pass that
+//! cannot cover anything new. Holding that one would hide a program that syncs the wrong file. It would also hide one that does
+//! not wait for its syncs, because the kernel locks a file during its sync, which blocks the next write.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 use std::{io, thread};
 
+use fuser::INodeNo;
 use serde::{Deserialize, Serialize};
 
 use crate::control::{Control, WatchedFile};
@@ -73,6 +75,8 @@ pub(crate) struct Gatekeeper {
     control: Control,
     request: WatchedFile<Option<SyncGate>>,
     activity: SyncActivity,
+    /// The files that have changed since the gate was installed. `None` stands for a change that any sync makes durable.
+    changed: BTreeSet<Option<u64>>,
 }
 
 impl Gatekeeper {
@@ -80,6 +84,7 @@ impl Gatekeeper {
         Self {
             request: WatchedFile::new(&control, REQUEST),
             activity: SyncActivity::default(),
+            changed: BTreeSet::new(),
             control,
         }
     }
@@ -87,6 +92,7 @@ impl Gatekeeper {
     pub(crate) fn serve_request(&mut self) {
         let gate = self.request.get().copied().flatten();
         if gate != self.activity.gate {
+            self.changed.clear();
             self.publish(SyncActivity {
                 gate,
                 progress: DiskProgress::Unchanged,
@@ -95,7 +101,19 @@ impl Gatekeeper {
         }
     }
 
-    pub(crate) fn note_change(&mut self) {
+    /// The file may return under another number.
+    pub(crate) fn note_forgotten(&mut self, file: INodeNo) {
+        if self.changed.remove(&Some(file.0)) {
+            self.note_change(None);
+        }
+    }
+
+    /// Notes a change of the contents of a file, or else of a name.
+    pub(crate) fn note_change(&mut self, file: Option<INodeNo>) {
+        if self.activity.gate.is_none() {
+            return;
+        }
+        self.changed.insert(file.map(|file| file.0));
         let progress = self.activity.progress.max(DiskProgress::Written);
         self.publish(SyncActivity {
             progress,
@@ -104,15 +122,15 @@ impl Gatekeeper {
     }
 
     /// Returns the wait of a sync that must not complete now. Ask again after it, since another gate may have closed.
-    pub(crate) fn admit_sync(&mut self) -> Result<(), impl FnOnce() + use<>> {
+    pub(crate) fn admit_sync(&mut self, file: INodeNo) -> Result<(), impl FnOnce() + use<>> {
         if self.activity.gate.is_some() {
             self.serve_request();
         }
-        let has_changes = self.activity.progress != DiskProgress::Unchanged;
+        let has_changes = self.changed.contains(&Some(file.0)) || self.changed.contains(&None);
         let progress = if has_changes {
             DiskProgress::SyncReached
         } else {
-            DiskProgress::Unchanged
+            self.activity.progress
         };
         self.publish(SyncActivity {
             progress,
@@ -149,7 +167,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn closed_gate_holds_every_sync_after_the_first_change() {
+    fn closed_gate_holds_every_sync_that_covers_a_change() {
+        let [log, other] = [2, 3].map(INodeNo);
         let dir = tempfile::tempdir().expect("a directory");
         let control = Control::new(dir.path());
         let mut disk = Gatekeeper::new(control.clone());
@@ -165,24 +184,26 @@ mod tests {
                 .map(|activity| activity.progress)
         };
 
-        disk.note_change();
+        disk.note_change(Some(log));
         set(1, true);
         assert_eq!(progress(1), None);
         disk.serve_request();
-        assert!(disk.admit_sync().is_ok());
+        assert!(disk.admit_sync(log).is_ok());
         assert_eq!(progress(1), Some(DiskProgress::Unchanged));
 
-        disk.note_change();
+        disk.note_change(Some(log));
         assert_eq!(progress(1), Some(DiskProgress::Written));
-        let wait = disk.admit_sync().expect_err("held");
-        assert!(disk.admit_sync().is_err());
+        let wait = disk.admit_sync(log).expect_err("held");
+        assert!(disk.admit_sync(log).is_err() && disk.admit_sync(other).is_ok());
+        disk.note_change(None);
+        assert!(disk.admit_sync(other).is_err());
         assert_eq!(progress(1), Some(DiskProgress::SyncReached));
 
         set(2, false);
         wait();
         disk.serve_request();
-        disk.note_change();
-        assert!(disk.admit_sync().is_ok());
+        disk.note_change(Some(log));
+        assert!(disk.admit_sync(log).is_ok());
         assert_eq!([1, 2].map(progress), [None, Some(DiskProgress::SyncReached)]);
     }
 }

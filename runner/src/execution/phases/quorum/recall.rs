@@ -184,7 +184,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 .is_empty()
             {
                 let detail = format!(
-                    "without the other nodes, {} served no read on {node} within {bound:?}",
+                    "without the other nodes, {} served no read on {node} within {bound:?}; --recall needs a store that fails over",
                     listed(majority)
                 );
                 return Some(Assessment::undecided(detail));

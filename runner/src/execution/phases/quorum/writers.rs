@@ -2,20 +2,22 @@
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, ProcessId, Value};
 use tribunal_nemesis::Target as _;
 use tribunal_workload::drive::perform_once;
-use tribunal_workload::{Client as _, Op, Recorder as _, Settings};
+use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings, Worker};
 use tribunal_world::World;
 use tribunal_world_process::ToolRuntime;
 
 use crate::checks::quorum::{Acknowledgment, Obstacle, ProbeResponse};
 use crate::execution::phases::{ClientState, PhaseRunner};
+use crate::execution::recorder::Recorder;
 use crate::support::waiting::unless_stopped;
 
 /// The number of the first key, above those of a walk.
@@ -42,6 +44,35 @@ pub(super) struct Writer<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
     pub state: ClientState<W::Env, W::Client>,
     next_key: u64,
+    /// The key of the last write, if that was acknowledged.
+    written_key: Option<String>,
+}
+
+/// A store may have a separate path for each of these. Only registers have the last two.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum WriteKind {
+    Fresh,
+    Overwrite,
+    Conditional,
+}
+
+/// Records one operation, and keeps its completion.
+#[derive(Clone)]
+struct CompletionTap(Recorder, Arc<OnceLock<Completion>>);
+
+impl tribunal_workload::Recorder for CompletionTap {
+    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
+        self.0.invoked(process, node, function, input);
+    }
+
+    fn completed(&self, process: ProcessId, completion: &Completion) {
+        self.0.completed(process, completion);
+        self.1.get_or_init(|| completion.clone());
+    }
+
+    fn new_process(&self) -> ProcessId {
+        self.0.new_process()
+    }
 }
 
 /// A write that was sent.
@@ -64,32 +95,64 @@ impl<'a, W: World> Writer<'a, W> {
         states
             .into_iter()
             .zip(FIRST_KEY..)
-            .map(|(state, next_key)| Self { run, state, next_key })
+            .map(|(state, next_key)| Self {
+                run,
+                state,
+                next_key,
+                written_key: None,
+            })
             .collect()
     }
 
     /// Returns `None` if nothing could be sent, or if the run was stopped.
     pub async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
-        let run = self.run;
-        self.state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
-        let key = match run.spec.clients.workload.profile().supports_pile_ups {
-            true => format!("k{}", self.next_key),
-            false => self.state.generator.keys().into_iter().next()?,
-        };
-        self.next_key += u64::from(run.spec.nodes_max());
+        self.write_as(WriteKind::Fresh, timeout).await
+    }
 
-        // The last write may still take effect.
-        self.state.process = self.state.recorder.new_process();
-        self.state.settings.operation_timeout = timeout;
+    async fn write_as(&mut self, kind: WriteKind, timeout: Duration) -> Option<Attempt> {
+        let Self { run, state, .. } = self;
+        state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
+        let generator = &mut *state.generator;
+        let op = match (kind, self.written_key.take()) {
+            (WriteKind::Overwrite, Some(key)) => generator.write(&key),
+            (WriteKind::Conditional, Some(key)) => generator.conditional_write(&key),
+            _ if run.spec.clients.workload.profile().supports_pile_ups => {
+                generator.write(&format!("k{}", self.next_key))
+            }
+            _ => generator.write(generator.keys().first()?),
+        };
+
+        let tap = CompletionTap(state.recorder.clone(), Arc::default());
+        let worker = Worker {
+            env: &state.env,
+            client: &mut state.client,
+            recorder: &tap,
+            // The last write may still take effect.
+            process: tap.new_process(),
+            lane: state.lane,
+            settings: Settings {
+                operation_timeout: timeout,
+                ..state.settings
+            },
+            stop: run.stop,
+            kept: None,
+        };
         let began = run.recorder.elapsed();
-        let (worker, generator) = self.state.worker_and_generator();
-        let op = generator.write(&key);
-        let is_acknowledged = unless_stopped(run.stop, perform_once(worker, generator, &op)).await?;
+        unless_stopped(run.stop, perform_once(worker, generator, &op)).await?;
+
+        // A compare that fails has written nothing.
+        let completion = tap.1.get()?;
+        let is_acknowledged =
+            matches!(completion, Completion::Ok(reply) if reply.output.get("swapped") != Some(&false.into()));
+        self.written_key = is_acknowledged.then(|| op.key.clone());
+        if !matches!(completion, Completion::Fail(_)) {
+            self.next_key += u64::from(run.spec.nodes_max());
+        }
         Some(Attempt {
             op,
             is_acknowledged,
             took: run.recorder.elapsed() - began,
-            served_by: self.state.serving_node(),
+            served_by: state.serving_node(),
         })
     }
 }
@@ -183,6 +246,7 @@ impl<'a, W: World> Writers<'a, W> {
     /// did. A later response does not count.
     pub async fn write_during_fault<T>(
         &mut self,
+        kind: WriteKind,
         unasked: &[NodeId],
         window: Duration,
         end_fault: impl AsyncFnOnce(bool) -> T,
@@ -207,7 +271,7 @@ impl<'a, W: World> Writers<'a, W> {
             let mut first_wait = None;
             while !has_ended.get() {
                 let time_left = until.saturating_sub(run.recorder.elapsed());
-                if let Some(attempt) = writer.write(time_left + grace).await {
+                if let Some(attempt) = writer.write_as(kind, time_left + grace).await {
                     first_wait.get_or_insert(attempt.took.min(time_left));
                     if attempt.is_acknowledged
                         && let Some(invoked) = run.recorder.last_invocation(writer.state.lane.index)
