@@ -176,6 +176,11 @@ impl Log {
     }
 
     fn rename_nodes(&mut self, names: &NodeRenaming) {
+        // Most logs have no membership change, and this test needs no branch for each entry.
+        if self.entries.iter().fold(0, |bits, entry| bits | entry.0) >> 3 == 0 {
+            return;
+        }
+
         for entry in &mut self.entries {
             if let Some(voters) = entry.voters() {
                 *entry = Entry::change(entry.term(), names.of_all(voters));
@@ -449,6 +454,11 @@ impl State {
     /// Returns the state with other names for the nodes.
     #[must_use]
     pub fn renamed(&self, names: &NodeRenaming) -> Self {
+        // Most steps leave the canonical order of the nodes as it is.
+        if *names == NodeRenaming::default() {
+            return *self;
+        }
+
         let mut renamed = *self;
         for (old, node) in self.nodes.iter().enumerate() {
             let mut node = *node;
@@ -597,9 +607,8 @@ impl NodeRenaming {
 
     /// Returns the new names of several nodes.
     pub fn of_all(&self, nodes: Nodes) -> Nodes {
-        nodes
-            .iter()
-            .fold(Nodes::default(), |renamed, node| renamed.with(self.of(node)))
+        let bits = self.0.iter().enumerate().map(|(old, new)| (nodes.0 >> old & 1) << new);
+        Nodes(bits.fold(0, |all, bit| all | bit))
     }
 
     /// Returns the inverse permutation.
