@@ -19,14 +19,16 @@ use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use stateright::{Model, Path, Property};
 
+use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
-use crate::reachable::{REACHABLE_EVENTS, ReachableEvent};
+use crate::reachable::{delayed_message_properties, reachability_properties};
+use crate::scope::Scope;
 use crate::settings::Settings;
 use crate::state::State;
 use crate::state_svg::render_svg;
 use crate::step::Step;
 
-/// The protocol within its bounds.
+/// The protocol within its bounds, without delayed messages.
 #[derive(Clone, Debug)]
 pub struct Protocol {
     /// The bounds and possible events.
@@ -88,51 +90,139 @@ impl Model for Protocol {
     }
 
     fn as_svg(&self, path: Path<State, Step>) -> Option<String> {
-        Some(render_svg(&self.settings, path.last_state()))
+        Some(render_svg(&self.settings, &(*path.last_state()).into()))
     }
 
     fn properties(&self) -> Vec<Property<Self>> {
-        // In the browser, properties have the same titles as in the report.
-        let name = if self.keeps_names {
-            Invariant::title
-        } else {
-            Invariant::id
-        };
-
-        let invariants = Invariant::ALL.into_iter().zip(HOLDS);
-        let invariants = invariants.map(|(invariant, holds)| Property::always(name(invariant), holds));
-
-        // These show that the bounds are wide enough to put the invariants to the test.
-        let events = REACHABLE_EVENTS
-            .iter()
-            .filter(|event| (event.is_possible)(&self.settings));
-        invariants
-            .chain(events.map(|ReachableEvent { name, happens, .. }| Property::sometimes(name, *happens)))
-            .collect()
+        cluster_properties(self, &self.settings.clone().into())
     }
 }
 
-type StatePredicate = fn(&Protocol, &State) -> bool;
+/// The protocol with all events of a scope. Searches and the explorer use it.
+#[derive(Clone, Debug)]
+pub(crate) struct RaftModel {
+    pub scope: Scope,
+    pub protocol: Protocol,
+}
 
-/// The condition of each invariant, in the order of [`Invariant::ALL`]. stateright takes function pointers, which
-/// cannot capture the invariant, so its bit is a const parameter.
-const HOLDS: [StatePredicate; Invariant::ALL.len()] = [
-    invariant_holds::<0>,
-    invariant_holds::<1>,
-    invariant_holds::<2>,
-    invariant_holds::<3>,
-    invariant_holds::<4>,
-    invariant_holds::<5>,
-    invariant_holds::<6>,
-    invariant_holds::<7>,
-    invariant_holds::<8>,
-    invariant_holds::<9>,
-    invariant_holds::<10>,
-    invariant_holds::<11>,
-];
+impl RaftModel {
+    pub fn new(scope: &Scope) -> Self {
+        Self {
+            scope: scope.clone(),
+            protocol: Protocol::new(scope.settings.clone()),
+        }
+    }
+
+    fn canonicalize(&self, state: &ModelState) -> ModelState {
+        if self.protocol.keeps_names {
+            return *state;
+        }
+        state.renamed(&state.cluster.canonical_names(self.scope.settings.nodes))
+    }
+}
+
+impl Model for RaftModel {
+    type State = ModelState;
+    type Action = Event;
+
+    fn init_states(&self) -> Vec<ModelState> {
+        let states = self.scope.initial_states();
+        states.iter().map(|state| self.canonicalize(state)).collect()
+    }
+
+    fn actions(&self, state: &ModelState, events: &mut Vec<Event>) {
+        if !self.protocol.stop.load(Ordering::Relaxed) {
+            self.scope.events(state, events);
+        }
+    }
+
+    fn next_state(&self, state: &ModelState, event: Event) -> Option<ModelState> {
+        self.scope.apply(state, event).map(|state| self.canonicalize(&state))
+    }
+
+    fn format_action(&self, event: &Event) -> String {
+        event.words()
+    }
+
+    fn format_step(&self, before: &ModelState, event: Event) -> Option<String> {
+        let after = self.scope.apply(before, event)?;
+        Some(event.sentence(before, &after))
+    }
+
+    fn as_svg(&self, path: Path<ModelState, Event>) -> Option<String> {
+        Some(render_svg(&self.scope.settings, path.last_state()))
+    }
+
+    fn properties(&self) -> Vec<Property<Self>> {
+        let mut properties = cluster_properties(self, &self.scope);
+        properties.extend(delayed_message_properties(&self.scope));
+        properties
+    }
+}
+
+/// A model whose states contain a cluster. Such models share their properties.
+pub(crate) trait ClusterModel: Model {
+    fn protocol(&self) -> &Protocol;
+    fn cluster(state: &Self::State) -> &State;
+}
+
+impl ClusterModel for Protocol {
+    fn protocol(&self) -> &Protocol {
+        self
+    }
+
+    fn cluster(state: &State) -> &State {
+        state
+    }
+}
+
+impl ClusterModel for RaftModel {
+    fn protocol(&self) -> &Protocol {
+        &self.protocol
+    }
+
+    fn cluster(state: &ModelState) -> &State {
+        &state.cluster
+    }
+}
+
+/// The condition of a property.
+pub(crate) type StatePredicate<M> = fn(&M, &<M as Model>::State) -> bool;
+
+/// Returns the invariants that the scope exercises, and the situations that it must reach.
+fn cluster_properties<M: ClusterModel>(model: &M, scope: &Scope) -> Vec<Property<M>> {
+    // In the browser, properties have the same titles as in the report.
+    let name = if model.protocol().keeps_names {
+        Invariant::title
+    } else {
+        Invariant::id
+    };
+
+    // stateright takes function pointers, which cannot capture the invariant, so its bit is a const parameter.
+    let conditions: [StatePredicate<M>; Invariant::ALL.len()] = [
+        invariant_holds::<M, 0>,
+        invariant_holds::<M, 1>,
+        invariant_holds::<M, 2>,
+        invariant_holds::<M, 3>,
+        invariant_holds::<M, 4>,
+        invariant_holds::<M, 5>,
+        invariant_holds::<M, 6>,
+        invariant_holds::<M, 7>,
+        invariant_holds::<M, 8>,
+        invariant_holds::<M, 9>,
+        invariant_holds::<M, 10>,
+        invariant_holds::<M, 11>,
+    ];
+    let invariants = Invariant::ALL.into_iter().zip(conditions);
+    invariants
+        .filter(|(invariant, _)| scope.exercises(*invariant))
+        .map(|(invariant, holds)| Property::always(name(invariant), holds))
+        .chain(reachability_properties(&scope.settings))
+        .collect()
+}
 
 /// Returns false only for the first state that violates the invariant; see [`Protocol::told`].
-fn invariant_holds<const BIT: u16>(protocol: &Protocol, state: &State) -> bool {
+fn invariant_holds<M: ClusterModel, const BIT: u16>(model: &M, state: &M::State) -> bool {
     let bit = 1 << BIT;
-    state.violated & bit == 0 || protocol.told.fetch_or(bit, Ordering::Relaxed) & bit != 0
+    M::cluster(state).violated & bit == 0 || model.protocol().told.fetch_or(bit, Ordering::Relaxed) & bit != 0
 }

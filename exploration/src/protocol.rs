@@ -11,8 +11,8 @@
 //! Append n1 -> n2  leader, log [1], commit 1  follows n1, log [1]
 //! ```
 //!
-//! Votes and entries are written to one ordered stream, so saving a vote makes all earlier writes durable. A [`Defect`]
-//! breaks one rule on purpose, to show that the search finds the resulting violation.
+//! Votes and entries are written to one ordered stream, so saving a vote makes all earlier writes durable. A
+//! [`ModelDefect`] breaks one rule on purpose, to show that the search finds the resulting violation.
 //!
 //! Source: openraft 0.10.0-alpha.37, `engine/`; Raft dissertation §3 to §6. Where the two differ, the model follows
 //! openraft: a vote for the established leader of a term replaces one for another candidate, and an entry that a
@@ -20,9 +20,9 @@
 //!
 //! The model has no time. A timeout may fire at any moment, so leases protect nothing here, and what holds in the model
 //! holds for any clocks. Also left out are learners that wait to be promoted, and a leader that removes itself.
-//! Snapshots are in `snapshots.rs`.
+//! Snapshots are in `snapshots.rs`, and delayed messages in `messages.rs`.
 
-use crate::defect::Defect;
+use crate::defect::ModelDefect;
 use crate::invariant::Invariant;
 use crate::settings::Settings;
 use crate::state::{Entry, Log, NODES_MAX, Node, NodeIndex, Nodes, OnDisk, Read, Role, State, Vote};
@@ -157,13 +157,14 @@ impl Settings {
     fn may_change_membership(&self, state: &State, leader: NodeIndex) -> bool {
         let own = state.node(leader);
         let is_own_term = own.commit > 0 && own.log.entry(own.commit).term() == own.vote.term;
-        own.log.changed_at() <= own.commit && (is_own_term || self.defect == Some(Defect::ChangeBeforeCommit))
+        own.log.changed_at() <= own.commit && (is_own_term || self.has_defect(ModelDefect::ChangeBeforeCommit))
     }
 
     /// Returns the state after a step; `None` if nothing has changed.
     pub fn take(&self, state: &State, step: Step) -> Option<State> {
         let mut transition = Transition {
             settings: self,
+            defect: self.defect.map(ModelDefect::from),
             state: *state,
         };
         transition.apply_step(step);
@@ -171,8 +172,8 @@ impl Settings {
         (transition.state != *state).then_some(transition.state)
     }
 
-    pub(crate) fn has_defect(&self, defect: Defect) -> bool {
-        self.defect == Some(defect)
+    pub(crate) fn has_defect(&self, defect: ModelDefect) -> bool {
+        self.defect.map(ModelDefect::from) == Some(defect)
     }
 }
 
@@ -188,11 +189,12 @@ impl State {
 /// A copy of a state to which one step is being applied.
 pub(crate) struct Transition<'a> {
     pub settings: &'a Settings,
+    pub defect: Option<ModelDefect>,
     pub state: State,
 }
 
 impl Transition<'_> {
-    fn apply_step(&mut self, step: Step) {
+    pub fn apply_step(&mut self, step: Step) {
         match step {
             Step::Stand { node } => self.start_election(node),
             Step::Transfer { to, .. } => self.start_election(to),
@@ -231,6 +233,10 @@ impl Transition<'_> {
         }
     }
 
+    pub fn has_defect(&self, defect: ModelDefect) -> bool {
+        self.defect == Some(defect)
+    }
+
     fn record_violation(&mut self, invariant: Invariant) {
         self.state.violated |= invariant.bit();
     }
@@ -264,25 +270,35 @@ impl Transition<'_> {
     }
 
     fn request_vote(&mut self, candidate: NodeIndex, voter: NodeIndex, is_response_delivered: bool) {
-        let request = self.state.node(candidate).vote;
-        let own = self.state.node(voter);
-        let is_granted = !self.state.node(candidate).log.is_behind(&own.log) && request.replaces(own.vote);
-        if is_granted {
-            self.save_vote(voter, request);
-            self.state.node_mut(voter).follow();
-        }
+        let Node { vote, log, .. } = *self.state.node(candidate);
+        let is_granted = self.grant_vote(voter, vote, &log);
 
         // If the response is lost, the vote still binds the voter, but the candidate cannot count it.
         if !is_response_delivered {
             return;
         }
         if is_granted {
-            let candidate = self.state.node_mut(candidate);
-            candidate.granted = candidate.granted.with(voter);
+            self.count_vote(candidate, voter);
         } else {
             let voter_vote = self.state.node(voter).vote;
             self.adopt_later_term(candidate, voter_vote);
         }
+    }
+
+    /// Handles a vote request, and returns true if the vote is granted.
+    pub fn grant_vote(&mut self, voter: NodeIndex, request: Vote, candidate_log: &Log) -> bool {
+        let own = self.state.node(voter);
+        let is_granted = !candidate_log.is_behind(&own.log) && request.replaces(own.vote);
+        if is_granted {
+            self.save_vote(voter, request);
+            self.state.node_mut(voter).follow();
+        }
+        is_granted
+    }
+
+    pub fn count_vote(&mut self, candidate: NodeIndex, voter: NodeIndex) {
+        let own = self.state.node_mut(candidate);
+        own.granted = own.granted.with(voter);
         self.lead_if_elected(candidate);
     }
 
@@ -345,7 +361,7 @@ impl Transition<'_> {
     pub fn receive_from_leader(&mut self, leader: NodeIndex, follower: NodeIndex) -> bool {
         let vote = self.state.node(leader).vote;
         let follower_vote = self.state.node(follower).vote;
-        if !vote.replaces(follower_vote) {
+        if !self.accept_leader(follower, vote) {
             if follower_vote.replaces(vote) {
                 // The sender becomes a follower, so it must not save a vote that names it as the established leader.
                 let is_for_sender = follower_vote.candidate() == Some(leader);
@@ -355,6 +371,14 @@ impl Transition<'_> {
                 );
                 self.state.node_mut(leader).follow();
             }
+            return false;
+        }
+        true
+    }
+
+    /// Follows the leader that `vote` names and returns true, unless the follower has a newer vote.
+    pub fn accept_leader(&mut self, follower: NodeIndex, vote: Vote) -> bool {
+        if !vote.replaces(self.state.node(follower).vote) {
             return false;
         }
 
@@ -369,9 +393,18 @@ impl Transition<'_> {
             return;
         }
 
+        let Node { log, commit, .. } = *self.state.node(leader);
+        if self.store_entries(follower, &log.upto(upto), commit) {
+            self.count_ack(leader, follower, upto);
+        }
+        self.confirm_read(leader, follower);
+    }
+
+    /// Stores a prefix of the leader's log, and returns true if the follower acknowledges it.
+    pub fn store_entries(&mut self, follower: NodeIndex, sent: &Log, leader_commit: u8) -> bool {
         // Only a conflict truncates. A follower whose log merely extends the message keeps its entries.
-        let sent = self.state.node(leader).log.upto(upto);
-        let common_prefix = self.state.node(follower).log.common(&sent);
+        let upto = sent.last();
+        let common_prefix = self.state.node(follower).log.common(sent);
         if common_prefix < self.state.node(follower).log.last().min(upto) {
             self.truncate(follower, common_prefix);
         }
@@ -385,19 +418,22 @@ impl Transition<'_> {
         }
 
         // Entries after `upto` may differ from the leader's, so the commit index stops there.
-        let commit = self.state.node(leader).commit.min(upto);
+        let commit = leader_commit.min(upto);
         let own = self.state.node_mut(follower);
         own.commit = own.commit.max(commit);
         self.check_applied(follower);
 
         // The follower acknowledges only durable entries. Otherwise, a later append does so after a sync.
-        let own = self.state.node(follower);
-        if own.durable >= upto || self.settings.has_defect(Defect::AckBeforeSync) {
-            let matched = &mut self.state.node_mut(leader).matched[usize::from(follower)];
-            *matched = upto.max(*matched);
-            self.advance_commit_index(leader);
-        }
-        self.confirm_read(leader, follower);
+        self.state.node(follower).durable >= upto
+            || self.has_defect(ModelDefect::AckBeforeSync)
+            || self.has_defect(ModelDefect::CountUnsyncedFollower)
+    }
+
+    /// Records that a follower has acknowledged the entries through index `upto`.
+    pub fn count_ack(&mut self, leader: NodeIndex, follower: NodeIndex, upto: u8) {
+        let matched = &mut self.state.node_mut(leader).matched[usize::from(follower)];
+        *matched = upto.max(*matched);
+        self.advance_commit_index(leader);
     }
 
     /// Truncates a log after an entry. openraft waits until the truncation is durable, and the log is one stream.
@@ -420,15 +456,19 @@ impl Transition<'_> {
     /// Commits the longest prefix of a leader's log that is durable on a majority, if it ends with an entry of the
     /// leader's term. Does nothing on other nodes.
     fn advance_commit_index(&mut self, leader: NodeIndex) {
-        let own = self.state.node_mut(leader);
-        if !own.leads() {
+        if !self.state.node(leader).leads() {
             return;
         }
 
-        let acks_before_sync = self.settings.has_defect(Defect::AckBeforeSync);
+        let acks_before_sync = self.has_defect(ModelDefect::AckBeforeSync);
+        let own = self.state.node_mut(leader);
         own.matched[usize::from(leader)] = if acks_before_sync { own.log.last() } else { own.durable };
 
         let own = *self.state.node(leader);
+        if self.has_defect(ModelDefect::AckBeforeQuorum) && own.durable > own.commit {
+            self.acknowledge_writes(leader, own.durable);
+        }
+
         let voters = self.state.voters(leader);
         let has_quorum = |index: u8| {
             let count = voters
@@ -436,7 +476,7 @@ impl Transition<'_> {
                 .filter(|voter| own.matched[usize::from(*voter)] >= index)
                 .count();
             let counts_leader_twice =
-                self.settings.has_defect(Defect::ProgressMiscounted) && own.matched[usize::from(leader)] >= index;
+                self.has_defect(ModelDefect::ProgressMiscounted) && own.matched[usize::from(leader)] >= index;
             2 * (count + usize::from(counts_leader_twice)) > voters.count() as usize
         };
         let Some(index) = (own.commit + 1..=own.log.last()).rev().find(|index| has_quorum(*index)) else {
@@ -445,15 +485,14 @@ impl Transition<'_> {
 
         // An entry of an earlier term can be overwritten even if a majority has it (figure 8 of the Raft paper).
         let is_own_term = own.log.entry(index).term() == own.vote.term;
-        if is_own_term || self.settings.has_defect(Defect::OlderTermByCount) {
+        if is_own_term || self.has_defect(ModelDefect::OlderTermByCount) {
             self.commit(leader, index);
         }
     }
 
-    fn commit(&mut self, leader: NodeIndex, index: u8) {
-        let own = *self.state.node(leader);
-        let entries = own.log.upto(index);
-        // The invariant is checked against the nodes' disks, not against what the leader believes about them.
+    /// Returns true if the leader's log through `index` is on the disks of a quorum, whatever the leader believes.
+    fn is_durable_on_quorum(&self, leader: NodeIndex, index: u8) -> bool {
+        let entries = self.state.node(leader).log.upto(index);
         let has_durable_copy = |node: &NodeIndex| {
             let node = self.state.node(*node);
             node.durable >= index && node.log.starts_with(&entries)
@@ -461,14 +500,27 @@ impl Transition<'_> {
         let replicas = (0..self.settings.nodes)
             .filter(has_durable_copy)
             .fold(Nodes::default(), Nodes::with);
-        if !self.state.voters(leader).majority_in(replicas) {
-            self.record_violation(Invariant::CommittedOnQuorum);
-            // The leader's first entry is not a client's write.
-            if own.log.first_of(own.vote.term).is_some_and(|first| first < index) {
-                self.record_violation(Invariant::AcknowledgedOnQuorum);
-            }
-        }
+        self.state.voters(leader).majority_in(replicas)
+    }
 
+    /// Responds to the clients whose writes are in the leader's log through `index`.
+    fn acknowledge_writes(&mut self, leader: NodeIndex, index: u8) {
+        let own = self.state.node(leader);
+        // The leader's first entry is not a client's write.
+        let has_write = self.settings.has_writes && own.log.first_of(own.vote.term).is_some_and(|first| first < index);
+        if has_write && !self.is_durable_on_quorum(leader, index) {
+            self.record_violation(Invariant::AcknowledgedOnQuorum);
+        }
+    }
+
+    fn commit(&mut self, leader: NodeIndex, index: u8) {
+        if !self.is_durable_on_quorum(leader, index) {
+            self.record_violation(Invariant::CommittedOnQuorum);
+        }
+        self.acknowledge_writes(leader, index);
+
+        let own = *self.state.node(leader);
+        let entries = own.log.upto(index);
         let is_new = index > self.state.committed.last();
         if is_new && entries.last_term() != own.vote.term {
             self.record_violation(Invariant::CommitsOwnTerm);
@@ -537,7 +589,7 @@ impl Transition<'_> {
         // A leader restarts as a follower: it keeps its vote, but no longer treats it as won.
         let voted_for_itself = own.vote.candidate() == Some(node);
         let mut vote = own.vote.established(own.vote.is_established && !voted_for_itself);
-        if self.settings.has_defect(Defect::VoteNotPersisted) && vote.candidate().is_some() {
+        if self.has_defect(ModelDefect::VoteNotSynced) && vote.candidate().is_some() {
             vote = vote.forgotten();
             self.record_violation(Invariant::VotesKept);
         }
@@ -556,7 +608,7 @@ impl Transition<'_> {
     fn start_read(&mut self, leader: NodeIndex) {
         let own = self.state.node(leader);
         let first_of_term = own.log.first_of(own.vote.term).unwrap_or_default();
-        let skips_quorum = self.settings.has_defect(Defect::ReadWithoutQuorum);
+        let skips_quorum = self.has_defect(ModelDefect::ReadWithoutQuorum);
         self.state.read = Some(Read {
             leader,
             // A new leader's commit index may be stale until the first entry of its term is committed.
@@ -598,7 +650,7 @@ impl Transition<'_> {
     }
 
     /// Drops a read if its node is not the leader anymore.
-    fn drop_read_if_deposed(&mut self) {
+    pub fn drop_read_if_deposed(&mut self) {
         let leads = |read: &Read| self.state.node(read.leader).leads();
         if self.state.read.as_ref().is_some_and(|read| !leads(read)) {
             self.state.read = None;

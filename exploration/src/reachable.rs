@@ -1,99 +1,169 @@
 //! Events that must be reachable within the bounds. An invariant that holds because nothing ever went wrong says
 //! little.
 
-use crate::model::Protocol;
+use stateright::Property;
+
+use crate::event::ModelState;
+use crate::messages::Body;
+use crate::model::{ClusterModel, RaftModel, StatePredicate};
+use crate::scope::Scope;
 use crate::settings::Settings;
 use crate::state::{Node, NodeIndex, OnDisk, Role, State};
 
 /// A reachable event.
-pub struct ReachableEvent {
-    /// Name of the event.
-    pub name: &'static str,
-    /// Returns true if the event is possible with these settings.
-    pub is_possible: fn(&Settings) -> bool,
+struct ReachableEvent<M: ClusterModel> {
+    name: &'static str,
+    /// True if the event is possible within the bounds.
+    is_possible: bool,
     /// Returns true if the event has happened in a state.
-    pub happens: fn(&Protocol, &State) -> bool,
+    happens: StatePredicate<M>,
 }
 
-/// Every reachable event.
-pub const REACHABLE_EVENTS: [ReachableEvent; 12] = [
-    ReachableEvent {
-        name: "a leader is elected",
-        is_possible: |_| true,
-        happens: |_, state| state.nodes.iter().any(Node::leads),
-    },
-    ReachableEvent {
-        name: "two nodes are leaders in different terms",
-        // Bounds that allow no second leader test no invariant, so they must be reported as missing this event. Two
-        // nodes can only lead one after the other.
-        is_possible: |settings| settings.founders != 2 || settings.terms == 1,
-        happens: |_, state| state.nodes.iter().filter(|node| node.leads()).count() > 1,
-    },
-    ReachableEvent {
-        name: "a conflicting log is truncated",
-        is_possible: |settings| settings.founders > 2 && settings.terms > 1,
-        happens: |_, state| {
-            state
-                .nodes
-                .iter()
-                .any(|leader| leader.leads() && has_conflicting_follower(state, leader))
+impl<M: ClusterModel> ReachableEvent<M> {
+    fn property(&self) -> Option<Property<M>> {
+        self.is_possible.then(|| Property::sometimes(self.name, self.happens))
+    }
+}
+
+/// Returns a property for each event that the cluster must reach.
+pub(crate) fn reachability_properties<M: ClusterModel>(settings: &Settings) -> Vec<Property<M>> {
+    let events: &[ReachableEvent<M>] = &[
+        ReachableEvent {
+            name: "a leader is elected",
+            is_possible: true,
+            happens: |_, state| M::cluster(state).nodes.iter().any(Node::leads),
         },
-    },
-    ReachableEvent {
-        name: "a leader commits an entry of an earlier leader",
-        is_possible: |settings| settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
-        happens: |_, state| {
-            let terms = state.committed.entries().iter().map(|entry| entry.term());
-            terms.min() < last_committed_term(state)
+        ReachableEvent {
+            name: "two nodes are leaders in different terms",
+            // Bounds that allow no second leader test no invariant, so they must be reported as missing this event. Two
+            // nodes can only lead one after the other.
+            is_possible: settings.founders != 2 || settings.terms == 1,
+            happens: |_, state| M::cluster(state).nodes.iter().filter(|node| node.leads()).count() > 1,
         },
-    },
-    ReachableEvent {
-        name: "a candidate restarts as a follower",
-        is_possible: |_| true,
-        happens: |_, state| (0..).zip(&state.nodes).any(|(index, node)| has_restarted(index, node)),
-    },
-    ReachableEvent {
-        name: "entries are waiting to be synced",
-        is_possible: |settings| settings.is_slow,
-        happens: |_, state| state.nodes.iter().any(|node| node.durable < node.log.last()),
-    },
-    ReachableEvent {
-        name: "a read waits for a quorum while another leader commits",
-        is_possible: |settings| settings.has_reads && settings.founders > 2 && settings.terms > 1,
-        happens: |_, state| state.read.is_some_and(|read| state.committed.last() > read.floor),
-    },
-    ReachableEvent {
-        name: "nodes disagree about the voters",
-        is_possible: |settings| settings.has_changes,
-        happens: |protocol, state| (1..protocol.settings.nodes).any(|node| state.voters(node) != state.voters(0)),
-    },
-    ReachableEvent {
-        name: "a node takes a snapshot",
-        is_possible: |settings| settings.has_snapshots,
-        happens: |_, state| state.nodes.iter().any(|node| node.leads() && node.snapshot > 0),
-    },
-    ReachableEvent {
-        name: "a leader's snapshot is waiting to be synced",
-        is_possible: |settings| settings.has_snapshots && settings.founders > 2,
-        happens: |_, state| state.nodes.iter().any(|node| node.on_disk.is_some()),
-    },
-    ReachableEvent {
-        name: "a snapshot replaces a conflicting log",
-        is_possible: |settings| {
-            settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1
+        ReachableEvent {
+            name: "a conflicting log is truncated",
+            is_possible: settings.founders > 2 && settings.terms > 1,
+            happens: |_, state| {
+                M::cluster(state)
+                    .nodes
+                    .iter()
+                    .any(|leader| leader.leads() && has_conflicting_follower(M::cluster(state), leader))
+            },
         },
-        happens: |_, state| state.nodes.iter().any(snapshot_replaces_conflicting_log),
-    },
-    ReachableEvent {
-        name: "a node restarts from a snapshot",
-        is_possible: |settings| settings.has_snapshots,
-        happens: |_, state| {
-            (0..)
-                .zip(&state.nodes)
-                .any(|(index, node)| node.snapshot > 0 && has_restarted(index, node))
+        ReachableEvent {
+            name: "a leader commits an entry of an earlier leader",
+            is_possible: settings.founders > 1 && settings.terms > 1 && settings.entries > 1,
+            happens: |_, state| {
+                let terms = M::cluster(state).committed.entries().iter().map(|entry| entry.term());
+                terms.min() < last_committed_term(M::cluster(state))
+            },
         },
-    },
-];
+        ReachableEvent {
+            name: "a candidate restarts as a follower",
+            is_possible: true,
+            happens: |_, state| {
+                (0..)
+                    .zip(&M::cluster(state).nodes)
+                    .any(|(index, node)| has_restarted(index, node))
+            },
+        },
+        ReachableEvent {
+            name: "entries are waiting to be synced",
+            is_possible: settings.is_slow,
+            happens: |_, state| {
+                M::cluster(state)
+                    .nodes
+                    .iter()
+                    .any(|node| node.durable < node.log.last())
+            },
+        },
+        ReachableEvent {
+            name: "a read waits for a quorum while another leader commits",
+            is_possible: settings.has_reads && settings.founders > 2 && settings.terms > 1,
+            happens: |_, state| {
+                M::cluster(state)
+                    .read
+                    .is_some_and(|read| M::cluster(state).committed.last() > read.floor)
+            },
+        },
+        ReachableEvent {
+            name: "nodes disagree about the voters",
+            is_possible: settings.has_changes,
+            happens: |model, state| {
+                (1..model.protocol().settings.nodes)
+                    .any(|node| M::cluster(state).voters(node) != M::cluster(state).voters(0))
+            },
+        },
+        ReachableEvent {
+            name: "a node takes a snapshot",
+            is_possible: settings.has_snapshots,
+            happens: |_, state| {
+                M::cluster(state)
+                    .nodes
+                    .iter()
+                    .any(|node| node.leads() && node.snapshot > 0)
+            },
+        },
+        ReachableEvent {
+            name: "a leader's snapshot is waiting to be synced",
+            is_possible: settings.has_snapshots && settings.founders > 2,
+            happens: |_, state| M::cluster(state).nodes.iter().any(|node| node.on_disk.is_some()),
+        },
+        ReachableEvent {
+            name: "a snapshot replaces a conflicting log",
+            is_possible: settings.has_snapshots && settings.founders > 2 && settings.terms > 1 && settings.entries > 1,
+            happens: |_, state| M::cluster(state).nodes.iter().any(snapshot_replaces_conflicting_log),
+        },
+        ReachableEvent {
+            name: "a node restarts from a snapshot",
+            is_possible: settings.has_snapshots,
+            happens: |_, state| {
+                (0..)
+                    .zip(&M::cluster(state).nodes)
+                    .any(|(index, node)| node.snapshot > 0 && has_restarted(index, node))
+            },
+        },
+    ];
+    events.iter().filter_map(ReachableEvent::property).collect()
+}
+
+/// Returns a property for each way in which a message must become stale.
+pub(crate) fn delayed_message_properties(scope: &Scope) -> Vec<Property<RaftModel>> {
+    let events: &[ReachableEvent<RaftModel>] = &[
+        ReachableEvent {
+            name: "a vote of an earlier term is in flight to a candidate",
+            is_possible: scope.has_delays,
+            happens: |_, state| matches!(stale_message(state), Some(Body::Vote)),
+        },
+        ReachableEvent {
+            name: "an append response of an earlier term is in flight to a leader",
+            is_possible: scope.has_delays,
+            happens: |_, state| matches!(stale_message(state), Some(Body::Ack { .. })),
+        },
+        ReachableEvent {
+            name: "an append is overtaken by a longer one",
+            is_possible: scope.has_delays,
+            happens: |_, state| matches!(stale_message(state), Some(Body::Append { .. })),
+        },
+    ];
+    events.iter().filter_map(ReachableEvent::property).collect()
+}
+
+/// Returns the message in flight if it is outdated, and its receiver could mistake it for a current one.
+fn stale_message(state: &ModelState) -> Option<Body> {
+    let message = state.in_flight?;
+    let receiver = state.cluster.node(message.to);
+    let is_old_term = message.term < receiver.vote.term;
+    let is_stale = match message.body {
+        Body::VoteRequest { .. } => false,
+        Body::Vote => is_old_term && receiver.role == Role::Candidate,
+        Body::Ack { .. } => is_old_term && receiver.leads(),
+        Body::Append { log, .. } => {
+            !is_old_term && receiver.log.last_term() == message.term && (1..receiver.log.last()).contains(&log.last())
+        }
+    };
+    is_stale.then_some(message.body)
+}
 
 fn has_conflicting_follower(state: &State, leader: &Node) -> bool {
     let cuts = |node: &Node| {

@@ -9,9 +9,11 @@ use stateright::report::{ReportData, ReportDiscovery, Reporter};
 use stateright::{Checker, Expectation, HasDiscoveries, Model as _};
 
 use crate::invariant::Invariant;
-use crate::model::Protocol;
-use crate::settings::{OutOfRange, Settings};
-use crate::trace::{Counterexample, tell};
+use crate::model::{Protocol, RaftModel};
+use crate::scope::Scope;
+use crate::settings::OutOfRange;
+use crate::state::{Nodes, State};
+use crate::trace::Violation;
 
 /// Parameters of a search.
 #[derive(Clone, Copy, Debug)]
@@ -23,7 +25,7 @@ pub struct Search {
 }
 
 /// Progress of a search.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Number of distinct states.
     pub distinct: u64,
@@ -36,74 +38,77 @@ pub struct Progress {
 }
 
 /// Result of a search.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SearchResult {
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct SearchOutcome {
     /// Progress at the end.
     pub progress: Progress,
     /// True if every state within the bounds was visited.
     pub is_complete: bool,
     /// The shortest trace to each violation that was found, the shortest first.
-    pub violations: Vec<Counterexample>,
+    pub violations: Vec<Violation>,
     /// Events that should be reachable, with true for those that happened.
     pub happened: Vec<(&'static str, bool)>,
 }
 
 /// Memory for each distinct state in a search, in bytes, if a tenth of the states are waiting to be visited: measured,
 /// and rounded up.
-pub const STATE_BYTES: u64 = 150;
+pub const STATE_BYTES: u64 = 200;
 
 /// Time between two reports of progress.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Explores everything within the bounds, until a violation is found or `should_continue`, which receives the progress from
-/// time to time, returns false.
-///
-/// # Errors
-/// If the bounds exceed the capacity of the model.
-pub fn explore(
-    settings: &Settings,
-    search: Search,
-    mut should_continue: impl FnMut(Progress) -> bool + Send,
-) -> Result<SearchResult, OutOfRange> {
-    settings.check()?;
+impl Scope {
+    /// Explores everything within the bounds, until a violation is found or `should_continue`, which receives the
+    /// progress from time to time, returns false.
+    ///
+    /// # Errors
+    /// If the bounds exceed the capacity of the model.
+    pub fn explore(
+        &self,
+        search: Search,
+        mut should_continue: impl FnMut(Progress) -> bool + Send,
+    ) -> Result<SearchOutcome, OutOfRange> {
+        self.settings.check()?;
 
-    let result = search_breadth_first(settings, search, &mut should_continue);
-    if result.violations.is_empty() || search.threads.get() == 1 {
-        return Ok(result);
+        let result = search_breadth_first(self, search, &mut should_continue);
+        if result.violations.is_empty() || search.threads.get() == 1 {
+            return Ok(result);
+        }
+
+        // Several threads do not visit the states in order; a single one finds the nearest violation first.
+        let single_threaded = Search {
+            threads: NonZeroUsize::MIN,
+            ..search
+        };
+        let shortest = search_breadth_first(self, single_threaded, &mut should_continue);
+        // The second search may have been stopped before it reached the violation.
+        Ok(if shortest.violations.is_empty() {
+            result
+        } else {
+            shortest
+        })
     }
-
-    // Several threads do not visit the states in order; a single one finds the nearest violation first.
-    let single_threaded = Search {
-        threads: NonZeroUsize::MIN,
-        ..search
-    };
-    let shortest = search_breadth_first(settings, single_threaded, &mut should_continue);
-    // The second search may have been stopped before it reached the violation.
-    Ok(if shortest.violations.is_empty() {
-        result
-    } else {
-        shortest
-    })
 }
 
 fn search_breadth_first(
-    settings: &Settings,
+    scope: &Scope,
     search: Search,
     should_continue: &mut (dyn FnMut(Progress) -> bool + Send),
-) -> SearchResult {
-    let protocol = Protocol::new(settings.clone());
+) -> SearchOutcome {
+    let model = RaftModel::new(scope);
     let stop_condition = match search.until {
         Some(invariant) => HasDiscoveries::AnyOf(BTreeSet::from([invariant.id()])),
         None => HasDiscoveries::AnyFailures,
     };
     let mut reporter = ProgressReporter {
-        protocol: protocol.clone(),
+        protocol: model.protocol.clone(),
         should_continue,
         last: None,
         has_stopped: false,
     };
 
-    let checker = protocol.clone().checker();
+    let checker = model.clone().checker();
     let checker = checker
         .threads(search.threads.get())
         .finish_when(stop_condition)
@@ -115,15 +120,16 @@ fn search_breadth_first(
     let mut violations = Vec::new();
     for invariant in Invariant::ALL {
         if let Some(path) = discoveries.remove(invariant.id()) {
-            violations.push(Counterexample {
+            let founders = Nodes::first(path.last_state().cluster.founders.count() as u8);
+            violations.push(Violation {
                 invariant,
-                steps: tell(&protocol, path.into_actions()),
+                trace: scope.restore_names(State::founded(founders).into(), path.into_actions()),
             });
         }
     }
-    violations.sort_by_key(|violation| violation.steps.len());
+    violations.sort_by_key(|violation| violation.trace.len());
 
-    let properties = protocol.properties();
+    let properties = model.properties();
     let reachability = properties
         .iter()
         .filter(|property| property.expectation == Expectation::Sometimes);
@@ -132,7 +138,7 @@ fn search_breadth_first(
         None => !violations.is_empty(),
     };
 
-    SearchResult {
+    SearchOutcome {
         progress: Progress {
             distinct: checker.unique_state_count() as u64,
             generated: checker.state_count() as u64,
@@ -155,7 +161,7 @@ struct ProgressReporter<'a> {
     has_stopped: bool,
 }
 
-impl Reporter<Protocol> for ProgressReporter<'_> {
+impl Reporter<RaftModel> for ProgressReporter<'_> {
     fn report_checking(&mut self, data: ReportData) {
         let progress = Progress {
             distinct: data.unique_states as u64,
@@ -176,8 +182,8 @@ impl Reporter<Protocol> for ProgressReporter<'_> {
 
     fn report_discoveries(
         &mut self,
-        _protocol: &Protocol,
-        _discoveries: std::collections::BTreeMap<&'static str, ReportDiscovery<Protocol>>,
+        _model: &RaftModel,
+        _discoveries: std::collections::BTreeMap<&'static str, ReportDiscovery<RaftModel>>,
     ) {
     }
 

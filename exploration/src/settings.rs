@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use tribunal_history::named_enum;
 
-use crate::defect::Defect;
+use crate::compat::Defect;
 use crate::state::{ENTRIES_MAX, NODES_MAX, TERMS_MAX};
 
 named_enum! {

@@ -11,7 +11,7 @@
 //! response. The model has no entries that the store keeps although a snapshot has them: a log that reaches further
 //! back is sent as in the other layers.
 
-use crate::defect::Defect;
+use crate::defect::ModelDefect;
 use crate::protocol::Transition;
 use crate::settings::Settings;
 use crate::state::{Log, Node, NodeIndex, OnDisk};
@@ -52,7 +52,7 @@ impl Settings {
     /// Returns true if a leader's snapshot may arrive and have an effect. It may arrive late, after the follower has
     /// received the same entries.
     pub(crate) fn may_send_snapshot(&self, leader: &Node, follower: &Node) -> bool {
-        let ignores_stale_snapshots = !self.has_defect(Defect::SnapshotOverNewerLog);
+        let ignores_stale_snapshots = !self.has_defect(ModelDefect::StaleSnapshotInstalled);
         leader.snapshot > if ignores_stale_snapshots { follower.commit } else { 0 }
     }
 }
@@ -71,7 +71,7 @@ impl Transition<'_> {
 
         let own = self.state.node(leader);
         let sent = own.log.upto(own.snapshot);
-        if self.settings.has_defect(Defect::SnapshotOverNewerLog) && self.state.node(follower).log.starts_with(&sent) {
+        if self.has_defect(ModelDefect::StaleSnapshotInstalled) && self.state.node(follower).log.starts_with(&sent) {
             self.truncate(follower, sent.last());
         }
 

@@ -68,7 +68,7 @@ impl Nodes {
 /// term, so term and index identify an entry.
 ///
 /// The low three bits hold the term. The high five bits hold the new voters, or zero for an ordinary entry.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Entry(u8);
 
 impl Entry {
@@ -94,7 +94,7 @@ impl Entry {
 }
 
 /// A log. Entries are counted from 1; the founding of the cluster precedes them, and is the same everywhere.
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
 pub struct Log {
     entries: [Entry; ENTRIES_MAX],
     length: u8,
@@ -175,7 +175,7 @@ impl Log {
         index.map(|index| index as u8 + 1)
     }
 
-    fn rename_nodes(&mut self, names: &NodeRenaming) {
+    pub(crate) fn rename_nodes(&mut self, names: &NodeRenaming) {
         // Most logs have no membership change, and this test needs no branch for each entry.
         if self.entries.iter().fold(0, |bits, entry| bits | entry.0) >> 3 == 0 {
             return;

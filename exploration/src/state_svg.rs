@@ -2,14 +2,20 @@
 
 use std::fmt::Write as _;
 
+use crate::event::ModelState;
+use crate::invariant::Invariant;
 use crate::settings::Settings;
 use crate::state::{NodeIndex, Role, State, names_of};
 
-const WIDTH: usize = 760;
+const WIDTH: usize = 600;
 const ROW: usize = 34;
 /// Horizontal position of the first log entry.
 const LOG: usize = 330;
 const BOX: usize = 30;
+const LINE: usize = 18;
+
+/// The layout of the explorer. stateright has no option for it, but the style of an inline image applies to the page.
+const EXPLORER_STYLE: &str = include_str!("explorer.css");
 
 /// Meaning of the colours in a log.
 const LEGEND: [(&str, &str); 4] = [
@@ -20,38 +26,47 @@ const LEGEND: [(&str, &str); 4] = [
 ];
 
 /// Returns the state as an SVG image. It has only numbers and names of nodes, so nothing needs to be escaped.
-pub(crate) fn render_svg(settings: &Settings, state: &State) -> String {
+pub(crate) fn render_svg(settings: &Settings, state: &ModelState) -> String {
+    let notes = notes(state);
     let nodes = usize::from(settings.nodes);
     let below = 30 + ROW * nodes;
-    let height = below + 50 + 18 * LEGEND.len();
+    let legend_top = below + 16 + LINE * notes.len();
+    let height = legend_top + 4 + LINE * LEGEND.len() / 2;
     let mut svg = format!(
         "<svg xmlns='http://www.w3.org/2000/svg' width='{WIDTH}' height='{height}' viewBox='0 0 {WIDTH} {height}' \
-         font-family='sans-serif' font-size='13'><rect width='{WIDTH}' height='{height}' fill='#f7f9fa'/>"
+         font-family='sans-serif' font-size='13'><style>{EXPLORER_STYLE}</style>\
+         <rect width='{WIDTH}' height='{height}' fill='#f7f9fa'/>"
     );
     draw_text(&mut svg, LOG, 20, "log: each number is the term of an entry");
     for node in 0..settings.nodes {
-        draw_node(&mut svg, state, node, 30 + ROW * usize::from(node));
+        draw_node(&mut svg, &state.cluster, node, 30 + ROW * usize::from(node));
     }
-    let known = match state.committed.last() {
-        0 => "Nothing is committed yet.".to_owned(),
-        last => format!("Entries up to {last} are committed."),
-    };
-    let read = state.read.map_or_else(String::new, |read| {
-        format!(
-            " A read on n{} is waiting for a quorum to confirm its leadership.",
-            read.leader + 1
-        )
-    });
-    draw_text(&mut svg, 10, below + 20, &(known + &read));
+    for (index, note) in notes.iter().enumerate() {
+        draw_text(&mut svg, 10, below + 20 + LINE * index, note);
+    }
     for (index, (colour, meaning)) in LEGEND.iter().enumerate() {
-        let y = below + 34 + 18 * index;
+        let x = if index % 2 == 0 { 10 } else { LOG };
+        let y = legend_top + LINE * (index / 2);
         let _ = write!(
             svg,
-            "<rect x='10' y='{y}' width='14' height='12' fill='{colour}' stroke='#142b46'/>"
+            "<rect x='{x}' y='{y}' width='14' height='12' fill='{colour}' stroke='#142b46'/>"
         );
-        draw_text(&mut svg, 32, y + 11, meaning);
+        draw_text(&mut svg, x + 22, y + 11, meaning);
     }
     svg + "</svg>"
+}
+
+/// Returns the lines below the nodes, with the violated invariants first.
+fn notes(state: &ModelState) -> Vec<String> {
+    let cluster = &state.cluster;
+    let violated = Invariant::ALL
+        .into_iter()
+        .filter(|invariant| cluster.violated & invariant.bit() != 0);
+    let mut notes: Vec<String> = violated
+        .map(|invariant| format!("<tspan fill='#b91c28'>Violated: {}.</tspan>", invariant.title()))
+        .collect();
+    notes.extend(state.notes());
+    notes
 }
 
 fn draw_node(svg: &mut String, state: &State, index: NodeIndex, y: usize) {
@@ -128,7 +143,7 @@ mod tests {
             heard: true,
         };
         let trace = follow(&settings, [Step::Stand { node: 0 }, vote]);
-        let svg = render_svg(&settings, &trace.last().expect("two steps").state);
+        let svg = render_svg(&settings, &trace.last().expect("two steps").state.into());
         assert!(
             svg.contains("n1  leader of term 1") && svg.contains("n2  voted for n1 in term 1"),
             "{svg}"

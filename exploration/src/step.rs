@@ -1,9 +1,8 @@
 //! Steps of the model.
 //!
 //! A request and its processing are one step, and so is a response that is received at once: no message is in transit
-//! between steps. That leaves out no state, since a message can be moved ahead to the moment when it was sent. Later
-//! actions of its sender do not affect the receiver, and those of the receiver in the meantime belong to an older term,
-//! which the message would only have ended later. If a response is late or lost, the request is repeated or given up.
+//! between steps. This keeps the number of states small, but assumes that nodes handle late messages correctly.
+//! `messages.rs` checks that assumption for votes and appends.
 
 use std::fmt;
 
@@ -202,7 +201,7 @@ impl Step {
         let name = |index: NodeIndex| format!("n{}", index + 1);
         let was = |index: NodeIndex| before.node(index);
         let is = |index: NodeIndex| after.node(index);
-        let mut sentence = match self {
+        let sentence = match self {
             Self::Stand { node } => format!("{} starts an election in term {}", name(node), is(node).vote.term),
             Self::Learn { node, from } => format!(
                 "{} asks {} for a pre-vote and learns of term {}",
@@ -324,23 +323,30 @@ impl Step {
                 is(to).vote.term
             ),
         };
-        for (index, (old, new)) in (0..).zip(before.nodes.iter().zip(&after.nodes)) {
-            if new.leads() && !old.leads() {
-                sentence.push_str(&format!(
-                    "; {} becomes the leader of term {}",
-                    name(index),
-                    new.vote.term
-                ));
-            }
-            if new.leads() && new.commit > old.commit {
-                sentence.push_str(&format!("; {} commits the entries up to {}", name(index), new.commit));
-            }
-        }
-        if before.read.is_some() && after.read.is_none() {
-            sentence.push_str("; the read completes or is abandoned");
-        }
-        sentence
+        sentence + &describe_consequences(before, after)
     }
+}
+
+/// Describes the elections, commits and reads that a step has completed, each after a semicolon.
+pub(crate) fn describe_consequences(before: &State, after: &State) -> String {
+    let name = |index: NodeIndex| format!("n{}", index + 1);
+    let mut sentence = String::new();
+    for (index, (old, new)) in (0..).zip(before.nodes.iter().zip(&after.nodes)) {
+        if new.leads() && !old.leads() {
+            sentence.push_str(&format!(
+                "; {} becomes the leader of term {}",
+                name(index),
+                new.vote.term
+            ));
+        }
+        if new.leads() && new.commit > old.commit {
+            sentence.push_str(&format!("; {} commits the entries up to {}", name(index), new.commit));
+        }
+    }
+    if before.read.is_some() && after.read.is_none() {
+        sentence.push_str("; the read completes or is abandoned");
+    }
+    sentence
 }
 
 impl fmt::Display for Step {

@@ -1,9 +1,11 @@
 //! Traces: steps from the founding of the cluster, with constant names of nodes.
 
+use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
 use crate::model::Protocol;
+use crate::scope::Scope;
 use crate::settings::Settings;
-use crate::state::{NodeRenaming, State};
+use crate::state::{NODES_MAX, NodeIndex, NodeRenaming, State};
 use crate::step::Step;
 
 /// A step that was taken.
@@ -17,13 +19,104 @@ pub struct TraceStep {
     pub sentence: String,
 }
 
+/// An event that has happened.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct TraceEvent {
+    /// The event.
+    pub event: Event,
+    /// The state after it.
+    pub state: ModelState,
+    /// Description of what happened, for display.
+    pub sentence: String,
+}
+
+impl From<&TraceStep> for TraceEvent {
+    fn from(taken: &TraceStep) -> Self {
+        Self {
+            event: Event::Step(taken.step),
+            state: taken.state.into(),
+            sentence: taken.sentence.clone(),
+        }
+    }
+}
+
 /// A trace to the violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Counterexample {
+#[non_exhaustive]
+pub struct Violation {
     /// The violated invariant.
     pub invariant: Invariant,
-    /// The steps from the founding of the cluster to the violation.
-    pub steps: Vec<TraceStep>,
+    /// The events from the founding of the cluster to the violation.
+    pub trace: Vec<TraceEvent>,
+}
+
+impl Violation {
+    /// Returns the node that violated the invariant, if the last event shows which one did.
+    pub fn culprit(&self) -> Option<NodeIndex> {
+        let [.., before, last] = self.trace.as_slice() else {
+            return None;
+        };
+        let committed = last.state.cluster.committed;
+        (0..NODES_MAX as NodeIndex).find(|node| {
+            let old = before.state.cluster.node(*node);
+            let new = last.state.cluster.node(*node);
+            match self.invariant {
+                Invariant::LeaderHasAll => {
+                    new.leads()
+                        && new.vote.term > committed.last_term()
+                        && !new.log.starts_with(&committed)
+                        && (!old.leads() || committed != before.state.cluster.committed)
+                }
+                Invariant::OneLeader => new.leads() && !old.leads(),
+                Invariant::AcknowledgedOnQuorum | Invariant::CommittedOnQuorum | Invariant::CommitsOwnTerm => {
+                    new.leads() && new != old
+                }
+                Invariant::CommittedKept | Invariant::BootIsFold => !new.log.starts_with(&old.log),
+                Invariant::VotesKept => new.vote != old.vote,
+                _ => false,
+            }
+        })
+    }
+}
+
+impl Scope {
+    /// Applies events one after the other. Those that change nothing are left out.
+    pub(crate) fn follow(&self, mut state: ModelState, events: impl IntoIterator<Item = Event>) -> Vec<TraceEvent> {
+        let mut trace = Vec::new();
+        for event in events {
+            let Some(next) = self.apply(&state, event) else {
+                continue;
+            };
+            trace.push(TraceEvent {
+                event,
+                state: next,
+                sentence: event.sentence(&state, &next),
+            });
+            state = next;
+        }
+        trace
+    }
+
+    /// Converts a trace with canonical node names to the names that the nodes have in `initial`.
+    pub(crate) fn restore_names(
+        &self,
+        initial: ModelState,
+        events: impl IntoIterator<Item = Event>,
+    ) -> Vec<TraceEvent> {
+        let mut names = NodeRenaming::default();
+        let mut state = initial;
+        let mut renamed = Vec::new();
+        for event in events {
+            let canonical = state.cluster.canonical_names(self.settings.nodes);
+            state = state.renamed(&canonical);
+            names = canonical.undone().then(&names);
+
+            renamed.push(event.renamed(&names));
+            state = self.apply(&state, event).unwrap_or(state);
+        }
+        self.follow(initial, renamed)
+    }
 }
 
 /// Takes steps one after the other, from the founding of the cluster. Steps that change nothing are left out.
@@ -64,23 +157,25 @@ pub fn possible(settings: &Settings, steps: impl IntoIterator<Item = Step>) -> (
 
 /// Converts a trace with canonical node names to the names that the nodes had at the founding.
 pub fn tell(protocol: &Protocol, steps: impl IntoIterator<Item = Step>) -> Vec<TraceStep> {
-    let founded = protocol.settings.founded();
-    let count = protocol.settings.nodes;
-    let mut own = founded.canonical_names(count).undone();
-    let mut state = protocol.canonicalize(founded);
-    let mut named = Vec::new();
-    for step in steps {
-        let next = protocol.settings.take(&state, step);
-        named.push(step.renamed(|index| own.of(index)));
-        if let Some(next) = next {
-            let names = if protocol.keeps_names {
-                NodeRenaming::default()
-            } else {
-                next.canonical_names(count)
-            };
-            state = next.renamed(&names);
-            own = names.undone().then(&own);
-        }
+    let settings = &protocol.settings;
+    if protocol.keeps_names {
+        return follow(settings, steps);
     }
-    follow(&protocol.settings, named)
+
+    let events = steps.into_iter().map(Event::Step);
+    let trace = Scope::from(settings.clone()).restore_names(settings.founded().into(), events);
+    without_delays(&trace).unwrap_or_default()
+}
+
+/// Returns the steps of a trace, or `None` if it has a delayed message.
+pub(crate) fn without_delays(trace: &[TraceEvent]) -> Option<Vec<TraceStep>> {
+    let steps = trace.iter().map(|taken| match taken.event {
+        Event::Step(step) => Some(TraceStep {
+            step,
+            state: taken.state.cluster,
+            sentence: taken.sentence.clone(),
+        }),
+        _ => None,
+    });
+    steps.collect()
 }

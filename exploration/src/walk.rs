@@ -3,66 +3,74 @@
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
+use crate::event::{Event, ModelState};
 use crate::invariant::Invariant;
-use crate::settings::{OutOfRange, Settings};
-use crate::step::Step;
-use crate::trace::{Counterexample, follow, possible};
+use crate::scope::Scope;
+use crate::settings::OutOfRange;
+use crate::trace::Violation;
 
 /// Result of random traces.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WalkResult {
+#[non_exhaustive]
+pub struct WalkOutcome {
     /// Number of traces.
-    pub ways: u64,
+    pub traces: u64,
     /// Number of steps in all traces.
     pub steps: u64,
     /// The first violation, without steps that it does not need.
-    pub violation: Option<Counterexample>,
+    pub violation: Option<Violation>,
 }
 
-/// Runs random traces of at most `length` steps until one violates an invariant or `should_continue`, which is called before
-/// each, returns false. The same seed gives the same traces.
-///
-/// # Errors
-/// If the bounds exceed the capacity of the model.
-pub fn walk(
-    settings: &Settings,
-    seed: u64,
-    length: u64,
-    mut should_continue: impl FnMut(&WalkResult) -> bool,
-) -> Result<WalkResult, OutOfRange> {
-    settings.check()?;
-    let mut walked = WalkResult::default();
-    while should_continue(&walked) {
-        let mut rng = ChaCha8Rng::seed_from_u64(seed);
-        rng.set_stream(walked.ways);
-        walked.ways += 1;
-        let trace = random_trace(settings, &mut rng, length);
-        walked.steps += trace.len() as u64;
-        if let Some(invariant) = first_violated_invariant(settings, &trace) {
-            walked.violation = Some(Counterexample {
-                invariant,
-                steps: follow(settings, shrink_trace(settings, trace, invariant)),
-            });
-            break;
+impl Scope {
+    /// Runs random traces of at most `length` steps until one violates an invariant or `should_continue`, which is
+    /// called before each, returns false. The same seed gives the same traces.
+    ///
+    /// # Errors
+    /// If the bounds exceed the capacity of the model.
+    pub fn walk(
+        &self,
+        seed: u64,
+        length: u64,
+        mut should_continue: impl FnMut(&WalkOutcome) -> bool,
+    ) -> Result<WalkOutcome, OutOfRange> {
+        self.settings.check()?;
+
+        let initial_states = self.initial_states();
+        let mut walked = WalkOutcome::default();
+        while should_continue(&walked) {
+            let mut rng = ChaCha8Rng::seed_from_u64(seed);
+            rng.set_stream(walked.traces);
+            let initial = initial_states[walked.traces as usize % initial_states.len()];
+            walked.traces += 1;
+
+            let trace = random_trace(self, initial, &mut rng, length);
+            walked.steps += trace.len() as u64;
+            if let Some(invariant) = first_violated_invariant(self, initial, &trace) {
+                walked.violation = Some(Violation {
+                    invariant,
+                    trace: self.follow(initial, shrink_trace(self, initial, trace, invariant)),
+                });
+                break;
+            }
         }
+        Ok(walked)
     }
-    Ok(walked)
 }
 
 /// Returns one trace, which ends with a violation or when no step is possible.
-fn random_trace(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<Step> {
+fn random_trace(scope: &Scope, initial: ModelState, rng: &mut ChaCha8Rng, length: u64) -> Vec<Event> {
     let mut trace = Vec::new();
-    let mut state = settings.founded();
+    let mut state = initial;
     let mut steps = Vec::new();
-    while (trace.len() as u64) < length && state.violated == 0 {
+    while (trace.len() as u64) < length && state.cluster.violated == 0 {
         steps.clear();
-        settings.steps(&state, &mut steps);
+        scope.events(&state, &mut steps);
         let next = loop {
             if steps.is_empty() {
                 return trace;
             }
             let step = steps.swap_remove(rng.random_range(0..steps.len()));
-            if let Some(next) = settings.take(&state, step) {
+            if let Some(next) = scope.apply(&state, step) {
                 trace.push(step);
                 break next;
             }
@@ -73,21 +81,21 @@ fn random_trace(settings: &Settings, rng: &mut ChaCha8Rng, length: u64) -> Vec<S
 }
 
 /// Returns the first invariant that is violated at the end of a trace.
-fn first_violated_invariant(settings: &Settings, trace: &[Step]) -> Option<Invariant> {
-    let (_, end) = possible(settings, trace.iter().copied());
+fn first_violated_invariant(scope: &Scope, initial: ModelState, trace: &[Event]) -> Option<Invariant> {
+    let (_, end) = possible_events(scope, initial, trace.iter().copied());
     Invariant::ALL
         .into_iter()
-        .find(|invariant| end.violated & invariant.bit() != 0)
+        .find(|invariant| end.cluster.violated & invariant.bit() != 0)
 }
 
 /// Removes each step without which the violation remains, from the last to the first, until none is left to remove.
-fn shrink_trace(settings: &Settings, mut trace: Vec<Step>, invariant: Invariant) -> Vec<Step> {
+fn shrink_trace(scope: &Scope, initial: ModelState, mut trace: Vec<Event>, invariant: Invariant) -> Vec<Event> {
     loop {
         let before = trace.len();
         for index in (0..before).rev() {
             let others = trace.iter().enumerate().filter(|(other, _)| *other != index);
-            let (shorter, end) = possible(settings, others.map(|(_, step)| *step));
-            if end.violated & invariant.bit() != 0 {
+            let (shorter, end) = possible_events(scope, initial, others.map(|(_, step)| *step));
+            if end.cluster.violated & invariant.bit() != 0 {
                 trace = shorter;
             }
         }
@@ -95,4 +103,25 @@ fn shrink_trace(settings: &Settings, mut trace: Vec<Step>, invariant: Invariant)
             return trace;
         }
     }
+}
+
+/// Returns the events that are possible when their turn comes, and the state to which they lead.
+fn possible_events(
+    scope: &Scope,
+    mut state: ModelState,
+    events: impl Iterator<Item = Event>,
+) -> (Vec<Event>, ModelState) {
+    let mut taken = Vec::new();
+    let mut possible = Vec::new();
+    for event in events {
+        possible.clear();
+        scope.events(&state, &mut possible);
+        if possible.contains(&event)
+            && let Some(next) = scope.apply(&state, event)
+        {
+            taken.push(event);
+            state = next;
+        }
+    }
+    (taken, state)
 }

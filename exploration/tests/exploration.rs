@@ -4,7 +4,8 @@ use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
 
 use tribunal_exploration::{
-    Invariant, Layer, Search, SearchResult, Settings, State, Step, cover, explore, follow, page, walk,
+    Invariant, Layer, ModelDefect, ModelLayer, Search, SearchResult, Settings, State, Step, cover, explore, follow,
+    page, walk,
 };
 
 const SEARCH: Search = Search {
@@ -42,6 +43,54 @@ fn each_layer_is_safe_and_has_expected_state_count() {
         counted.push((layer, terms, entries, explored.progress.distinct));
     }
     assert_eq!(counted, pinned);
+}
+
+#[test]
+fn delayed_messages_are_safe_and_become_stale() {
+    let explored = ModelLayer::Messages
+        .scope()
+        .explore(SEARCH, |_| true)
+        .expect("within range");
+    assert_eq!(explored.violations, []);
+    assert!(
+        explored.happened.iter().all(|(_, happened)| *happened),
+        "{:?}",
+        explored.happened
+    );
+    assert_eq!(explored.progress.distinct, 473_119);
+}
+
+#[test]
+fn one_term_is_too_few_for_a_stale_vote() {
+    let mut scope = ModelLayer::Messages.scope();
+    scope.settings.terms = 1;
+    let explored = scope.explore(SEARCH, |_| true).expect("within range");
+    assert!(
+        explored
+            .happened
+            .contains(&("a vote of an earlier term is in flight to a candidate", false))
+    );
+}
+
+#[test]
+fn random_walks_with_delays_fail_only_with_a_defect() {
+    for nodes in [3, 5] {
+        for defect in [None, Some(ModelDefect::StaleAppendTruncates)] {
+            let mut scope = ModelLayer::Messages.scope().with_defect(defect);
+            scope.settings = Settings {
+                nodes,
+                founders: nodes,
+                terms: 5,
+                entries: 5,
+                ..scope.settings
+            };
+            let traces = if defect.is_some() { 1_000_000 } else { 20_000 };
+            let walked = scope
+                .walk(1, 200, |walked| walked.traces < traces)
+                .expect("within range");
+            assert_eq!(walked.violation.is_some(), defect.is_some(), "{scope}: {walked:?}");
+        }
+    }
 }
 
 /// Returns a state with its usual names, as text.
