@@ -37,7 +37,7 @@ use tribunal_drawing::words;
 pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, leader_spans};
 pub use findings::finding_lines;
 #[doc(hidden)]
-pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
+pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
 pub use html::{Annotate, Annotation, ORIGIN_FILE, brief, html, html_with};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};

@@ -10,7 +10,7 @@ use tribunal_history::operation::pair;
 use tribunal_history::{
     DrawnOperation, Ending, Event, Finding, NodeId, Operation, Record as _, Report, Sequence, SequenceStep, jsonl,
 };
-use tribunal_reports::{rebuild, write, write_with};
+use tribunal_reports::{TraceNode, TraceState, TraceStates, rebuild, write, write_with};
 
 /// Returns the relative paths of all files in a directory.
 fn files(dir: &Path) -> BTreeSet<String> {
@@ -177,6 +177,30 @@ fn trace_diagram_is_written_and_removed_with_its_finding() {
     assert!(page() == before);
     write(dir.path(), &support::passing().0, &[]).expect("writes");
     assert!(!dir.path().join("findings").exists(), "a way goes with its finding");
+}
+
+#[test]
+fn trace_states_are_escaped_and_shown_only_if_they_match_the_trace() {
+    let (mut report, _) = support::failing();
+    report.findings = vec![support::violated_invariant()];
+    let dir = tempfile::tempdir().expect("a directory");
+    let finding = dir.path().join("findings/1");
+    fs::create_dir_all(&finding).expect("creates");
+
+    let markup = "<script>alert(2)</script>".to_owned();
+    let mut node = TraceNode::default();
+    node.role.clone_from(&markup);
+    node.log = vec![markup.clone()];
+    let state = TraceState::new(vec![node], vec![markup]);
+
+    for count in [2, 3] {
+        let states = TraceStates::new(vec![state.clone(); count]);
+        fs::write(finding.join(TraceStates::FILE), states.to_json()).expect("writes");
+        write_with(dir.path(), &report, &[], &[Some(hostile_trace())]).expect("writes");
+        let page = fs::read_to_string(dir.path().join("report.html")).expect("reads");
+        assert_eq!(page.contains("alert(2)"), count == 2);
+        assert!(!page.contains("<script>alert"));
+    }
 }
 
 #[test]

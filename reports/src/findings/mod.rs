@@ -10,6 +10,7 @@
 //! | crash state | [`disk`]: the file operations, with the lost ones marked |
 //! | write without a quorum | [`quorum`]: each node at the response |
 //! | lock | [`lock`]: the holders over time |
+//! | trace of the model | [`states`]: each node's term, role and log after each step |
 //!
 //! Pictures are drawn from the finding and the history, so they also appear when a report is rebuilt. Those with a time
 //! or revision axis are drawn at two widths, and the style sheet shows the one that fits the screen.
@@ -30,10 +31,12 @@ mod lock;
 mod prose;
 pub(crate) mod quorum;
 mod set;
+mod states;
 mod watch;
 
 pub use disk::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
 pub use prose::finding_lines;
+pub use states::{TraceNode, TraceState, TraceStates};
 
 /// The style sheet of the findings, for the page that contains them.
 pub(crate) const STYLE: &str = include_str!("style.css");
@@ -96,7 +99,9 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let messages = extras.dir.filter(|_| index == 0).and_then(messages::load);
     let messages =
         messages.map(|sent| draw_wide_and_narrow("messages", |name, width| messages::inline_svg(name, &sent, width)));
+    let states = extras.dir.zip(extras.trace).filter(|_| is_drawn);
     let data = context! {
+        states => states.and_then(|(dir, trace)| states::trace_states(dir, index + 1, trace)),
         sentence => TemplateValue::from_iter(prose::split_sentence_at_labels(finding).into_iter().map(sanitize_text)),
         context => extras.trace.is_none().then(|| sanitize_text(&prose::describe_faults_and_leaders(finding, report))),
         excerpts => TemplateValue::from_iter(crate::outage::split_context(finding).1.into_iter().map(excerpt_view)),

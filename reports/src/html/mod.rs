@@ -35,7 +35,7 @@ const PAGE: &str = include_str!("page.html");
 pub(crate) const STYLE: &str = include_str!("style.css");
 
 /// The modules of the script, each after those that it imports.
-const MODULES: [&str; 10] = [
+const MODULES: [&str; 11] = [
     include_str!("script/dom.js"),
     include_str!("script/data.js"),
     include_str!("script/view.js"),
@@ -45,6 +45,7 @@ const MODULES: [&str; 10] = [
     include_str!("script/performance.js"),
     include_str!("script/chart.js"),
     include_str!("script/panes.js"),
+    include_str!("script/trace.js"),
     include_str!("script/main.js"),
 ];
 

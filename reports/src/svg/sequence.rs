@@ -22,28 +22,29 @@ const LINE: f64 = 15.0;
 const FONT: f64 = 13.0;
 
 /// Maximum number of steps; the shortest trace to a violation has far fewer.
-const STEPS_MAX: usize = 200;
+pub const STEPS_MAX: usize = 200;
 
 /// Maximum number of nodes; models have fewer.
-const NODES_MAX: usize = 9;
+pub const NODES_MAX: usize = 9;
 
 const TEXT_CHARS_MAX: usize = 400;
 
 /// Returns the drawing as a separate file.
 pub fn standalone_svg(sequence: &Sequence) -> String {
-    let (canvas, height) = draw("sequence", sequence, WIDE);
+    let (canvas, height) = draw("sequence", sequence, WIDE, false);
     canvas.standalone(height, LABEL)
 }
 
 /// Returns the drawing for a page; the name must be unique on it.
 pub fn inline_svg(name: &str, sequence: &Sequence, width: f64) -> String {
-    let (canvas, height) = draw(name, sequence, width);
+    let (canvas, height) = draw(name, sequence, width, true);
     canvas.inline(height, LABEL)
 }
 
 const LABEL: &str = "Sequence diagram of the steps that lead to the violation";
 
-fn draw(name: &str, sequence: &Sequence, width: f64) -> (Canvas, f64) {
+/// Draws the diagram. On a page, each row has a rectangle by which the reader selects its step.
+fn draw(name: &str, sequence: &Sequence, width: f64, is_on_page: bool) -> (Canvas, f64) {
     let mut canvas = Canvas::new(name, width);
     let nodes = &sequence.nodes[..sequence.nodes.len().min(NODES_MAX)];
     // The lines of the nodes take at most a third of the width.
@@ -94,6 +95,9 @@ fn draw(name: &str, sequence: &Sequence, width: f64) -> (Canvas, f64) {
         canvas.text("tick end", [26.0, y + 4.0], &(index + 1).to_string());
         for (line, text) in lines.iter().enumerate() {
             canvas.text(&format!("told{tone}"), [beside, y + 4.0 + LINE * line as f64], text);
+        }
+        if is_on_page {
+            canvas.rect("f-row", [1.0, y - ROW / 2.0], [width - 2.0, *height], 4.0);
         }
         y += height;
     }

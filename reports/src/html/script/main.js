@@ -5,6 +5,7 @@ import { Chart, withMargin } from "./chart.js";
 import { length, loadRun, moment } from "./data.js";
 import { plural, query } from "./dom.js";
 import { List, renderDetails } from "./panes.js";
+import { connectTrace } from "./trace.js";
 import { LEVELS, View } from "./view.js";
 
 class Timeline {
@@ -213,5 +214,7 @@ for (const command of document.querySelectorAll("code.command")) {
     setTimeout(() => command.classList.remove("copied"), 1000);
   });
 }
+
+for (const trace of document.querySelectorAll(".f-trace")) connectTrace(trace);
 
 if (document.getElementById("timeline")) new Timeline(await loadRun());
