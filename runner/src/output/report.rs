@@ -4,8 +4,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use jiff::Timestamp;
+use tribunal_history::file::replace;
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
-use tribunal_history::{Event, FaultKind, Finding, Outcome, Property, Report, Sequence};
+use tribunal_history::{Event, FaultKind, Finding, Outcome, Property, Record as _, Report, Sequence};
+use tribunal_reports::TraceStates;
 
 use crate::checks::evaluate::ObservedTest;
 use crate::checks::history::CheckedHistory;
@@ -169,8 +171,8 @@ pub struct ReportWithoutHistory {
     pub(crate) headline: String,
     pub(crate) properties: Vec<Property>,
     pub(crate) findings: Vec<Finding>,
-    /// The steps that led to each finding, as far as they are known.
-    pub(crate) traces: Vec<Option<Sequence>>,
+    /// The steps of the model that led to each finding, and the states after them.
+    pub(crate) traces: Vec<(Sequence, TraceStates)>,
     pub(crate) interrupted: bool,
 }
 
@@ -231,7 +233,16 @@ impl ReportWithoutHistory {
             ..ReportDraft::new(run, &[], 0)
         };
         let mut report = draft.finish(policy, self.headline);
-        write_report(&mut report, &dir, &[], &self.traces)?;
+
+        let mut sequences = Vec::new();
+        for (number, (sequence, states)) in (1..).zip(self.traces) {
+            let directory = dir.path().join(format!("findings/{number}"));
+            std::fs::create_dir_all(&directory).map_err(RunError::write(&directory))?;
+            let path = directory.join(TraceStates::FILE);
+            replace(&path, states.to_json().as_bytes()).map_err(RunError::write(&path))?;
+            sequences.push(Some(sequence));
+        }
+        write_report(&mut report, &dir, &[], &sequences)?;
         Ok((report, dir.path().to_owned()))
     }
 }

@@ -7,6 +7,7 @@
 mod conform;
 mod replay;
 mod report;
+mod trace_view;
 mod validate;
 
 pub use replay::Replay;

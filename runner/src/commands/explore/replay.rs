@@ -3,13 +3,14 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Instant;
 
-use tribunal_exploration::{Settings, TraceStep, TransitionCover, cover};
+use tribunal_exploration::{Settings, TraceEvent, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
 use tribunal_history::{AnomalyClass, Finding, Property};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{ModelMismatch, replay, shrink_trace};
-use super::report::{format_trace_on_one_line, trace_to_sequence_diagram};
+use super::report::format_trace_on_one_line;
+use super::trace_view::trace_view;
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
 use crate::support::threads::{cores, find_first};
@@ -112,7 +113,7 @@ impl Replay {
             traces: Vec::from_iter(
                 difference
                     .as_ref()
-                    .map(|found| Some(trace_to_sequence_diagram(settings, &found.trace))),
+                    .map(|found| trace_view(settings.nodes, &events(found))),
             ),
             interrupted: is_interrupted && difference.is_none(),
         };
@@ -133,6 +134,10 @@ fn conformance_property(difference: Option<&str>, is_interrupted: bool, steps: u
     })
 }
 
+fn events(difference: &ModelMismatch) -> Vec<TraceEvent> {
+    difference.trace.iter().map(TraceEvent::from).collect()
+}
+
 fn mismatch_finding(difference: &ModelMismatch) -> Finding {
     let sentence = format!(
         "The store differs from the model after {}: {}",
@@ -140,7 +145,7 @@ fn mismatch_finding(difference: &ModelMismatch) -> Finding {
         difference.what
     );
     Finding {
-        context: format!("Trace: {}.", format_trace_on_one_line(&difference.trace)),
+        context: format!("Trace: {}.", format_trace_on_one_line(&events(difference))),
         ..Finding::new("store-follows-model", AnomalyClass::BrokenPromise, sentence)
     }
 }

@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_exploration::{
-    Counterexample, Defect, Invariant, Progress, Search, SearchResult, Settings, State, Step, TraceStep, explore, walk,
+    Counterexample, Defect, Invariant, ModelDefect, Progress, Scope, Search, SearchOutcome, Settings, State,
+    TraceEvent, Violation,
 };
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::text::plural;
-use tribunal_history::{
-    AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Property, Sequence, SequenceStep, Term,
-};
+use tribunal_history::{AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Property, Term};
 
+use super::trace_view::trace_view;
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
 use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
@@ -39,9 +39,9 @@ struct LayerResult {
     /// Name of the layer.
     name: &'static str,
     /// Bounds of the exploration.
-    settings: Settings,
+    scope: Scope,
     /// The states and violations that were found.
-    explored: SearchResult,
+    explored: SearchOutcome,
     /// Why the exploration ended early, if it did.
     stopped: Option<StopReason>,
     /// Number of random traces, if not every state was explored.
@@ -60,17 +60,25 @@ impl LayerResult {
 pub struct Exploration {
     started: jiff::Timestamp,
     /// The planted bug, if there is one.
-    defect: Option<Defect>,
+    defect: Option<ModelDefect>,
     parts: Vec<LayerResult>,
+    /// The violations in the types that [`Exploration::violations`] was released with.
+    counterexamples: Vec<(Settings, Counterexample)>,
 }
 
 impl Exploration {
     /// Starts an exploration of a model with this planted bug.
     pub fn new(defect: Option<Defect>) -> Self {
+        Self::with_defect(defect.map(ModelDefect::from))
+    }
+
+    /// Like [`Exploration::new`], for any bug of the model.
+    pub fn with_defect(defect: Option<ModelDefect>) -> Self {
         Self {
             started: jiff::Timestamp::now(),
             defect,
             parts: Vec::new(),
+            counterexamples: Vec::new(),
         }
     }
 
@@ -81,20 +89,21 @@ impl Exploration {
     pub fn check(
         &mut self,
         name: &'static str,
-        settings: Settings,
+        scope: impl Into<Scope>,
         threads: NonZeroUsize,
         should_stop: &mut (dyn FnMut(&Progress) -> Option<StopReason> + Send),
     ) -> anyhow::Result<Progress> {
+        let scope = scope.into();
         let until = self.defect.map(|defect| defect.harm());
         let mut stopped = None;
-        let explored = explore(&settings, Search { threads, until }, |progress| {
+        let explored = scope.explore(Search { threads, until }, |progress| {
             stopped = should_stop(&progress);
             stopped.is_none()
         })?;
         let progress = explored.progress;
-        self.parts.push(LayerResult {
+        self.add(LayerResult {
             name,
-            settings,
+            scope,
             stopped: stopped.filter(|_| !explored.is_complete),
             explored,
             traces: None,
@@ -108,35 +117,51 @@ impl Exploration {
     /// Returns an error if the bounds are out of range.
     pub fn walk(
         &mut self,
-        settings: Settings,
+        scope: impl Into<Scope>,
         seed: u64,
         depth: u64,
         time_limit: Duration,
         interrupted: &AtomicBool,
     ) -> anyhow::Result<(u64, u64)> {
+        let scope = scope.into();
         let began = Instant::now();
-        let walked = walk(&settings, seed, depth, |_| {
+        let walked = scope.walk(seed, depth, |_| {
             began.elapsed() < time_limit && !interrupted.load(Ordering::SeqCst)
         })?;
         let is_interrupted = interrupted.load(Ordering::SeqCst) && walked.violation.is_none();
-        self.parts.push(LayerResult {
+
+        let mut explored = SearchOutcome::default();
+        explored.progress = Progress {
+            distinct: walked.steps,
+            generated: walked.steps,
+            depth,
+            took: began.elapsed(),
+        };
+        explored.violations.extend(walked.violation);
+        self.add(LayerResult {
             name: "walk",
-            settings,
-            explored: SearchResult {
-                progress: Progress {
-                    distinct: walked.steps,
-                    generated: walked.steps,
-                    depth,
-                    took: began.elapsed(),
-                },
-                is_complete: false,
-                violations: walked.violation.into_iter().collect(),
-                happened: Vec::new(),
-            },
+            scope,
+            explored,
             stopped: is_interrupted.then_some(StopReason::Interrupted),
-            traces: Some(walked.ways),
+            traces: Some(walked.traces),
         });
-        Ok((walked.ways, walked.steps))
+        Ok((walked.traces, walked.steps))
+    }
+
+    fn add(&mut self, part: LayerResult) {
+        self.parts.push(part);
+        let violations = self.violations_with_scopes().into_iter();
+        self.counterexamples = violations
+            .filter_map(|(scope, found)| Some((scope.settings.clone(), found.to_counterexample()?)))
+            .collect();
+    }
+
+    /// Like [`Exploration::violations_with_scopes`], without the violations that need a delayed message.
+    pub fn violations(&self) -> Vec<(&Settings, &Counterexample)> {
+        self.counterexamples
+            .iter()
+            .map(|(settings, found)| (settings, found))
+            .collect()
     }
 
     /// Returns true if a search was interrupted.
@@ -146,9 +171,9 @@ impl Exploration {
     }
 
     /// Returns the violations with the bounds of their searches. The one that the planted bug must cause comes first.
-    pub fn violations(&self) -> Vec<(&Settings, &Counterexample)> {
+    pub fn violations_with_scopes(&self) -> Vec<(&Scope, &Violation)> {
         let parts = self.parts.iter();
-        let violations = parts.flat_map(|part| part.explored.violations.iter().map(|found| (&part.settings, found)));
+        let violations = parts.flat_map(|part| part.explored.violations.iter().map(|found| (&part.scope, found)));
         let harm = self.defect.map(|defect| defect.harm());
         let sorted = violations.sorted_by_key(|(_, violation)| harm != Some(violation.invariant));
         sorted.collect()
@@ -157,17 +182,19 @@ impl Exploration {
     /// Returns the report of all searches.
     pub fn report(&self) -> ReportWithoutHistory {
         let parts = &self.parts;
-        let violations = self.violations();
-        let mut properties = Invariant::ALL
+        let violations = self.violations_with_scopes();
+        let violated = violations.iter().map(|(_, violation)| violation.invariant);
+        let invariants = violated.chain(Invariant::ALL).unique_by(|invariant| invariant.id());
+        let mut properties = invariants
             .map(|invariant| invariant_property(invariant, parts))
-            .to_vec();
+            .collect_vec();
         properties.extend(parts.iter().map(coverage_property));
         let states = grouped(parts.iter().map(|part| part.explored.progress.distinct).sum());
         let headline = match violations.first() {
             Some((_, first)) => format!(
                 "{} (after {})",
                 describe_violation(first),
-                plural(first.steps.len(), "step")
+                plural(first.trace.len(), "step")
             ),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
             None if parts.iter().all(LayerResult::is_complete_without_violation) => {
@@ -177,10 +204,10 @@ impl Exploration {
         };
         let (findings, traces) = violations
             .into_iter()
-            .map(|(settings, found)| {
+            .map(|(scope, found)| {
                 (
-                    counterexample_finding(settings, found),
-                    Some(trace_to_sequence_diagram(settings, &found.steps)),
+                    counterexample_finding(scope, found),
+                    trace_view(scope.settings.nodes, &found.trace),
                 )
             })
             .unzip();
@@ -188,7 +215,12 @@ impl Exploration {
             name: "explore",
             workload: parts.iter().map(|part| part.name).join(", "),
             system: "the protocol model".to_owned(),
-            nodes: parts.iter().map(|part| part.settings.nodes).max().unwrap_or(0).into(),
+            nodes: parts
+                .iter()
+                .map(|part| part.scope.settings.nodes)
+                .max()
+                .unwrap_or(0)
+                .into(),
             defect: self.defect.map(|defect| defect.name().to_owned()),
             started: self.started,
             took: parts.iter().map(|part| part.explored.progress.took).sum(),
@@ -203,11 +235,6 @@ impl Exploration {
 
 /// Returns the property for an invariant, over all parts in which it can be violated.
 fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
-    let speaks = |part: &&LayerResult| match invariant {
-        Invariant::ReadIndexFresh | Invariant::ReadsConfirmed => part.settings.has_reads,
-        Invariant::AcknowledgedOnQuorum => part.settings.has_writes,
-        _ => true,
-    };
     let broken = parts.iter().find_map(|part| {
         let found = part
             .explored
@@ -216,13 +243,13 @@ fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
             .find(|violation| violation.invariant == invariant)?;
         Some((part, found))
     });
-    let about: Vec<&LayerResult> = parts.iter().filter(speaks).collect();
+    let about: Vec<&LayerResult> = parts.iter().filter(|part| part.scope.exercises(invariant)).collect();
     let states: u64 = about.iter().map(|part| part.explored.progress.distinct).sum();
     let assessment = if let Some((part, violation)) = broken {
-        let steps = violation.steps.len();
+        let steps = violation.trace.len();
         Assessment::violated(format!(
             "violated after {steps} ({})",
-            part.settings,
+            part.scope,
             steps = plural(steps, "step")
         ))
     } else if about.is_empty() {
@@ -234,6 +261,8 @@ fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
             format!("in all {} states", grouped(states))
         };
         Assessment::from_observation_count(states, what)
+    } else if about.iter().all(|part| part.stopped.is_none()) {
+        Assessment::untested("the search ended with the violation of another invariant")
     } else {
         Assessment::undecided(format!("no violation in the first {} states", grouped(states)))
     };
@@ -251,7 +280,7 @@ fn coverage_property(part: &LayerResult) -> Property {
         .collect();
     let states = grouped(explored.progress.distinct);
     if let Some(traces) = part.traces {
-        let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.settings);
+        let detail = format!("{} traces, {states} steps, with {}", grouped(traces), part.scope);
         return measurement_property("walked", "Random traces were explored", detail);
     }
     let assessment = if explored.is_complete && !never.is_empty() {
@@ -265,11 +294,11 @@ fn coverage_property(part: &LayerResult) -> Property {
             explored.progress.distinct,
             format!(
                 "all {states} states with {}, up to {} steps",
-                part.settings, explored.progress.depth
+                part.scope, explored.progress.depth
             ),
         )
     } else {
-        let after = format!("after {states} states ({})", part.settings);
+        let after = format!("after {states} states ({})", part.scope);
         match part.stopped {
             Some(stopped) => Assessment::undecided(format!("{stopped}, {after}")),
             None => Assessment::untested(format!("stopped at the first violation, {after}")),
@@ -279,72 +308,36 @@ fn coverage_property(part: &LayerResult) -> Property {
     BuiltInProperty::ModelCoverage.property_with_name(&format!("explored-{}", part.name), &title, assessment)
 }
 
-/// Describes a violation. If exactly one leader lacks an entry, it names that leader.
-fn describe_violation(violation: &Counterexample) -> String {
-    let nodes = violation
-        .steps
-        .last()
-        .into_iter()
-        .flat_map(|last| (1..).zip(&last.state.nodes));
-    let leaders: Vec<u8> = nodes
-        .filter(|(_, node)| node.leads())
-        .map(|(number, _)| number)
-        .collect();
-    match (violation.invariant, leaders.as_slice()) {
-        (Invariant::LeaderHasAll, [only]) => violation.invariant.violation(&format!("n{only}")),
-        (invariant, _) => invariant.violation("a node"),
-    }
+/// Describes a violation, with the name of the node that caused it.
+fn describe_violation(violation: &Violation) -> String {
+    let name = violation.culprit().map(|node| node_id(node).to_string());
+    violation.invariant.violation(name.as_deref().unwrap_or("a node"))
 }
 
-fn counterexample_finding(settings: &Settings, violation: &Counterexample) -> Finding {
+fn counterexample_finding(scope: &Scope, violation: &Violation) -> Finding {
     let sentence = format!(
-        "In the model, {}. Search limits: {settings}.",
+        "In the model, {}. Search limits: {scope}.",
         describe_violation(violation)
     );
     Finding {
-        context: format!("Shortest trace: {}.", format_trace_on_one_line(&violation.steps)),
+        context: format!("Shortest trace: {}.", format_trace_on_one_line(&violation.trace)),
         picture: violation
-            .steps
+            .trace
             .last()
-            .map(|last| to_cluster_state(&last.state, settings.nodes)),
+            .map(|last| to_cluster_state(&last.state.cluster, scope.settings.nodes)),
         ..Finding::new(violation.invariant.id(), AnomalyClass::BrokenPromise, sentence)
     }
 }
 
 /// Formats the steps of a trace in one line.
-pub(super) fn format_trace_on_one_line(trace: &[TraceStep]) -> String {
-    let step = |(number, taken): (u32, &TraceStep)| format!("({number}) {}", taken.sentence);
+pub(super) fn format_trace_on_one_line(trace: &[TraceEvent]) -> String {
+    let step = |(number, taken): (u32, &TraceEvent)| format!("({number}) {}", taken.sentence);
     (1..).zip(trace).map(step).join("; ")
 }
 
 /// Returns the name of the node with this index in the model.
 pub(super) fn node_id(index: u8) -> NodeId {
     NodeId(u16::from(index) + 1)
-}
-
-/// Returns a trace of the model as steps to draw.
-pub(super) fn trace_to_sequence_diagram(settings: &Settings, trace: &[TraceStep]) -> Sequence {
-    let steps = trace.iter().map(|taken| {
-        // The arrow of a vote or of a later term is the response, which is what the step describes.
-        let (from, to) = match (taken.step, taken.step.between()) {
-            (Step::Vote { .. } | Step::Learn { .. }, (asker, Some(responder))) => (responder, Some(asker)),
-            (_, request) => request,
-        };
-        SequenceStep {
-            from: node_id(from),
-            to: to.map(node_id),
-            is_crash: matches!(taken.step, Step::Crash { .. }),
-            leaders: (0..settings.nodes)
-                .filter(|node| taken.state.node(*node).leads())
-                .map(node_id)
-                .collect(),
-            text: taken.sentence.clone(),
-        }
-    });
-    Sequence {
-        nodes: (0..settings.nodes).map(node_id).collect(),
-        steps: steps.collect(),
-    }
 }
 
 /// Returns the state of the cluster at the end of a trace, with regard to the last committed entry.
@@ -392,38 +385,51 @@ fn to_cluster_state(state: &State, nodes: u8) -> Picture {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_exploration::ModelLayer;
+    use tribunal_history::Outcome;
+
     use super::*;
+
+    fn exploration_with_early_ack() -> Exploration {
+        let defect = Some(ModelDefect::AckBeforeQuorum);
+        let scope = ModelLayer::Core.scope().with_defect(defect);
+        let mut exploration = Exploration::with_defect(defect);
+        exploration
+            .check("core", scope, NonZeroUsize::MIN, &mut |_| None)
+            .expect("within range");
+        exploration
+    }
 
     #[test]
     fn invariants_and_model_coverage_pass_only_if_exercised() {
-        let invariant = Invariant::AcknowledgedOnQuorum;
-        let layer = |distinct, is_violated: bool| LayerResult {
-            name: "members",
-            settings: Settings {
-                has_writes: true,
-                ..tribunal_exploration::Layer::Members.settings()
-            },
-            explored: SearchResult {
-                progress: Progress {
-                    distinct,
-                    generated: distinct,
-                    depth: 1,
-                    took: Duration::ZERO,
-                },
-                is_complete: true,
-                violations: Vec::from_iter(is_violated.then_some(Counterexample {
-                    invariant,
-                    steps: Vec::new(),
-                })),
-                happened: vec![("a leader is elected", distinct > 1)],
-            },
-            stopped: None,
-            traces: None,
+        let layer = |distinct| {
+            let mut explored = SearchOutcome::default();
+            explored.progress.distinct = distinct;
+            explored.is_complete = true;
+            explored.happened = vec![("a leader is elected", distinct > 1)];
+            LayerResult {
+                name: "core",
+                scope: ModelLayer::Core.scope(),
+                explored,
+                stopped: None,
+                traces: None,
+            }
         };
-        let layers = [layer(9, false), layer(9, true), layer(0, false)];
-        BuiltInProperty::ModelInvariant
-            .assert_expected_outcomes(layers.map(|layer| invariant_property(invariant, &[layer])));
-        BuiltInProperty::ModelCoverage
-            .assert_expected_outcomes([9, 1].map(|states| coverage_property(&layer(states, false))));
+        let layers = [layer(9), exploration_with_early_ack().parts.remove(0), layer(0)];
+        BuiltInProperty::ModelInvariant.assert_expected_outcomes(
+            layers.map(|layer| invariant_property(Invariant::AcknowledgedOnQuorum, &[layer])),
+        );
+        BuiltInProperty::ModelCoverage.assert_expected_outcomes([9, 1].map(|states| coverage_property(&layer(states))));
+    }
+
+    #[test]
+    fn violation_names_its_node_and_leaves_other_invariants_untested() {
+        let exploration = exploration_with_early_ack();
+        assert_eq!(exploration.violations()[0].1.steps.len(), 4);
+
+        let report = exploration.report();
+        assert!(report.headline.starts_with("n1 acknowledged"), "{}", report.headline);
+        let verdicts = report.properties.iter().map(|property| property.verdict).dedup();
+        assert_eq!(verdicts.collect_vec(), [Outcome::Fail, Outcome::Vacuous]);
     }
 }
