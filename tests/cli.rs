@@ -55,6 +55,12 @@ fn usage_errors_exit_64_and_name_the_remedy() {
         (&["run", "--workload", "nosuch"], "register"),
         (&["run", "--nemesis", "kil"], "kill"),
         (&["run", "--defect", "nosuch"], "list defects"),
+        (&["run", "--defect", "stale-vote-counted"], "explore check --defect"),
+        (&["explore", "check", "--defect", "lease-read"], "simulate --defect"),
+        (
+            &["explore", "replay", "--defect", "vote-not-persisted"],
+            "vote-not-synced",
+        ),
         (&["run", "--system", "nosuch"], "list systems"),
         (&["run", "--system", "etcd:/nosuch/etcd"], "/nosuch/etcd"),
         (&["run", "--election-timeout", "100ms"], "--heartbeat-interval"),

@@ -1,7 +1,10 @@
 // Uses the page of a run as a person would. `.ci/steps/07-report-page` runs these tests.
 
 import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
 import { existsSync, mkdtempSync, rmSync, statSync } from "node:fs";
+import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { dirname, join } from "node:path";
 import { after, afterEach, test } from "node:test";
@@ -14,6 +17,7 @@ const browser = await launch();
 const failing = makeRun(scratch, history(), logs());
 // As released versions wrote it: a log, and no stamps.
 const passing = makeRun(scratch, history({ fails: false }), { "nodes/n1/log": "started\n" });
+const counterexample = reportOf(scratch, "explore", ["explore", "check", "--defect", "vote-not-synced"]);
 const pages = [];
 
 async function visit(file, options) {
@@ -281,7 +285,7 @@ test("every label has enough contrast, and nothing is wider than a phone", async
   const others = [
     reportOf(scratch, "check", ["check", example("set-that-lost-elements.edn")]),
     reportOf(scratch, "check", ["check", example("snapshot-isolation.edn")]),
-    reportOf(scratch, "explore", ["explore", "check", "--defect", "vote-not-persisted"]),
+    counterexample,
   ];
   const views = [
     [failing, "#finding=1"],
@@ -306,4 +310,45 @@ test("every label has enough contrast, and nothing is wider than a phone", async
   const page = await visit(failing);
   await page.addStyleTag({ content: "#chart .leads { fill: black !important }" });
   assert.match((await lowContrast(page)).low.join(), /n1/, "dark text on a dark shape is detected");
+});
+
+test("a counterexample steps through the term, role and log of each node", async () => {
+  const page = await visit(counterexample);
+  const trace = page.locator(".f-trace").first();
+  const shown = async () => (await trace.locator(".f-frame:visible").innerText()).replace(/\s+/g, " ");
+  const press = (name) => trace.getByRole("button", { name }).click();
+  assert.match(await shown(), /Step 5 of 5.* n1 1 leader 1 n2 1 follower, voted for n3 empty n3 1 leader 1 /);
+
+  await press("First");
+  await press("Previous");
+  assert.match(await shown(), /Step 1 of 5.* n1 1 candidate, votes from n1 empty n2 0 follower empty/);
+  await press("Next");
+  assert.match(await shown(), /Step 2 of 5.* n2 1 follower, voted for n1 empty/);
+  await trace.locator(".f-wide .f-row").nth(2).click();
+  assert.match(await shown(), /Step 3 of 5.* n2 1 follower empty/);
+
+  const verdicts = await page.locator("#checks .verdict").allInnerTexts();
+  assert.deepEqual(verdicts.slice(0, 2), ["violated", "violated"]);
+  assert.ok(!verdicts.includes("inconclusive"), verdicts.join());
+});
+
+test("the explorer has its controls on the first screen", async (context) => {
+  const listener = createServer().listen(0, "127.0.0.1");
+  await once(listener, "listening");
+  const { port } = listener.address();
+  await once(listener.close(), "close");
+  const server = spawn(process.env.TRIBUNAL, ["explore", "serve", "--defect=vote-not-synced", `--port=${port}`]);
+  context.after(() => server.kill());
+  const [line] = await Promise.race([once(server.stdout, "data"), once(server, "exit")]);
+  const address = new URL(String(line)).href;
+  // The address is printed just before the server listens.
+  while (!(await fetch(address).catch(() => false))) assert.equal(server.exitCode ?? server.signalCode, null);
+
+  const page = await browser.newPage({ viewport: { width: 1280, height: 720 } });
+  await page.goto(address);
+  for (const text of ["Violated: each term", "n2 votes for n3, if allowed", "n3 syncs its disk"]) {
+    const { y, height } = await page.getByText(text).boundingBox();
+    assert.ok(y + height < 720, text);
+  }
+  await page.close();
 });

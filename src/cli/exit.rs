@@ -4,6 +4,8 @@ use tribunal_runner::outcome::EXIT_USAGE;
 use tribunal_runner::run_dir::RunDirError;
 use tribunal_world_process::ssh::SshError;
 
+use super::explore::defects::explain_model_defect;
+
 /// The result of a command.
 pub type CommandResult = Result<u8, FatalError>;
 
@@ -33,7 +35,11 @@ impl<E: Into<anyhow::Error>> From<E> for FatalError {
 
 /// Marks an error as wrong usage or malformed input.
 pub fn usage_error(error: impl Into<anyhow::Error>) -> FatalError {
-    let error = error.into();
+    let error: anyhow::Error = error.into();
+    // The store does not know the names of the model's defects.
+    let explanation = error.downcast_ref().and_then(explain_model_defect);
+    let error = explanation.map_or(error, anyhow::Error::msg);
+
     // Settings are resolved against the SSH hosts, and one that is down is no mistake of the user.
     let code = if error.is::<SshError>() {
         super::EXIT_HARNESS

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use clap::Args;
 use itertools::Itertools as _;
-use tribunal_exploration::{Layer, Progress, STATE_BYTES};
+use tribunal_exploration::{ModelLayer, Progress, STATE_BYTES, Scope};
 
 use super::{Bounds, report_exploration};
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
@@ -19,10 +19,10 @@ use tribunal_runner::verdict::grouped;
 /// Flags of `tribunal explore check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Protocol layers to check, one after another: basic, core, reads, members, snapshots [default: all except basic,
-    /// or the layer of --defect]
+    /// Protocol layers to check, one after another: basic, core, failovers, reads, members, snapshots, messages
+    /// [default: all except basic, or the layer of --defect]
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    layer: Vec<Layer>,
+    layer: Vec<ModelLayer>,
     #[command(flatten)]
     bounds: Bounds,
     /// Number of threads [default: one per core]
@@ -41,20 +41,15 @@ pub struct CheckArgs {
 /// Interval between two lines of progress.
 const REPORT_EVERY: Duration = Duration::from_secs(5);
 
-/// Layers that are explored by default: each of them includes the smallest one.
-const USUAL: [Layer; 4] = [Layer::Core, Layer::Reads, Layer::Members, Layer::Snapshots];
-
 /// Runs `tribunal explore check`.
 pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
-    let mut plan = Vec::new();
-    match (args.layer.as_slice(), args.bounds.defect) {
-        ([], Some(defect)) => plan.push((defect.name(), args.bounds.settings(None)?)),
-        (layers, _) => {
-            for layer in if layers.is_empty() { &USUAL } else { layers } {
-                plan.push((layer.name(), args.bounds.settings(Some(*layer))?));
-            }
-        }
+    let plan = plan(&args.layer, &args.bounds)?;
+    if let Some(defect) = args.bounds.defect
+        && !plan.iter().any(|(layer, _)| *layer == defect.layer())
+    {
+        status!("{defect} may have no effect without --layer {}", defect.layer());
     }
+
     let memory = match args.memory {
         Some(bytes) => bytes,
         None => memory_free()? / 4 * 3,
@@ -66,11 +61,12 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
         memory >> 20
     );
     let interrupted = interrupt::install_flag()?;
-    let mut exploration = Exploration::new(args.bounds.defect);
-    for (name, settings) in plan {
-        status!("{name}: {settings}");
+    let mut exploration = Exploration::with_defect(args.bounds.defect);
+    for (layer, scope) in plan {
+        let name = layer.name();
+        status!("{name}: {scope}");
         let mut reported_at = Duration::ZERO;
-        let progress = exploration.check(name, settings, args.threads.unwrap_or(cores), &mut |progress| {
+        let progress = exploration.check(name, scope, args.threads.unwrap_or(cores), &mut |progress| {
             if progress.took >= reported_at + REPORT_EVERY || progress.took < reported_at {
                 reported_at = progress.took;
                 status!("{name}: {}", progress_text(progress));
@@ -84,7 +80,7 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
             }
         })?;
         status!("{name}: {}", progress_text(&progress));
-        if exploration.is_interrupted() || !exploration.violations().is_empty() {
+        if exploration.is_interrupted() || !exploration.violations_with_scopes().is_empty() {
             break;
         }
     }
@@ -96,6 +92,31 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     command.extend(args.time_limit.map(|limit| duration_argument("time-limit", limit)));
     command.extend(args.memory.map(|bytes| format!(" --memory {bytes}")));
     report_exploration(&exploration, &args.report, &command)
+}
+
+/// Returns the layers to check, with their bounds.
+fn plan(layers: &[ModelLayer], bounds: &Bounds) -> anyhow::Result<Vec<(ModelLayer, Scope)>> {
+    let with_scope = |layer: &ModelLayer| anyhow::Ok((*layer, bounds.scope(Some(*layer))?));
+    if !layers.is_empty() {
+        return layers.iter().map(with_scope).collect();
+    }
+    if let Some(defect) = bounds.defect {
+        return Ok(vec![with_scope(&defect.layer())?]);
+    }
+
+    let mut plan: Vec<_> = ModelLayer::DEFAULT.iter().map(with_scope).try_collect()?;
+    for (layer, scope) in &mut plan {
+        // With bounds that suit the other layers, these two would run out of memory.
+        if matches!(layer, ModelLayer::Failovers | ModelLayer::Messages) {
+            let most = layer.scope().settings;
+            let settings = &mut scope.settings;
+            settings.nodes = settings.nodes.min(most.nodes);
+            settings.founders = settings.nodes;
+            settings.terms = settings.terms.min(most.terms);
+            settings.entries = settings.entries.min(most.entries);
+        }
+    }
+    Ok(plan)
 }
 
 /// Formats the progress of a search in one line.
@@ -116,4 +137,43 @@ fn memory_free() -> anyhow::Result<u64> {
     let text = std::fs::read_to_string(path).with_context(|| format!("cannot read {path}; pass --memory"))?;
     limits::parse_proc_field_bytes(&text, "MemAvailable:")
         .with_context(|| format!("{path} does not show the free memory; pass --memory"))
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_exploration::ModelDefect;
+
+    use super::*;
+
+    const NO_FLAGS: Bounds = Bounds {
+        nodes: None,
+        terms: None,
+        entries: None,
+        no_pre_vote: false,
+        defect: None,
+    };
+
+    #[test]
+    fn defect_is_searched_within_the_bounds_of_the_default_check() {
+        let healthy = plan(&[], &NO_FLAGS).expect("within range");
+        for defect in ModelDefect::ALL.map(Some) {
+            let (layer, scope) = plan(&[], &Bounds { defect, ..NO_FLAGS })
+                .expect("within range")
+                .remove(0);
+            assert_eq!(scope.defect(), defect);
+            assert!(healthy.contains(&(layer, scope.with_defect(None))), "{defect:?}");
+        }
+    }
+
+    #[test]
+    fn flags_enlarge_messages_layer_only_if_it_is_named() {
+        let bounds = Bounds {
+            terms: Some(3),
+            ..NO_FLAGS
+        };
+        for (layers, terms) in [(&[][..], 2), (&[ModelLayer::Messages][..], 3)] {
+            let (layer, scope) = plan(layers, &bounds).expect("within range").pop().expect("a layer");
+            assert_eq!((layer, scope.settings.terms), (ModelLayer::Messages, terms));
+        }
+    }
 }

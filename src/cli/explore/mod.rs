@@ -1,13 +1,14 @@
 //! `tribunal explore`: explores a model of the protocol, completely within bounds.
 
 mod check;
+pub mod defects;
 mod replay;
 mod serve;
 mod validate;
 mod walk;
 
 use clap::{Args, Subcommand};
-use tribunal_exploration::{Defect, Layer, Settings, TraceStep};
+use tribunal_exploration::{ModelDefect, ModelLayer, Scope, Settings};
 
 use super::console::report_args::ReportArgs;
 use super::exit::{CommandResult, usage_error_unless_unwritable};
@@ -52,25 +53,22 @@ struct Bounds {
     /// Disable pre-vote, so that nodes start elections even if they cannot win
     #[arg(long)]
     no_pre_vote: bool,
-    /// Plant a bug in the protocol, and use the smallest bounds that expose it: vote-not-persisted,
-    /// older-term-by-count, read-without-quorum, ack-before-sync, change-before-commit, progress-miscounted or
-    /// snapshot-over-newer-log
-    #[arg(long, value_name = "NAME")]
-    defect: Option<Defect>,
+    /// Plant a bug in the model, and select its layer; see `tribunal list defects`
+    #[arg(long, value_parser = defects::model_defect, value_name = "NAME")]
+    defect: Option<ModelDefect>,
 }
 
 impl Bounds {
-    /// Returns the settings of a layer within these bounds. A defect has its own layer, unless one is named.
-    fn settings(&self, layer: Option<Layer>) -> anyhow::Result<Settings> {
-        let usual = match (self.defect, layer) {
-            (Some(defect), None) => defect.settings(),
-            (defect, layer) => Settings {
-                defect,
-                ..layer.unwrap_or(Layer::Core).settings()
-            },
-        };
+    /// Returns a layer within these bounds. A defect has its own layer, unless one is named.
+    fn scope(&self, layer: Option<ModelLayer>) -> anyhow::Result<Scope> {
+        let layer = layer
+            .or(self.defect.map(ModelDefect::layer))
+            .unwrap_or(ModelLayer::Core);
+        let mut scope = layer.scope().with_defect(self.defect);
+
+        let usual = scope.settings;
         let nodes = self.nodes.unwrap_or(usual.nodes);
-        let settings = Settings {
+        scope.settings = Settings {
             nodes,
             // Nodes that do not vote at first can join later.
             founders: if usual.has_changes {
@@ -83,8 +81,8 @@ impl Bounds {
             pre_vote: !self.no_pre_vote,
             ..usual
         };
-        settings.check()?;
-        Ok(settings)
+        scope.settings.check()?;
+        Ok(scope)
     }
 
     /// Returns these flags as words of a command line.
@@ -123,19 +121,23 @@ pub fn run(args: ExploreArgs) -> CommandResult {
     ended.map_err(usage_error_unless_unwritable)
 }
 
-/// Prints the trace of each violation and the report, and returns the exit code.
+/// Prints the trace of the first violation and the report, and returns the exit code.
 fn report_exploration(exploration: &Exploration, report: &ReportArgs, command: &str) -> anyhow::Result<u8> {
-    for (_, violation) in exploration.violations().into_iter().filter(|_| report.prints_text()) {
+    if let Some((_, violation)) = exploration
+        .violations_with_scopes()
+        .first()
+        .filter(|_| report.prints_text())
+    {
         answer!("trace that violates {}:", violation.invariant);
-        print_steps(&violation.steps);
+        print_steps(violation.trace.iter().map(|taken| taken.sentence.as_str()));
     }
     report.write_and_print_report(exploration.report(), command)
 }
 
 /// Prints the steps of a trace, one per line.
-fn print_steps(trace: &[TraceStep]) {
-    for (number, taken) in (1..).zip(trace) {
-        answer!("  {number:>2}. {}", taken.sentence);
+fn print_steps<'a>(sentences: impl Iterator<Item = &'a str>) {
+    for (number, sentence) in (1..).zip(sentences) {
+        answer!("  {number:>2}. {sentence}");
     }
 }
 
@@ -143,7 +145,7 @@ fn print_steps(trace: &[TraceStep]) {
 mod tests {
     use super::*;
 
-    fn bounds(defect: Option<Defect>) -> Bounds {
+    fn bounds(defect: Option<ModelDefect>) -> Bounds {
         Bounds {
             nodes: Some(4),
             terms: None,
@@ -155,16 +157,20 @@ mod tests {
 
     #[test]
     fn bound_flags_override_settings_and_defect_selects_its_layer() {
-        let settings = bounds(None).settings(Some(Layer::Members)).expect("within range");
-        let usual = Layer::Members.settings();
+        let settings = bounds(None)
+            .scope(Some(ModelLayer::Members))
+            .expect("within range")
+            .settings;
+        let usual = ModelLayer::Members.scope().settings;
         assert_eq!((settings.nodes, settings.founders), (4, usual.founders));
         assert_eq!((settings.terms, settings.entries), (usual.terms, 2));
-        let planted = bounds(Some(Defect::ReadWithoutQuorum))
-            .settings(None)
-            .expect("within range");
+        let planted = bounds(Some(ModelDefect::ReadWithoutQuorum))
+            .scope(None)
+            .expect("within range")
+            .settings;
         assert!(planted.has_reads && !planted.pre_vote && planted.founders == 4);
         assert_eq!(
-            bounds(Some(Defect::AckBeforeSync)).to_arguments(),
+            bounds(Some(ModelDefect::AckBeforeSync)).to_arguments(),
             " --nodes 4 --entries 2 --no-pre-vote --defect ack-before-sync"
         );
     }

@@ -9,6 +9,7 @@ use tribunal_runner::explore::Replay;
 use tribunal_runner::verdict::grouped;
 use tribunal_store::defect::Defect;
 
+use super::defects::store_defect;
 use super::print_steps;
 use crate::cli::console::progress::Throttle;
 use crate::cli::console::report_args::ReportArgs;
@@ -27,7 +28,7 @@ pub struct ReplayArgs {
     #[arg(long, default_value_t = 2, value_name = "N")]
     entries: u8,
     /// Plant a bug in the bundled store; see `tribunal list defects --world simulation`
-    #[arg(long, value_name = "NAME")]
+    #[arg(long, value_parser = store_defect, value_name = "NAME")]
     defect: Option<Defect>,
     /// Number of traces to replay, sampled evenly [default: all]
     #[arg(long, alias = "ways", value_name = "COUNT")]
@@ -70,7 +71,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
         }
     });
     if args.report.prints_text() {
-        print_steps(&trace);
+        print_steps(trace.iter().map(|taken| taken.sentence.as_str()));
     }
     let planted = args.defect.map(|defect| format!(" --defect {}", defect.name()));
     let nodes = args.nodes;

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 
 use anyhow::Context as _;
 use clap::Args;
-use tribunal_exploration::{Layer, Search, browse, explore, page};
+use tribunal_exploration::{ModelLayer, Search};
 
 use super::Bounds;
 use crate::cli::exit::{CommandResult, usage_error};
@@ -13,9 +13,9 @@ use crate::cli::exit::{CommandResult, usage_error};
 /// Flags of `tribunal explore serve`.
 #[derive(Clone, Debug, Args)]
 pub struct ServeArgs {
-    /// Protocol layer: basic, core, reads, members or snapshots
+    /// Protocol layer: basic, core, failovers, reads, members, snapshots or messages
     #[arg(long, value_name = "NAME")]
-    layer: Option<Layer>,
+    layer: Option<ModelLayer>,
     #[command(flatten)]
     bounds: Bounds,
     /// Port to listen on, at 127.0.0.1
@@ -25,28 +25,28 @@ pub struct ServeArgs {
 
 /// Runs `tribunal explore serve` until it is interrupted.
 pub fn run(args: &ServeArgs) -> CommandResult {
-    let settings = args.bounds.settings(args.layer).map_err(usage_error)?;
+    let scope = args.bounds.scope(args.layer).map_err(usage_error)?;
     // Fail before the address is printed. The server binds it again.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     TcpListener::bind(address).with_context(|| format!("cannot listen on {address}; choose another --port"))?;
-    status!("{settings}");
+    status!("{scope}");
     let mut trace = Vec::new();
     if let Some(defect) = args.bounds.defect {
         let search = Search {
             threads: NonZeroUsize::MIN,
             until: Some(defect.harm()),
         };
-        let explored = explore(&settings, search, |_| true).map_err(usage_error)?;
+        let explored = scope.explore(search, |_| true).map_err(usage_error)?;
         let mut violations = explored.violations.into_iter();
         if let Some(harm) = violations.find(|violation| violation.invariant == defect.harm()) {
             status!(
                 "the page opens at the end of the shortest trace that violates: {}",
                 harm.invariant.title()
             );
-            trace = harm.steps;
+            trace = harm.trace;
         }
     }
     status!("serving the model with the Stateright Explorer; press Ctrl-C to stop");
-    answer!("{}", page(&settings, args.port, &trace));
-    Err(browse(&settings, args.port).into())
+    answer!("{}", scope.page(args.port, &trace));
+    Err(scope.browse(args.port).into())
 }

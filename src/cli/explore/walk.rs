@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::Args;
-use tribunal_exploration::{Layer, Settings};
+use tribunal_exploration::{ModelLayer, Settings};
 
 use super::{Bounds, report_exploration};
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
@@ -16,9 +16,9 @@ use tribunal_runner::program::program;
 /// Flags of `tribunal explore walk`.
 #[derive(Clone, Debug, Args)]
 pub struct WalkArgs {
-    /// Protocol layer: basic, core, reads, members or snapshots
+    /// Protocol layer: basic, core, failovers, reads, members, snapshots or messages
     #[arg(long, value_name = "NAME")]
-    layer: Option<Layer>,
+    layer: Option<ModelLayer>,
     #[command(flatten)]
     bounds: Bounds,
     /// Maximum length of a trace
@@ -36,12 +36,12 @@ pub struct WalkArgs {
 
 /// Runs `tribunal explore walk`.
 pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
-    let usual = args.bounds.settings(args.layer)?;
+    let mut scope = args.bounds.scope(args.layer)?;
     // Smaller bounds can be explored completely, so random traces use the largest ones by default.
-    let settings = Settings {
+    scope.settings = Settings {
         terms: args.bounds.terms.unwrap_or(tribunal_exploration::TERMS_MAX),
         entries: args.bounds.entries.unwrap_or(tribunal_exploration::ENTRIES_MAX as u8),
-        ..usual
+        ..scope.settings
     };
     let seed = args.seed.map_or_else(draw_seed, Ok)?;
     let layer = args.layer.map_or_else(String::new, |layer| format!(" --layer {layer}"));
@@ -51,10 +51,10 @@ pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
         args.steps,
         duration_argument("time-limit", args.time_limit)
     );
-    status!("{} {command}\n{settings}", program());
+    status!("{} {command}\n{scope}", program());
     let interrupted = interrupt::install_flag()?;
-    let mut exploration = Exploration::new(args.bounds.defect);
-    let (traces, steps) = exploration.walk(settings, seed, args.steps, args.time_limit, &interrupted)?;
+    let mut exploration = Exploration::with_defect(args.bounds.defect);
+    let (traces, steps) = exploration.walk(scope, seed, args.steps, args.time_limit, &interrupted)?;
     status!("{traces} traces, {steps} steps");
     report_exploration(&exploration, &args.report, &command)
 }

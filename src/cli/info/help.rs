@@ -166,7 +166,7 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
         "explore check",
         &[(
             "Find the shortest trace that shows a bug",
-            "explore check --defect vote-not-persisted",
+            "explore check --defect ack-before-quorum",
         )],
     ),
     (

@@ -9,12 +9,14 @@ use clap::{Args, ValueEnum};
 use console::{Term, style};
 use itertools::Itertools as _;
 use tribunal_checker::{ConsistencyModel, convergence};
+use tribunal_exploration::ModelDefect;
 use tribunal_history::FaultKind;
 use tribunal_nemesis::Script;
 use tribunal_runner::Registry;
 use tribunal_store::defect::{Defect, TimingDefect};
 
 use crate::cli::console::output;
+use crate::cli::explore::defects::is_in_store;
 use crate::cli::values::WorldName;
 use tribunal_world_process::network::PRIVATE_FAULTS;
 use tribunal_world_process::system::shipped::Shipped;
@@ -151,7 +153,10 @@ fn defect_rows(world: Option<&str>) -> Vec<Row> {
     let defects = Defect::ALL.into_iter();
     let defects = defects.filter(|defect| world.is_none_or(|world| defect.worlds().contains(&world)));
     let rows = defects.clone().map(|defect| {
+        let is_in_model = defect.name().parse::<ModelDefect>().is_ok();
         let note = match defect.worlds() {
+            ["simulation"] if is_in_model => " (simulation and model only)",
+            _ if is_in_model => " (also in the model)",
             ["simulation"] => " (simulation only)",
             _ => "",
         };
@@ -159,7 +164,16 @@ fn defect_rows(world: Option<&str>) -> Vec<Row> {
     });
     let renamed = defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name())));
     let timing = TimingDefect::ALL.map(|defect| row(defect.name(), defect.summary()).in_group("register"));
-    rows.chain(timing).chain(renamed.filter(|_| world.is_none())).collect()
+    let others = model_defect_rows().chain(renamed).filter(|_| world.is_none());
+    rows.chain(timing).chain(others).collect()
+}
+
+/// Returns the names that only the model of `tribunal explore` accepts.
+fn model_defect_rows() -> impl Iterator<Item = Row> {
+    let defects = ModelDefect::ALL.into_iter();
+    let own = defects.clone().filter(|defect| !is_in_store(defect.name()));
+    own.map(|defect| row(defect.name(), defect.summary()).in_group("model only"))
+        .chain(defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name()))))
 }
 
 /// Runs `tribunal list`.

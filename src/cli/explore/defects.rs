@@ -1,0 +1,76 @@
+//! The values of `--defect`. The model and the bundled store share one list of names, but neither has every defect.
+
+use itertools::Itertools as _;
+use tribunal_exploration::ModelDefect;
+use tribunal_runner::program::program;
+use tribunal_store::defect::{Defect, TimingDefect, UnknownDefect};
+
+/// Parses the name of a defect of the model.
+pub(super) fn model_defect(name: &str) -> Result<ModelDefect, String> {
+    name.parse::<ModelDefect>().map_err(|error| {
+        if !is_in_store(name) {
+            return error.to_string();
+        }
+        format!(
+            "only the bundled store has this defect; use `{} simulate --defect {name}`, \
+             or one of the model's defects: {}",
+            program(),
+            ModelDefect::ALL.iter().join(", ")
+        )
+    })
+}
+
+/// Parses the name of a defect of the bundled store.
+pub(super) fn store_defect(name: &str) -> Result<Defect, String> {
+    name.parse()
+        .map_err(|error| explain_model_defect(&error).unwrap_or_else(|| error.to_string()))
+}
+
+/// Returns true if the bundled store has a defect of this name.
+pub fn is_in_store(name: &str) -> bool {
+    name.parse::<Defect>().is_ok() || TimingDefect::named(name).is_some()
+}
+
+/// Returns a better message if the name that the store has rejected is one of the model's.
+pub fn explain_model_defect(error: &UnknownDefect) -> Option<String> {
+    let is_rejected = |name: &str| name.parse::<Defect>().as_ref() == Err(error);
+    ModelDefect::ALL.into_iter().find_map(|defect| match defect.old_name() {
+        Some(old) if is_rejected(old) => Some(format!("the defect {old} is now called {defect}")),
+        _ if is_rejected(defect.name()) => Some(format!(
+            "only the protocol model has this defect; use `{} explore check --defect {defect}`",
+            program()
+        )),
+        _ => None,
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A new defect of the model takes the store's name for it, or is added to this list.
+    #[test]
+    fn model_uses_the_defect_names_of_the_store() {
+        let names = ModelDefect::ALL.map(ModelDefect::name).into_iter();
+        assert_eq!(
+            names.filter(|name| !is_in_store(name)).collect_vec(),
+            [
+                "older-term-by-count",
+                "progress-miscounted",
+                "change-before-commit",
+                "stale-vote-counted",
+                "stale-ack-counted",
+                "stale-append-truncates"
+            ]
+        );
+    }
+
+    #[test]
+    fn model_accepts_old_defect_names() {
+        assert_eq!(model_defect("vote-not-persisted"), Ok(ModelDefect::VoteNotSynced));
+        assert_eq!(
+            model_defect("snapshot-over-newer-log"),
+            Ok(ModelDefect::StaleSnapshotInstalled)
+        );
+    }
+}
