@@ -6,6 +6,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 use tribunal_history::picture::Holding;
+use tribunal_history::report::FaultSummary;
 use tribunal_history::{Outcome, Record as _, Report};
 
 use crate::reference_store::{copy_store, edit_system_file, tribunal};
@@ -74,8 +75,22 @@ fn only_the_declared_promise_is_checked() {
     let Some(dir) = store_with_disks("quorum = 'replicated'") else {
         return;
     };
+
+    // Clients that all followed the first leader could not reach its successor.
+    edit_system_file(dir.path(), "[client]", "[client]\nroute = 'leader'");
     let headline = run(&dir, 0, command).verdict.headline;
     assert!(headline.contains("1 of 3 nodes able to sync it"), "{headline}");
+    let inner = Report::load(&dir.path().join("runs/quorum-nodes/latest/report.json")).expect("a report");
+    let is_failover = |fault: &&FaultSummary| fault.nodes.len() == 1 && fault.detail == "paused";
+    assert!(
+        inner
+            .faults
+            .iter()
+            .rfind(is_failover)
+            .is_some_and(|fault| fault.ok_meanwhile > 0),
+        "{:?}",
+        inner.faults
+    );
 
     edit_system_file(dir.path(), "'replicated'", "'durable'");
     let finding = run(&dir, 1, command).findings.remove(0);

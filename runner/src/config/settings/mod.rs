@@ -204,8 +204,7 @@ pub struct RunConfig {
     /// [default: not checked, or that of the system file]
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_parser = positive_duration, value_name = "TIME")]
     pub(crate) max_outage: Option<Duration>,
-    /// Probe that a majority has each acknowledged write: `replicated` or `durable` [default: the system's promise, in a
-    /// default run]
+    /// Probe that acknowledged writes are `replicated` or `durable` on a majority
     #[arg(help_heading = VERDICT, hide_short_help = true, long, value_enum, hide_possible_values = true, value_name = "PROMISE")]
     pub(crate) quorum: Option<QuorumPromise>,
     /// Pass despite these gaps in the coverage, such as `faults,triggers`

@@ -91,6 +91,9 @@ impl<'a, W: World> Writer<'a, W> {
             .zip(run.world.nodes())
             .map(|(number, node)| run.new_client_state(node, number))
             .collect_vec();
+
+        // A routed client would move to the leader as soon as it connects.
+        states.iter_mut().for_each(|state| state.client.stay_at_node());
         run.start_clients(&mut states).await;
         states
             .into_iter()
@@ -168,8 +171,7 @@ pub(super) struct Writers<'a, W: World> {
 
 impl<'a, W: World> Writers<'a, W> {
     pub async fn start(run: &'a PhaseRunner<'a, W>) -> Self {
-        let mut all = Writer::at_each_node(run).await;
-        all.iter_mut().for_each(|writer| writer.state.client.stay_at_node());
+        let all = Writer::at_each_node(run).await;
         Self {
             run,
             all,
