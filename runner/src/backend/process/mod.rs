@@ -91,6 +91,10 @@ impl BackendDriver for System {
         let workload = workload.unwrap_or(file.default_workload().name());
         config.workload.get_or_insert_with(|| workload.to_owned());
 
+        // A file that chooses its own faults still gets the probes of its promise.
+        config.probes_usual_quorum |=
+            config.nemesis.is_none() && config.time_limit.is_none() && config.trigger.is_empty();
+
         // Flags take precedence over the system file.
         config.nodes = config.nodes.map(|nodes| details.roles.total(nodes)).or(file.count());
         config.liveness_bound = config.liveness_bound.or(details.timeouts.recovery);
