@@ -1,6 +1,6 @@
 //! Describes changes and losses in words.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::path::Path;
 
@@ -9,6 +9,9 @@ use crate::traps::file_kind_glob;
 
 /// Number of lost changes that a description names.
 const NAMED_MAX: usize = 3;
+
+/// Number of files that a list by file names.
+const FILES_MAX: usize = 12;
 
 impl UnsyncedChange {
     fn action_name(&self) -> &'static str {
@@ -115,6 +118,43 @@ impl Unsynced {
             Some((last, first @ [_, ..])) => format!("{}, and {last}", first.join(", ")),
             _ => clauses.concat(),
         }
+    }
+
+    /// Like [`Unsynced::describe`], with one clause for the lost writes of each file. Semicolons separate the clauses.
+    pub(crate) fn describe_by_file(&self, loss: &Loss) -> String {
+        let mut by_file: BTreeMap<&Path, Vec<(&UnsyncedChange, &Fate)>> = BTreeMap::new();
+        for (index, fate) in loss {
+            let change = &self.changes[*index];
+            by_file.entry(&change.label.path).or_default().push((change, fate));
+        }
+
+        let mut clauses = Vec::new();
+        for (path, changes) in by_file.iter_mut().take(FILES_MAX) {
+            let lost_range = |(change, fate): &(&UnsyncedChange, &Fate)| match (&change.effect, fate) {
+                (ChangeEffect::Write { range, .. }, Fate::Lost) => Some(change.dirty.as_ref().unwrap_or(range).clone()),
+                _ => None,
+            };
+            let writes = Vec::from_iter(changes.iter().filter_map(lost_range));
+            if writes.len() > 1 {
+                changes.retain(|change| lost_range(change).is_none());
+                clauses.push(format!(
+                    "{} writes to {} (offset {} and later, {} bytes) were lost",
+                    writes.len(),
+                    path.display(),
+                    writes.iter().map(|range| range.start).min().unwrap_or(0),
+                    writes.iter().map(|range| range.end - range.start).sum::<u64>()
+                ));
+            }
+
+            let named = changes.iter().take(NAMED_MAX);
+            clauses.extend(
+                named.map(|(change, fate)| format!("the {} {}", change.description(), change.describe_fate(fate))),
+            );
+            clauses
+                .extend((changes.len() > NAMED_MAX).then(|| format!("more changes to {} were lost", path.display())));
+        }
+        clauses.extend((by_file.len() > FILES_MAX).then(|| format!("{} files lost changes in all", by_file.len())));
+        clauses.join("; ")
     }
 
     /// Says in a sentence or two why the changes of a loss were not safe. It is empty if nothing is lost.
