@@ -108,6 +108,7 @@ const REAL_WORLD: &[&str] = &[
     "src/cli/",
     "runner/src/commands/bench.rs",
     "runner/src/batch/executor.rs",
+    "runner/src/commands/campaigns/command.rs",
     "runner/src/commands/crash/",
     "runner/src/commands/doctor/",
     "runner/src/commands/explore/",

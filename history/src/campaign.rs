@@ -121,9 +121,8 @@ pub struct Failure {
     pub after: Option<String>,
 }
 
-/// Results of a campaign (`summary.json`).
+/// Results of a campaign (`summary.json`). The file also has the `rates` of the failures, which only a baseline needs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct CampaignSummary {
     /// Name of the campaign.
     pub name: String,
@@ -141,8 +140,7 @@ pub struct CampaignSummary {
     pub headline: String,
     /// Start time of the campaign that this one was compared with; none without a comparison.
     pub baseline: Option<String>,
-    /// Every failure seen so far, new ones first. Failures that are gone stay, so that they are not new when they
-    /// return.
+    /// Every failure seen so far, new ones first. Fixed ones stay, so that a regression is recognized.
     pub failures: Vec<SeenFailure>,
     /// Results of each case.
     pub cases: Vec<CaseSummary>,
@@ -187,15 +185,15 @@ pub struct SeenFailure {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum FailureStatus {
-    /// No earlier campaign had this failure.
+    /// No earlier campaign had this failure, or it was fixed and has regressed. `first_seen` tells which.
     New,
-    /// An earlier campaign had this failure.
+    /// An earlier campaign had this failure, and it does not count as fixed yet.
     Known,
     /// It was seen with a clearer failure, and may be a symptom of that.
     Follows,
     /// It is accepted for a limited time.
     Accepted,
-    /// An earlier campaign had this failure, and this one does not.
+    /// It counts as fixed, because the runs since it was last seen would very probably have shown it.
     Gone,
 }
 

@@ -42,16 +42,9 @@ pub fn junit(report: &Report) -> Result<String, JunitError> {
         suite.add_test_case(case);
     }
     if !reported && report.verdict.outcome != RunOutcome::Pass {
-        let kind = match report.verdict.outcome {
-            RunOutcome::Violation | RunOutcome::InsufficientCoverage => NonSuccessKind::Failure,
-            _ => NonSuccessKind::Error,
-        };
-        let of_type = words::run_outcome(report.verdict.outcome)
-            .to_lowercase()
-            .replace(' ', "-");
         let mut case = TestCase::new(
             "run",
-            non_passing_status(Some(kind), &of_type, &report.verdict.headline),
+            status_from_outcome(report.verdict.outcome, &report.verdict.headline),
         );
         case.set_classname(&classname);
         suite.add_test_case(case);
@@ -60,6 +53,16 @@ pub fn junit(report: &Report) -> Result<String, JunitError> {
     whole.set_time(time);
     whole.add_test_suite(suite);
     Ok(whole.to_string()?)
+}
+
+/// Returns the status for a command that did not pass.
+pub(crate) fn status_from_outcome(outcome: RunOutcome, headline: &str) -> TestCaseStatus {
+    let kind = match outcome {
+        RunOutcome::Violation | RunOutcome::InsufficientCoverage => NonSuccessKind::Failure,
+        _ => NonSuccessKind::Error,
+    };
+    let of_type = words::run_outcome(outcome).to_lowercase().replace(' ', "-");
+    non_passing_status(Some(kind), &of_type, headline)
 }
 
 fn suite_properties(report: &Report) -> Vec<(&'static str, String)> {

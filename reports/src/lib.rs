@@ -24,6 +24,8 @@ pub mod index;
 pub mod isolation;
 mod junit;
 #[doc(hidden)]
+pub mod log_clues;
+#[doc(hidden)]
 pub mod outage;
 pub mod statements;
 mod summary;
@@ -48,6 +50,15 @@ pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
 pub use words::{failure, grouped, plural, run_outcome, verdict};
 pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};
+
+/// The note with a line for each exception that a node survived.
+pub const EXCEPTIONS_PROPERTY: &str = "survived-exceptions";
+
+/// The title of that note.
+pub const EXCEPTIONS_TITLE: &str = "Exceptions that nodes survived";
+
+/// The note with the line in which a node has logged its version.
+pub const VERSION_PROPERTY: &str = "logged-version";
 
 /// Returns the legend of a run whose nodes have names of their own, such as "n1 = primary, n2 = replica".
 fn node_name_legend(report: &Report) -> Option<&str> {

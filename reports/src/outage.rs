@@ -16,11 +16,18 @@ use tribunal_history::{
 
 use crate::html::log_text::{Level, ShortLine};
 use crate::html::logs::node_log;
+use crate::log_clues::is_routine;
 use crate::words::{self, moment, plural};
 
 const NO_CRASH: &str = "no-crash";
 const RECOVERY: &str = "progress-after-heal";
 const FOLLOWERS: &str = "followers";
+
+/// The properties that such a finding explains.
+pub const PROPERTIES: [&str; 3] = [NO_CRASH, RECOVERY, FOLLOWERS];
+
+const RECURRING: &str = "Log lines that are new and keep recurring";
+const CLIENT_ERROR: &str = "The most common client error since then";
 
 /// Maximum number of different crashes that get a finding.
 const CRASHES_MAX: usize = 5;
@@ -40,7 +47,62 @@ const QUOTE_CHARS_MAX: usize = 300;
 
 /// Returns true for a finding from [`add_findings`]. It only explains a property that has failed without it.
 pub fn is_outage(finding: &Finding) -> bool {
-    [NO_CRASH, RECOVERY, FOLLOWERS].contains(&finding.property.as_str())
+    PROPERTIES.contains(&finding.property.as_str())
+}
+
+/// Returns the error that sets a failed recovery apart from others: one that keeps recurring in a log, or else the one
+/// that the clients got.
+pub fn cause(finding: &Finding) -> Option<&str> {
+    let (sentences, excerpts) = split_context(finding);
+    let recurring = excerpts.iter().find(|(heading, _)| *heading == RECURRING);
+    let logged = recurring
+        .and_then(|(_, lines)| lines.lines().next()?.split_once(": "))
+        .filter(|(_, text)| is_cause(text));
+    let returned = || {
+        sentences
+            .split_once(CLIENT_ERROR)?
+            .1
+            .split_once(": ")
+            .filter(|(_, text)| !is_routine(without_code(text)))
+    };
+    logged.or_else(returned).map(|(_, text)| without_code(text))
+}
+
+/// Removes a prefix such as `error 11 (temporarily-unavailable): `, which a client program gives to any error.
+fn without_code(text: &str) -> &str {
+    let rest = text
+        .strip_prefix("error ")
+        .filter(|rest| rest.starts_with(|c: char| c.is_ascii_digit()));
+    rest.and_then(|rest| rest.split_once("): "))
+        .map_or(text, |(_, message)| message)
+}
+
+/// Returns the heading of a finding, in lower case.
+pub(crate) fn title(finding: &Finding) -> &str {
+    match finding.property.as_str() {
+        NO_CRASH => "crash",
+        RECOVERY | FOLLOWERS => "outage",
+        _ => tribunal_history::phantom::title(finding),
+    }
+}
+
+/// Returns true if a line of a log reads like an error.
+pub fn names_error(text: &str) -> bool {
+    let words = [
+        "error",
+        "fail",
+        "fatal",
+        "panic",
+        "exception",
+        "assert",
+        "corrupt",
+        "cannot",
+    ];
+    ShortLine::parse(text).level == Level::Error || words.iter().any(|word| text.to_lowercase().contains(word))
+}
+
+fn is_cause(text: &str) -> bool {
+    names_error(text) && !is_routine(text)
 }
 
 /// Adds the findings to the report of the run in `dir`. `stack_trace` selects the lines of a log that explain an exit.
@@ -228,7 +290,7 @@ impl FailedRun<'_> {
         // One node can be damaged long before the cluster needs it, so any line counts that a healthy cluster did not log.
         let healthy_until_ns = self.report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
         let lines = self.recurring_lines(healthy_until_ns.min(began_ns.unwrap_or(healed_ns)), healed_ns);
-        add_excerpt(&mut finding, "Log lines that are new and keep recurring", &lines);
+        add_excerpt(&mut finding, RECURRING, &lines);
         finding
     }
 
@@ -258,7 +320,7 @@ impl FailedRun<'_> {
         }
         if let Some((count, text)) = errors.into_values().max() {
             context += &format!(
-                " The most common client error since then ({}): {}",
+                " {CLIENT_ERROR} ({}): {}",
                 plural(count, "time"),
                 clip_to_one_line(text)
             );
@@ -313,12 +375,14 @@ impl FailedRun<'_> {
             recurring.extend(kinds);
         }
 
-        recurring.sort_by_cached_key(|(kind, lines)| {
-            let is_error = ShortLine::parse(&lines.last.text).level == Level::Error
-                || ["error", "fail", "panic", "exception"]
-                    .iter()
-                    .any(|word| kind.to_lowercase().contains(word));
-            Reverse((is_error, lines.count))
+        // The first line names the failure, so lines that are about equally frequent must not swap places between runs.
+        let causes = recurring.iter().filter(|(_, lines)| is_cause(&lines.last.text));
+        let frequent = causes.map(|(_, lines)| lines.count / 3).max().unwrap_or(u64::MAX);
+        recurring.sort_by_cached_key(|(kind, RecurringLogLine { count, last, .. })| {
+            (
+                Reverse((is_cause(&last.text), names_error(&last.text), frequent.min(*count))),
+                kind.clone(),
+            )
         });
         let mut shown = BTreeSet::new();
         let distinct = recurring
@@ -338,6 +402,34 @@ impl FailedRun<'_> {
     }
 }
 
-fn clip_to_one_line(text: &str) -> String {
+pub(crate) fn clip_to_one_line(text: &str) -> String {
     words::clip(&text.replace('\n', " "), QUOTE_CHARS_MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn cause_of_outage_is_an_error_that_is_not_routine() {
+        for (returned, logged, expected) in [
+            ("timed out", "ERROR bad index", Some("ERROR bad index")),
+            ("timed out", "ERROR dial: connection refused", None),
+            (
+                "error 11 (temporarily-unavailable): no stream",
+                "election",
+                Some("no stream"),
+            ),
+            ("error 11 (temporarily-unavailable): not connected", "election", None),
+        ] {
+            let mut finding = Finding::new(RECOVERY, AnomalyClass::BrokenPromise, "");
+            finding.context = format!("{CLIENT_ERROR} (9 times): {returned}");
+            add_excerpt(
+                &mut finding,
+                RECURRING,
+                &[format!("n1, 4 times since 1.000 s: {logged}")],
+            );
+            assert_eq!(cause(&finding), expected);
+        }
+    }
 }

@@ -1,4 +1,4 @@
-//! A run in Markdown (`summary.md`), for the step summary of a CI service.
+//! A run in Markdown (`summary.md`), for the step summary of a CI service or an issue tracker.
 //!
 //! It is shorter than [`SUMMARY_BYTES_MAX`], with the most important parts first: blocks that do not fit are left out,
 //! with a note. Text from a system under test is escaped, so that it can neither add markup nor mention users.
@@ -6,11 +6,11 @@
 use std::fmt::Write as _;
 
 use tribunal_history::report::{FunctionCounts, RunOutcome, RunSummary};
-use tribunal_history::{Finding, Outcome, Property, Report};
+use tribunal_history::{Finding, Manifest, Outcome, Property, PropertyClass, Report};
 
 use crate::findings::quorum;
-use crate::text::{fenced, markdown as escape};
-use crate::{cluster_state, words};
+use crate::text::{fenced, markdown as escape, printed};
+use crate::{VERSION_PROPERTY, cluster_state, words};
 
 /// Size limit of a summary. GitHub shows step summaries up to 1 MiB, and people still read 64 kB.
 pub const SUMMARY_BYTES_MAX: usize = 64_000;
@@ -18,7 +18,7 @@ pub const SUMMARY_BYTES_MAX: usize = 64_000;
 /// Maximum number of rows in a table.
 const ROWS_MAX: usize = 50;
 
-/// Maximum number of findings with all details.
+/// Maximum number of findings.
 const FINDINGS_MAX: usize = 10;
 
 /// Maximum length of a text, in characters.
@@ -26,20 +26,40 @@ const TEXT_CHARS_MAX: usize = 2_000;
 
 /// Returns the run in Markdown.
 pub fn summary(report: &Report) -> String {
+    with_manifest(report, None)
+}
+
+/// Like [`summary`], with the versions and settings of the run. That of a failure is a bug report.
+pub(crate) fn with_manifest(report: &Report, manifest: Option<&Manifest>) -> String {
     let mut blocks = vec![heading(report), format_run_summary(&report.run, report)];
-    blocks.extend(
-        report
-            .findings
+    let tables = [
+        properties_table(&report.properties),
+        operations_table(&report.operations),
+        faults_table(report),
+    ];
+    if report.verdict.outcome == RunOutcome::Violation {
+        // The other commands need the run directory, which the reader of a bug report does not have.
+        let command = report
+            .commands
             .iter()
-            .take(FINDINGS_MAX)
-            .enumerate()
-            .map(|(index, one)| format_finding(index, one)),
-    );
-    blocks.extend(words::left_out(report.findings.len(), FINDINGS_MAX).map(|more| format!("{more} in report.html\n")));
-    blocks.push(properties_table(&report.properties));
-    blocks.push(operations_table(&report.operations));
-    blocks.push(faults_table(report));
-    blocks.push(format_commands(&report.commands));
+            .rfind(|command| command.contains(" --seed"))
+            .or(report.commands.first());
+        blocks.push(format_promises(report));
+        blocks.extend(manifest.map(|manifest| format_versions_and_settings(report, manifest)));
+        blocks.push(format_commands(command.cloned().as_slice()));
+        blocks.extend(format_findings(&report.findings));
+        blocks.extend(
+            tables
+                .iter()
+                .rev()
+                .filter(|table| !table.is_empty())
+                .map(|table| collapsed(table)),
+        );
+    } else {
+        blocks.extend(format_findings(&report.findings));
+        blocks.extend(tables);
+        blocks.push(format_commands(&report.commands));
+    }
     join_blocks_within_limit(blocks.into_iter().filter(|block| !block.is_empty()), "report.html")
 }
 
@@ -85,11 +105,7 @@ fn format_run_summary(run: &RunSummary, report: &Report) -> String {
     };
     let mut parts = vec![
         format!("{}{nodes}", escape(&run.system)),
-        format!(
-            "workload {}, {}",
-            escape(&run.workload),
-            words::plural(run.clients as u64, "client")
-        ),
+        format!("workload {}, concurrency {}", escape(&run.workload), run.clients),
         words::plural(
             report.operations.iter().map(|counts| counts.ok).sum(),
             "successful operation",
@@ -105,16 +121,72 @@ fn format_run_summary(run: &RunSummary, report: &Report) -> String {
             .map(|defect| format!("planted defect {}", escape(defect))),
     );
     parts.extend(crate::node_name_legend(report).map(|names| escape(names).to_string()));
-    parts.extend(run.disk.as_ref().map(|disk| format!("disk {}", escape(disk))));
+    parts.extend(
+        run.disk
+            .as_ref()
+            .map(|disk| format!("disk {}", escape(disk.split(". ").next().unwrap_or(disk)))),
+    );
     parts.join(" · ") + "\n"
 }
 
+fn format_promises(report: &Report) -> String {
+    let violated = report.properties.iter().filter(|one| {
+        one.verdict == Outcome::Fail && matches!(one.class, PropertyClass::Safety | PropertyClass::Liveness)
+    });
+    markdown_table(
+        "| Promised | Observed |\n|---|---|\n",
+        &Vec::from_iter(violated),
+        |one| [escape(&one.title), escape(&one.detail)],
+    )
+}
+
+fn format_versions_and_settings(report: &Report, manifest: &Manifest) -> String {
+    let logged = report
+        .properties
+        .iter()
+        .find(|property| property.id == VERSION_PROPERTY);
+    let settings = Vec::from_iter(manifest.config.iter().map(|(flag, value)| format!("{flag}={value}")));
+    let facts = [
+        ("System", Some(manifest.system_version.clone())),
+        ("Version in its log", logged.map(|note| note.detail.clone())),
+        ("SHA-256 of its program", manifest.system_sha256.clone()),
+        (
+            "Tested with",
+            Some(format!("Tribunal {} on {}", manifest.tribunal_version, manifest.host)),
+        ),
+        ("Settings", Some(settings.join(" "))),
+    ];
+    let lines = facts
+        .into_iter()
+        .filter_map(|(name, text)| Some(format!("- {name}: {}\n", escape(&text?))));
+    lines.fold("### Versions and settings\n\n".to_owned(), |text, line| text + &line)
+}
+
+/// Shows the first finding of each kind with its evidence, and folds the others.
+fn format_findings(findings: &[Finding]) -> Vec<String> {
+    let shown = findings.iter().take(FINDINGS_MAX).enumerate().map(|(index, finding)| {
+        let text = format_finding(index, finding);
+        let is_similar = |other: &Finding| other.property == finding.property && other.class == finding.class;
+        if findings[..index].iter().any(is_similar) {
+            collapsed(&text)
+        } else {
+            text
+        }
+    });
+    let more = words::left_out(findings.len(), FINDINGS_MAX).map(|more| format!("{more} in report.html\n"));
+    shown.chain(more).collect()
+}
+
+/// Folds a section below its heading.
+fn collapsed(section: &str) -> String {
+    match section.strip_prefix("### ").and_then(|rest| rest.split_once('\n')) {
+        Some((heading, body)) => format!("<details><summary>{heading}</summary>\n{body}\n</details>\n"),
+        None => section.to_owned(),
+    }
+}
+
 fn format_finding(index: usize, finding: &Finding) -> String {
-    let mut text = format!(
-        "### {}. {}",
-        index + 1,
-        capitalised(tribunal_history::phantom::title(finding))
-    );
+    let mut text = format!("### {}. {}", index + 1, capitalised(crate::outage::title(finding)));
     if let Some(key) = &finding.key {
         let _ = write!(text, " on {}", escape(key));
     }
@@ -124,7 +196,7 @@ fn format_finding(index: usize, finding: &Finding) -> String {
         let _ = write!(text, "\n{}\n", escape(context));
     }
     for (heading, lines) in excerpts {
-        let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", lines));
+        let _ = write!(text, "\n{}:\n\n{}", escape(heading), fenced("text", &printed(lines)));
     }
     let lanes = quorum::lane_lines(finding);
     if !lanes.is_empty() {
@@ -194,6 +266,7 @@ fn properties_table(properties: &[Property]) -> String {
     markdown_table(head, properties, |property| {
         let verdict = words::property_outcome(property);
         let verdict = match property.verdict {
+            Outcome::Pass if property.class == PropertyClass::Harness => "note".to_owned(),
             Outcome::Pass | Outcome::Vacuous => verdict.to_owned(),
             Outcome::Fail | Outcome::Unknown | Outcome::Error => format!("**{verdict}**"),
         };

@@ -7,8 +7,10 @@
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass, Report};
 
+use crate::EXCEPTIONS_PROPERTY;
+use crate::log_clues::WARNINGS;
 use crate::text::{printed, shell_word, visible};
-use crate::words::{property_outcome, verdict};
+use crate::words::{left_out, property_outcome, verdict};
 
 /// The instructions for reproducing a finding without Tribunal, in the run directory.
 pub(crate) const REPRODUCE: &str = "reproduce.md";
@@ -16,6 +18,9 @@ pub(crate) const REPRODUCE: &str = "reproduce.md";
 /// Number of unexercised properties that a pass lists, and the length of each. Together they fit on half a screen.
 const UNEXERCISED_MAX: usize = 3;
 const UNEXERCISED_CHARS_MAX: usize = 240;
+
+/// Number of lines of an excerpt, which is enough for a stack trace.
+const EXCERPT_LINES_MAX: usize = 40;
 
 /// The property that says how to catch a planted bug that a run missed.
 const PLANTED_BUG: &str = "planted-bug-caught";
@@ -66,11 +71,11 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
     };
     let names = crate::node_name_legend(report).filter(|_| verbosity == Verbosity::Normal);
     lines.extend(names.map(|names| format!("  nodes: {names}")));
-    if let Some(finding) = report.findings.first().filter(|_| explains)
-        && !headline.contains(&finding.sentence)
-    {
-        lines.push(String::new());
-        lines.extend(crate::finding_lines(finding));
+    if let Some(finding) = report.findings.first().filter(|_| explains) {
+        if !headline.contains(&finding.sentence) {
+            lines.push(String::new());
+            lines.extend(crate::finding_lines(finding));
+        }
         lines.extend(
             crate::findings::quorum::lane_lines(finding)
                 .iter()
@@ -79,9 +84,15 @@ pub fn closing_lines(report: &Report, dir: &str, verbosity: Verbosity, repeat: &
 
         let (context, excerpts) = crate::outage::split_context(finding);
         lines.extend(crate::outage::is_outage(finding).then(|| context.to_owned()));
-        for (heading, text) in excerpts {
+        for (heading, text) in excerpts
+            .into_iter()
+            .filter(|(heading, _)| verbosity == Verbosity::Verbose || *heading != WARNINGS)
+        {
             lines.push(format!("{heading}:"));
-            lines.extend(text.lines().map(|line| format!("  | {line}")));
+            lines.extend(text.lines().take(EXCERPT_LINES_MAX).map(|line| format!("  | {line}")));
+            lines.extend(
+                left_out(text.lines().count(), EXCERPT_LINES_MAX).map(|more| format!("  {more} in the report")),
+            );
         }
     }
     if !log.is_empty() {
@@ -130,6 +141,18 @@ fn notable_properties(report: &Report) -> Vec<String> {
         .collect();
     let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
     lines.extend(server.map(|server| format!("  server: {}", server.detail)));
+    if report.verdict.outcome == RunOutcome::Violation {
+        return lines;
+    }
+
+    for note in report
+        .properties
+        .iter()
+        .filter(|property| property.id == EXCEPTIONS_PROPERTY)
+    {
+        lines.push(format!("  {}:", note.title));
+        lines.extend(note.detail.lines().map(|line| format!("  | {line}")));
+    }
     let mut unexercised: Vec<&Property> = with(&[Outcome::Vacuous]).collect();
     // What was not tested limits the meaning of a pass. After a failure it is only noise.
     if report.verdict.outcome == RunOutcome::Pass {
@@ -147,7 +170,10 @@ fn notable_properties(report: &Report) -> Vec<String> {
     let outage = with(&[Outcome::Pass]).find(|property| property.id == LONGEST_OUTAGE);
     let outage = outage.filter(|_| report.verdict.outcome == RunOutcome::Pass && !report.faults.is_empty());
     lines.extend(outage.map(|outage| format!("  {}: {}", outage.title, outage.detail)));
-    let holding = match with(&[Outcome::Pass]).count() {
+    let of_store = |one: &&Property| {
+        matches!(one.class, PropertyClass::Safety | PropertyClass::Liveness) && one.id != LONGEST_OUTAGE
+    };
+    let holding = match with(&[Outcome::Pass]).filter(of_store).count() {
         0 => None,
         1 => Some("1 property holds".to_owned()),
         count => Some(format!("{count} properties hold")),

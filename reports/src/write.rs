@@ -11,11 +11,12 @@ use std::path::{Path, PathBuf};
 use tribunal_history::event::{Completion, Invocation};
 use tribunal_history::file::{make_executable, replace, within};
 use tribunal_history::{
-    DrawnOperation, Ending, Event, Finding, ProcessId, Record as _, RecordError, Report, Seq, Sequence, jsonl,
+    DrawnOperation, Ending, Event, Finding, Manifest, ProcessId, Record as _, RecordError, Report, Seq, Sequence,
+    SweepSummary, jsonl,
 };
 
 use crate::html::{self, Annotate, NO_ANNOTATIONS};
-use crate::{JunitError, TraceStates, junit, summary, svg};
+use crate::{JunitError, TraceStates, campaign, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
 /// directory `dir`, and returns their relative paths. They are added to the report's `files`. Findings of an earlier
@@ -158,10 +159,18 @@ fn write_pages(
     traces: &[Option<Sequence>],
     annotate: Annotate,
 ) -> Result<(), RebuildError> {
-    let page = html::render_run_page(report, events, traces, Some(dir), annotate);
+    // Only a sweep has a summary, and only a run has a manifest.
+    let manifest = Manifest::load_within(dir, "run.json").ok();
+    let page = match SweepSummary::load_within(dir, campaign::SUMMARY_FILE) {
+        Ok(sweep) => campaign::sweep::page(report, &sweep, dir),
+        Err(_) => html::render_run_page(report, events, traces, Some(dir), annotate),
+    };
     replace_file(&dir.join("report.html"), page.as_bytes())?;
     replace_file(&dir.join("junit.xml"), junit(report)?.as_bytes())?;
-    replace_file(&dir.join("summary.md"), summary(report).as_bytes())?;
+    replace_file(
+        &dir.join("summary.md"),
+        summary::with_manifest(report, manifest.as_ref()).as_bytes(),
+    )?;
     Ok(())
 }
 

@@ -191,6 +191,7 @@ fn summary_is_bounded_and_notes_omissions() {
     report.findings = vec![report.findings[0].clone(); 60];
     for finding in &mut report.findings {
         finding.sentence = "ä|".repeat(50_000);
+        finding.context = finding.sentence.clone();
     }
     report.properties = vec![report.properties[1].clone(); 5_000];
     report.faults = vec![report.faults[0].clone(); 5_000];
@@ -208,12 +209,10 @@ fn hostile_text_is_escaped() {
     let summary = summary(&report);
     // Text in a code block needs no escaping.
     let (prose, fence) = summary.split_once("### Run it again").expect("it has commands");
-    assert!(
-        fence.starts_with("\n\n```sh\n") && fence.ends_with("\n```\n"),
-        "{fence}"
-    );
+    assert!(fence.starts_with("\n\n```sh\n"), "{fence}");
+    let (_, rest) = fence.split_once("\n```\n").expect("the end of the block");
     let texts = [
-        prose.to_owned(),
+        prose.to_owned() + rest,
         junit(&report).expect("it is XML"),
         last_lines(&report, "runs/x"),
     ];

@@ -220,6 +220,9 @@ fn reports_campaign_error_position_before_start() {
     for (text, expected) in [
         ("[[runs]]\nworkload = \"regster\"\n", "c.toml:2:12: "),
         ("[[runs]]\nnodes = [3, 50]\n", "c.toml:2:13: "),
+        ("[[runs]]\ncommand = 'bench'\n", "c.toml:2:11: unknown command"),
+        ("[[runs]]\ncommand = 'quorum'\nrate = 3\n", "c.toml:3:8: "),
+        ("[[runs]]\ncommand = 'explore'\nlayer = 'cor'\n", "c.toml:3:9: "),
         ("[[runs]]\nnods = 3\n", "c.toml:2:1: "),
         (
             "[[runs]]\nseed = 3\nseeds = 2\n",
@@ -290,6 +293,101 @@ fn shipped_campaign_files_are_runnable() {
             output_text(&output).contains(expected),
             "{name}: {}",
             output_text(&output)
+        );
+    }
+}
+
+#[test]
+fn campaign_fails_only_if_its_exploration_does() {
+    let folder = tempfile::tempdir().expect("a folder");
+    for (keys, code) in [("layer = 'basic'\nterms = 2", 0), ("defect = 'ack-before-quorum'", 1)] {
+        let text = format!("seeds = 9\n[[runs]]\ncommand = 'explore'\n{keys}");
+        fs::write(folder.path().join("c.toml"), text).expect("writes");
+        let output = tribunal(&folder, &["campaign", "c.toml", "--out", &format!("out-{code}")]);
+        assert_eq!(output.status.code(), Some(code), "{}", output_text(&output));
+    }
+
+    let failure = summary(&folder, "out-1").failures.remove(0);
+    assert_eq!((failure.system.as_str(), failure.runs), ("model", 1));
+    let kept = failure.examples[0].dir.as_ref().expect("a run directory");
+    assert!(folder.path().join("out-1").join(kept).join("report.html").is_file());
+}
+
+/// Runs the commands of a job in the shipped workflow. Returns the exit code and the output of the first.
+fn run_job(folder: &TempDir, job: &str, number: u32, shard: u32) -> (i32, String) {
+    let workflow = include_str!("../../docs/guide/ci/github.yml")
+        .replace(">-\n          ", "")
+        .replace("\n          --", " --")
+        .replace("${{ matrix.shard }}", &shard.to_string());
+    let (_, steps) = workflow.split_once(&format!("\n  {job}:\n")).expect("the job");
+    let commands = steps
+        .lines()
+        .take_while(|line| !line.is_empty())
+        .filter_map(|line| line.trim().strip_prefix("- run: "));
+
+    let outputs = Vec::from_iter(commands.filter(|command| !command.starts_with("sudo ")).map(|command| {
+        Command::new("sh")
+            .args(["-c", &format!("tribunal() {{ \"$0\" \"$@\"; }}; {command}")])
+            .arg(crate::support::program())
+            .current_dir(folder.path())
+            .env("GITHUB_ACTIONS", "true")
+            .env("GITHUB_RUN_NUMBER", number.to_string())
+            .env_remove("GITHUB_STEP_SUMMARY")
+            .output()
+            .expect("it runs")
+    }));
+
+    // The results become an artifact, and the next job starts without them.
+    let artifacts = folder.path().join(format!("{job}s"));
+    fs::create_dir_all(&artifacts).expect("created");
+    fs::rename(
+        folder.path().join("results"),
+        artifacts.join(format!("{number}-{shard}")),
+    )
+    .expect("results");
+    (outputs[0].status.code().expect("a code"), output_text(&outputs[0]))
+}
+
+#[test]
+fn shipped_workflow_follows_a_bug_through_its_life() {
+    let folder = tempfile::tempdir().expect("a folder");
+    fs::create_dir(folder.path().join("campaigns")).expect("created");
+    let first = "defect = 'ack-before-quorum'";
+    let both = "defect = 'ack-before-quorum,read-without-quorum'";
+
+    let life = [
+        ("pull-request", first, 1, "::error title=New failure"),
+        ("nightly", first, 1, "New: "),
+        ("pull-request", first, 0, "::warning title=Known failure"),
+        ("pull-request", both, 1, "::error title=New failure"),
+        ("nightly", "", 0, "too few to call it fixed"),
+        ("nightly", "", 0, "Fixed: "),
+        ("pull-request", first, 1, "::error title=Regressed failure"),
+    ];
+    for (number, (campaign, defect, code, expected)) in (1..).zip(life) {
+        let settings =
+            "world = 'simulation'\nseeds = 3\nnodes = 3\nkeys = 3\nrate = 50\ntime-limit = '3s'\nnemesis = 'none'";
+        fs::write(
+            folder.path().join(format!("campaigns/{campaign}.toml")),
+            format!("[[runs]]\n{settings}\n{defect}"),
+        )
+        .expect("writes");
+
+        let ended = if campaign == "nightly" {
+            for shard in 1..=4 {
+                let (code, output) = run_job(&folder, "shard", number, shard);
+                assert_eq!(code, 0, "{output}");
+            }
+            let merged = run_job(&folder, "merge", number, 0);
+            fs::remove_dir_all(folder.path().join("shards")).expect("removed");
+            merged
+        } else {
+            run_job(&folder, campaign, number, 0)
+        };
+        assert!(
+            ended.0 == code && ended.1.contains(expected),
+            "step {number}: {}",
+            ended.1
         );
     }
 }

@@ -19,6 +19,7 @@ mod composed_faults;
 mod crash;
 mod custom_faults;
 mod declared;
+mod evidence;
 mod extensions;
 mod harness_errors;
 mod images;

@@ -7,7 +7,7 @@ use std::fs;
 use std::process::Command;
 
 use tribunal_history::Record as _;
-use tribunal_history::campaign::CampaignSummary;
+use tribunal_history::campaign::{CampaignSummary, FailureStatus};
 
 use crate::reference_store::{copy_store, python, tribunal};
 use crate::support::program;
@@ -132,7 +132,11 @@ fn a_failure_is_reported_once_and_survives_a_merge() {
     let summary = |name: &str| CampaignSummary::load(&dir.path().join(name).join("summary.json")).expect("a summary");
     let first = summary("first");
     assert_eq!(
-        first.failures.iter().filter(|failure| failure.counts).count(),
+        first
+            .failures
+            .iter()
+            .filter(|failure| failure.status == FailureStatus::New)
+            .count(),
         1,
         "{out}"
     );

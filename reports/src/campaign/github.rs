@@ -2,9 +2,9 @@
 
 use std::fmt::Write as _;
 
-use tribunal_history::campaign::{CampaignSummary, SeenFailure};
+use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
 
-use super::{describe_occurrences, sanitize_log_line};
+use super::{describe_occurrences, heading_of, sanitize_log_line};
 use crate::words;
 
 /// Maximum number of errors, and of warnings, that GitHub shows for a step.
@@ -13,27 +13,32 @@ const ANNOTATIONS_MAX: usize = 10;
 /// Maximum length of an annotation, in characters.
 const TEXT_CHARS_MAX: usize = 1_000;
 
-/// Returns an annotation for each failure that counts: an error for a new one, a warning for a known one. If there is
-/// none but the campaign failed, there is one with the reason. Each is one line, and no text can end it or start
+/// Returns an annotation for each failure that occurred: an error for a new one, a warning for a known one. If none
+/// counts but the campaign failed, there is one with the reason. Each is one line, and no text can end it or start
 /// another command.
 pub fn annotations(summary: &CampaignSummary) -> String {
     let mut text = String::new();
     let (new, known): (Vec<&SeenFailure>, Vec<&SeenFailure>) = summary
         .failures
         .iter()
-        .filter(|failure| failure.counts)
-        .partition(|failure| failure.first_seen == summary.started);
-    for (level, title, failures) in [("error", "New failure", &new), ("warning", "Known failure", &known)] {
+        .filter(|failure| failure.runs > 0 && matches!(failure.status, FailureStatus::New | FailureStatus::Known))
+        .partition(|failure| failure.status == FailureStatus::New);
+    for (level, failures) in [("error", &new), ("warning", &known)] {
         for failure in failures.iter().take(ANNOTATIONS_MAX) {
             let message = [
                 sanitize_log_line(&failure.sentence),
                 sanitize_log_line(&describe_occurrences(failure, summary)),
             ]
             .join("\n");
-            append_workflow_command(&mut text, level, &format!("{title}: {}", failure.id), &message);
+            append_workflow_command(
+                &mut text,
+                level,
+                &format!("{} failure: {}", heading_of(failure, summary), failure.id),
+                &message,
+            );
         }
     }
-    if new.is_empty() && known.is_empty() && summary.exit_code != 0 {
+    if !new.iter().chain(&known).any(|failure| failure.counts) && summary.exit_code != 0 {
         append_workflow_command(
             &mut text,
             "error",

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use quick_junit::{NonSuccessKind, TestCase, TestCaseStatus, TestSuite};
 use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, SeenFailure};
+use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 
 use super::describe_occurrences;
-use crate::junit::{TEXT_CHARS_MAX, non_passing_status, sanitize_text, status_from_verdict};
+use crate::junit::{TEXT_CHARS_MAX, non_passing_status, sanitize_text, status_from_outcome, status_from_verdict};
 use crate::{JunitError, words};
 
 /// Returns the campaign as JUnit XML.
@@ -22,6 +23,15 @@ pub fn junit(summary: &CampaignSummary) -> Result<String, JunitError> {
     whole.set_time(Duration::from_millis(took));
     for case in summary.cases.iter().filter(|case| case.planned > 0 || case.runs > 0) {
         whole.add_test_suite(case_to_test_suite(summary, case));
+    }
+
+    // An interruption, a missing shard or a gap of a whole search belongs to no property of a case.
+    if summary.outcome != RunOutcome::Pass && whole.failures + whole.errors == 0 {
+        let mut test = TestCase::new("verdict", status_from_outcome(summary.outcome, &summary.headline));
+        test.set_classname(sanitize_text(&summary.name));
+        let mut suite = TestSuite::new(sanitize_text(&summary.name));
+        suite.add_test_case(test);
+        whole.add_test_suite(suite);
     }
     Ok(whole.to_string()?)
 }

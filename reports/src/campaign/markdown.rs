@@ -6,7 +6,7 @@ use tribunal_history::campaign::{CampaignSummary, CaseSummary, FailureStatus, Se
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property};
 
-use super::{Notes, STATUSES, describe_occurrences, describe_seeds, failures_with_status, status_heading};
+use super::{Notes, describe_occurrences, describe_seeds, failure_groups};
 use crate::summary::{append_omitted_rows_note, join_blocks_within_limit};
 use crate::text::markdown as escape;
 use crate::words;
@@ -42,10 +42,9 @@ pub(super) fn markdown_with_notes(summary: &CampaignSummary, notes: &Notes) -> S
     for problem in &summary.problems {
         blocks.push(format!("- ⚠️ {}\n", escape(problem)));
     }
-    for status in STATUSES {
-        let failures = failures_with_status(summary, status);
+    for (heading, failures) in failure_groups(summary, notes) {
         // The heading is part of the first block, so that it is never left alone.
-        let mut heading = format!("### {}\n\n", status_heading(status));
+        let mut heading = format!("### {heading}\n\n");
         for failure in failures.iter().take(FAILURES_MAX) {
             blocks.push(std::mem::take(&mut heading) + &describe_failure(failure, summary, notes));
         }
@@ -66,8 +65,8 @@ fn describe_failure(failure: &SeenFailure, summary: &CampaignSummary, notes: &No
         escape(&failure.sentence),
         escape(&describe_occurrences(failure, summary))
     );
-    for note in notes.lines_for_failure(&failure.id) {
-        let _ = writeln!(text, "  <br>{}", escape(note));
+    for note in notes.lines_for_failure(failure) {
+        let _ = writeln!(text, "  <br>{}", escape(&note));
     }
     let example = failure
         .examples
@@ -75,6 +74,12 @@ fn describe_failure(failure: &SeenFailure, summary: &CampaignSummary, notes: &No
         .filter(|_| failure.status != FailureStatus::Gone);
     if let Some(example) = example.filter(|example| !example.command.is_empty()) {
         let _ = writeln!(text, "  <br>repeat: <code>{}</code>", escape(&example.command));
+        text.extend(
+            example
+                .dir
+                .as_ref()
+                .map(|dir| format!("  <br>bug report: {}/summary.md\n", escape(dir))),
+        );
     }
     text
 }

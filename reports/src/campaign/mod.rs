@@ -7,13 +7,15 @@ mod junit;
 mod markdown;
 mod notes;
 mod page;
+mod rates;
+pub(crate) mod sweep;
 mod terminal;
 
 use std::io;
 use std::path::Path;
 
 use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
-use tribunal_history::record::{Record as _, replace};
+use tribunal_history::record::replace;
 
 use crate::text::{printed, visible};
 use crate::words;
@@ -23,6 +25,7 @@ pub use junit::junit;
 pub use markdown::markdown;
 pub use notes::Notes;
 pub use page::page;
+pub use rates::{RecordedRate, RecordedRates};
 pub use terminal::{last_lines, last_lines_with_notes};
 
 /// The summary for scripts, and for comparison with the next campaign.
@@ -60,38 +63,48 @@ pub fn write_with_notes(dir: &Path, summary: &CampaignSummary, notes: &Notes) ->
         &dir.join("junit.xml"),
         junit(summary).map_err(io::Error::other)?.as_bytes(),
     )?;
-    summary.save(&dir.join(SUMMARY_FILE))
+    replace(
+        &dir.join(SUMMARY_FILE),
+        format!("{:#}\n", notes.rates.with_summary(summary)).as_bytes(),
+    )
 }
 
-/// Returns the failures with a status. Those that were already gone in the baseline are left out.
-fn failures_with_status(summary: &CampaignSummary, status: FailureStatus) -> Vec<&SeenFailure> {
-    let is_reported = |failure: &&SeenFailure| {
-        failure.status == status
-            && (status != FailureStatus::Gone
-                || summary.shard.of == 1 && summary.baseline.as_ref() == Some(&failure.last_seen))
-    };
-    summary.failures.iter().filter(is_reported).collect()
+/// The headings of the failures, in the order of the reports.
+const HEADINGS: [&str; 6] = ["Regressed", "New", "Known", "Another symptom", "Accepted", "Fixed"];
+
+/// Returns true if a failure of the campaign that has `started` then had been fixed before.
+pub fn is_regressed(failure: &SeenFailure, started: &str) -> bool {
+    failure.status == FailureStatus::New && failure.first_seen != started
 }
 
-/// Returns the heading for a status.
-fn status_heading(status: FailureStatus) -> &'static str {
-    match status {
-        FailureStatus::New => "New",
-        FailureStatus::Known => "Known",
-        FailureStatus::Follows => "Another symptom",
-        FailureStatus::Accepted => "Accepted",
-        FailureStatus::Gone => "No longer seen",
+fn heading_of(failure: &SeenFailure, summary: &CampaignSummary) -> &'static str {
+    let [regressed, new, known, symptom, accepted, fixed] = HEADINGS;
+    match failure.status {
+        _ if is_regressed(failure, &summary.started) => regressed,
+        FailureStatus::New => new,
+        FailureStatus::Known => known,
+        FailureStatus::Follows => symptom,
+        FailureStatus::Accepted => accepted,
+        FailureStatus::Gone => fixed,
     }
 }
 
-/// The order in which failures are reported.
-const STATUSES: [FailureStatus; 5] = [
-    FailureStatus::New,
-    FailureStatus::Known,
-    FailureStatus::Follows,
-    FailureStatus::Accepted,
-    FailureStatus::Gone,
-];
+/// Returns the failures under each heading that has any. A fixed one is listed only once.
+fn failure_groups<'a>(summary: &'a CampaignSummary, notes: &Notes) -> Vec<(&'static str, Vec<&'a SeenFailure>)> {
+    let is_listed = |failure: &&SeenFailure| match (failure.status, notes.rates.of(failure)) {
+        (FailureStatus::Gone, Some(rate)) => rate.fixed.as_ref() == Some(&summary.started),
+        (FailureStatus::Gone, None) => summary.baseline.as_ref() == Some(&failure.last_seen),
+        _ => true,
+    };
+    let groups = HEADINGS.into_iter().map(|heading| {
+        let failures = summary
+            .failures
+            .iter()
+            .filter(|failure| heading_of(failure, summary) == heading);
+        (heading, Vec::from_iter(failures.filter(is_listed)))
+    });
+    groups.filter(|(_, failures)| !failures.is_empty()).collect()
+}
 
 /// Describes where and how often a failure was seen, since when, and whether it is accepted.
 fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> String {
@@ -104,13 +117,13 @@ fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> Str
             words::plural(runs, "run")
         ));
     } else if failure.status != FailureStatus::Gone {
-        parts.push("not seen in the finished runs".to_owned());
+        parts.push("not seen this time".to_owned());
     }
     match failure.status {
-        FailureStatus::New | FailureStatus::Follows => {}
-        FailureStatus::Known | FailureStatus::Accepted if failure.first_seen == summary.started => {}
-        FailureStatus::Known | FailureStatus::Accepted => parts.push(format!("first seen {}", failure.first_seen)),
-        FailureStatus::Gone => parts.push(format!("last seen {}", failure.last_seen)),
+        _ if failure.runs == 0 => parts.push(format!("last seen {}", failure.last_seen)),
+        FailureStatus::Follows => {}
+        _ if failure.first_seen == summary.started => {}
+        _ => parts.push(format!("first seen {}", failure.first_seen)),
     }
     if let Some(accepted) = &failure.accepted {
         let until = match failure.status {

@@ -2,11 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_history::campaign::SeenFailure;
+
+use super::RecordedRates;
+use crate::words::{grouped, plural};
+
 /// Warnings, remarks on single failures, and further sections.
 #[derive(Clone, Debug, Default)]
 pub struct Notes {
     pub(super) warnings: Vec<String>,
     failures: BTreeMap<String, Vec<String>>,
+    pub(super) rates: RecordedRates,
+    /// The sections for a terminal without `--verbose`.
+    brief_sections: Vec<(String, Vec<String>)>,
     pub(super) sections: Vec<(String, Vec<String>)>,
     /// True if the cases are the strategies of a search, which differ in their names and not in their flags.
     pub(super) is_search: bool,
@@ -47,6 +55,30 @@ impl Notes {
         }
     }
 
+    /// Adds a section that [`Notes::into_brief`] keeps.
+    pub fn add_brief_section(&mut self, heading: &str, lines: Vec<String>) {
+        if !lines.is_empty() {
+            self.brief_sections.push((heading.to_owned(), lines));
+        }
+    }
+
+    /// Replaces the sections with the brief ones.
+    #[must_use]
+    pub fn into_brief(mut self) -> Self {
+        self.sections = std::mem::take(&mut self.brief_sections);
+        self
+    }
+
+    /// Sets the rates of the failures, which the next campaign reads from the summary.
+    pub fn set_rates(&mut self, rates: RecordedRates) {
+        self.rates = rates;
+    }
+
+    /// Returns the rates of the failures.
+    pub fn rates(&self) -> &RecordedRates {
+        &self.rates
+    }
+
     /// Adds tests to the grid of what was covered. A cell without tests shows a gap.
     pub fn add_coverage(&mut self, fault: &str, workload: &str, tests: u64, failing: u64) {
         let row = self.grid.entry(fault.to_owned()).or_default();
@@ -55,7 +87,20 @@ impl Notes {
         cell.failing += failing;
     }
 
-    pub(super) fn lines_for_failure(&self, id: &str) -> &[String] {
-        self.failures.get(id).map_or(&[], Vec::as_slice)
+    pub(super) fn lines_for_failure(&self, failure: &SeenFailure) -> Vec<String> {
+        match self.rates.of(failure).filter(|_| failure.runs == 0) {
+            Some(rate) => vec![format!(
+                "it showed in {} of {}, and in none of {} since{}",
+                grouped(rate.failing),
+                plural(rate.runs, "run"),
+                grouped(rate.clean),
+                if rate.fixed.is_some() {
+                    ""
+                } else {
+                    "; that is too few to call it fixed"
+                }
+            )],
+            None => self.failures.get(&failure.id).cloned().unwrap_or_default(),
+        }
     }
 }

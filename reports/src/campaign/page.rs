@@ -9,7 +9,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::markdown::format_run_count;
-use super::{Notes, STATUSES, describe_occurrences, describe_seeds, failures_with_status, status_heading};
+use super::{Notes, describe_occurrences, describe_seeds, failure_groups};
 use crate::html::{STYLE, outcome_css_class, render};
 use crate::index::url_path;
 use crate::words::{self, visible};
@@ -26,12 +26,13 @@ pub fn page(summary: &CampaignSummary) -> String {
 
 /// A page that `is_listed` links to the list of runs.
 pub(super) fn render_page_with_notes(summary: &CampaignSummary, notes: &Notes, is_listed: bool) -> String {
-    let groups = STATUSES
+    let groups = failure_groups(summary, notes)
         .into_iter()
-        .filter_map(|status| failure_group_view(status, summary, notes));
+        .map(|(heading, failures)| failure_group_view(heading, &failures, summary, notes));
     let facts = [
         match notes.is_search {
             true => ("Search", Some(describe_seeds(summary).replace("seed block", "seed"))),
+            false if summary.block == super::sweep::NO_BLOCK => ("Campaign", None),
             false => (
                 "Campaign",
                 Some(format!("{} · {}", summary.name, describe_seeds(summary))),
@@ -46,7 +47,7 @@ pub(super) fn render_page_with_notes(summary: &CampaignSummary, notes: &Notes, i
                 .map(|case| case.flags.join(" ")),
         ),
         ("Started", Some(readable_time(&summary.started))),
-        ("Baseline", summary.baseline.clone()),
+        ("Baseline", summary.baseline.as_deref().map(readable_time)),
     ];
     let facts = facts.map(|(name, text)| Some(context! { name, text => visible(&text?) }));
     let mut cases: Vec<&CaseSummary> = summary.cases.iter().collect();
@@ -103,9 +104,12 @@ fn split_code_spans(lines: &[String]) -> TemplateValue {
     lines.iter().map(parts).collect()
 }
 
-/// Returns the failures with a status, if there are any.
-fn failure_group_view(status: FailureStatus, summary: &CampaignSummary, notes: &Notes) -> Option<TemplateValue> {
-    let failures = Some(failures_with_status(summary, status)).filter(|failures| !failures.is_empty())?;
+fn failure_group_view(
+    heading: &str,
+    failures: &[&SeenFailure],
+    summary: &CampaignSummary,
+    notes: &Notes,
+) -> TemplateValue {
     let shown = failures.iter().take(FAILURES_MAX).map(|failure| {
         context! {
             id => visible(&failure.id),
@@ -113,16 +117,16 @@ fn failure_group_view(status: FailureStatus, summary: &CampaignSummary, notes: &
             sentence => visible(&failure.sentence),
             circumstances => visible(&describe_occurrences(failure, summary)),
             examples => TemplateValue::from_iter(failure.examples.iter().map(|run| failing_run_view(run, summary, notes))),
-            notes => split_code_spans(notes.lines_for_failure(&failure.id)),
+            notes => split_code_spans(&notes.lines_for_failure(failure)),
             command => failure.examples.first().map(|run| visible(&run.command)),
         }
     });
-    Some(context! {
-        heading => status_heading(status),
+    context! {
+        heading,
         count => failures.len(),
         more => words::left_out(failures.len(), FAILURES_MAX),
         failures => TemplateValue::from_iter(shown),
-    })
+    }
 }
 
 fn failing_run_view(run: &FailingRun, summary: &CampaignSummary, notes: &Notes) -> TemplateValue {

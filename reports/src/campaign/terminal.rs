@@ -2,9 +2,11 @@
 
 use std::fmt::Write as _;
 
-use tribunal_history::campaign::{CampaignSummary, FailureStatus};
+use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
 
-use super::{Notes, STATUSES, describe_occurrences, failures_with_status, sanitize_log_line, status_heading};
+use super::{Notes, describe_occurrences, failure_groups, sanitize_log_line};
+use crate::html::commands::program_name;
+use crate::text::shell_word;
 use crate::words::{plural, run_outcome};
 
 /// Maximum number of failures with the same status; the page has more.
@@ -25,43 +27,23 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
             let _ = writeln!(text, "  {}", sanitize_log_line(line));
         }
     }
-    for status in STATUSES {
-        let failures = failures_with_status(summary, status);
+    let dir = dir.trim_end_matches('/');
+    for (heading, failures) in failure_groups(summary, notes) {
         for failure in failures.iter().take(FAILURES_MAX) {
-            let _ = writeln!(text, "{}: {}", status_heading(status), sanitize_log_line(&failure.id));
-            let _ = writeln!(text, "  {}", sanitize_log_line(&describe_occurrences(failure, summary)));
-            if status == FailureStatus::Gone {
-                continue;
-            }
-            let _ = writeln!(text, "  {}", sanitize_log_line(&failure.sentence));
-            for note in notes.lines_for_failure(&failure.id) {
-                let _ = writeln!(text, "  {}", sanitize_log_line(note));
-            }
-            if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
-                let _ = writeln!(text, "  repeat: {}", sanitize_log_line(&example.command));
-                if let Some(run) = example.dir.as_ref().filter(|_| notes.is_search) {
-                    let _ = writeln!(
-                        text,
-                        "  directory: {}/{}",
-                        sanitize_log_line(dir.trim_end_matches('/')),
-                        sanitize_log_line(run)
-                    );
-                }
+            let _ = writeln!(text, "{heading}: {}", sanitize_log_line(&failure.id));
+            for line in failure_lines(failure, summary, dir, notes) {
+                let _ = writeln!(text, "  {}", sanitize_log_line(&line));
             }
         }
         if failures.len() > FAILURES_MAX {
             let more = plural((failures.len() - FAILURES_MAX) as u64, "more failure");
-            let _ = writeln!(text, "{}: {more}", status_heading(status));
+            let _ = writeln!(text, "{heading}: {more}");
         }
     }
     for problem in &summary.problems {
         let _ = writeln!(text, "problem: {}", sanitize_log_line(problem));
     }
-    let _ = writeln!(
-        text,
-        "report: {}/index.html",
-        sanitize_log_line(dir.trim_end_matches('/'))
-    );
+    let _ = writeln!(text, "report: {}/index.html", sanitize_log_line(dir));
     let _ = writeln!(
         text,
         "{}  {}",
@@ -69,4 +51,30 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
         sanitize_log_line(&summary.headline)
     );
     text
+}
+
+fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, notes: &Notes) -> Vec<String> {
+    // The failure that it follows has the evidence.
+    if failure.status == FailureStatus::Follows {
+        return Vec::new();
+    }
+
+    let mut lines = vec![describe_occurrences(failure, summary)];
+    lines.extend((failure.runs > 0).then(|| failure.sentence.clone()));
+    lines.extend(notes.lines_for_failure(failure));
+    if let Some(example) = failure.examples.first().filter(|example| !example.command.is_empty()) {
+        lines.push(format!("repeat: {}", example.command));
+        if let Some(run) = &example.dir {
+            let run = format!("{dir}/{run}");
+            lines.push(format!("directory: {run}"));
+            if notes.is_search && failure.counts && example.command.contains(" run ") {
+                lines.push(format!(
+                    "shrink: {} shrink {} --trust",
+                    program_name(&example.command),
+                    shell_word(&run)
+                ));
+            }
+        }
+    }
+    lines
 }

@@ -39,7 +39,6 @@ pub struct RunData<'a> {
     pub inconsistency: Option<PairError>,
     /// The lane of each operation.
     pub lanes: Vec<usize>,
-    pub lane_count: usize,
     pub findings: Vec<FindingContext>,
     pub logs: Logs,
     /// The wall-clock time at which the run's clock started, if it was recorded.
@@ -72,14 +71,13 @@ impl<'a> RunData<'a> {
             Ok(operations) => (operations, None),
             Err(error) => (Vec::new(), Some(error)),
         };
-        let (lanes, lane_count) = lanes::assign_lanes(&operations, report.run.clients);
+        let lanes = lanes::assign_lanes(&operations, report.run.clients);
         let mut run = Self {
             report,
             events,
             operations,
             inconsistency,
             lanes,
-            lane_count,
             findings: Vec::new(),
             logs: Logs::default(),
             origin: dir.and_then(read_start_timestamp),
@@ -179,10 +177,10 @@ impl<'a> RunData<'a> {
                 .min(end_ns.unwrap_or(u64::MAX));
             // A watch can ask for writes from long ago, but only the time since it was opened can explain its error.
             let watch = recorded.operations.iter().find(|one| one.function == "watch");
-            let start_ns = watch.map_or(start_ns, |watch| watch.invoked_ns.max(start_ns));
+            let from_ns = watch.map_or(start_ns, |watch| watch.invoked_ns.max(start_ns));
             finding.lines = self
                 .logs
-                .notable_line_indexes(&finding.moments_ns, &(start_ns..=end_ns));
+                .notable_line_indexes(&finding.moments_ns, &(from_ns..=end_ns), start_ns);
             finding.lines.truncate(LINES_MARKED_MAX);
             let top = finding.lines.first().map(|index| self.logs.lines[*index].time_ns);
             finding.range_ns = padded_range(finding.moments_ns.iter().copied().chain(top));

@@ -10,11 +10,11 @@ use tribunal_history::{Ending, NodeId, Operation, ProcessId, Seq};
 /// Number of lanes from which the lane of any finished process is reused, however many clients there were.
 const CROWDED: usize = 48;
 
-/// Returns the lane of each operation, and the number of lanes. Lanes are in the order of their first processes.
+/// Returns the lane of each operation. Lanes are in the order of their first processes.
 ///
 /// Once there are as many lanes as `clients`, further processes, such as those of the final reads, also take over the
 /// lanes of processes that ended normally.
-pub fn assign_lanes(operations: &[Operation], clients: usize) -> (Vec<usize>, usize) {
+pub fn assign_lanes(operations: &[Operation], clients: usize) -> Vec<usize> {
     let last: BTreeMap<ProcessId, &Operation> = operations.iter().map(|one| (one.process, one)).collect();
     // The first process of each lane.
     let mut firsts: Vec<ProcessId> = Vec::new();
@@ -50,5 +50,5 @@ pub fn assign_lanes(operations: &[Operation], clients: usize) -> (Vec<usize>, us
     let mut sorted = firsts.clone();
     sorted.sort_unstable();
     let rank = |one: &Operation| sorted.partition_point(|first| *first < firsts[lanes[&one.process]]);
-    (operations.iter().map(rank).collect(), firsts.len())
+    operations.iter().map(rank).collect()
 }

@@ -146,7 +146,15 @@ impl Logs {
 
     /// Returns the indexes of the rare lines near `moments_ns` and within `period_ns`, one of each kind, the most
     /// notable first.
-    pub fn notable_line_indexes(&self, moments_ns: &[u64], period_ns: &RangeInclusive<u64>) -> Vec<usize> {
+    pub fn notable_line_indexes(
+        &self,
+        moments_ns: &[u64],
+        period_ns: &RangeInclusive<u64>,
+        ready_ns: u64,
+    ) -> Vec<usize> {
+        // Each restart repeats the warnings of the first start, which was over at `ready_ns`.
+        let of_start = self.lines.iter().take_while(|line| line.time_ns < ready_ns);
+        let of_start = BTreeSet::from_iter(of_start.filter_map(|line| line.kind));
         let moments = SortedTimes::new(moments_ns.iter().copied());
         let mut best: BTreeMap<usize, (f64, usize)> = BTreeMap::new();
         for (index, line) in self.lines.iter().enumerate() {
@@ -154,7 +162,8 @@ impl Logs {
                 continue;
             };
             let seconds = self.seconds[kind].len();
-            let is_common = seconds > self.common_seconds && !self.announcements.contains(&kind);
+            let is_common =
+                (seconds > self.common_seconds || of_start.contains(&kind)) && !self.announcements.contains(&kind);
             if is_common || distance > NEAR_NS || !period_ns.contains(&line.time_ns) {
                 continue;
             }

@@ -1,7 +1,7 @@
 //! The texts of the page.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
 use minijinja::{Value as TemplateValue, context};
@@ -108,10 +108,13 @@ fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     let summary = &run.report.run;
     let some = |number: usize, thing| (number > 0).then(|| words::plural(number as u64, thing));
     let joined = |parts: &[Option<String>]| Some(parts.iter().flatten().cloned().collect::<Vec<_>>().join(" · "));
-    // Clients that did nothing are not counted, nor are the new numbers that clients get.
-    let clients = match run.lane_count {
-        0 => summary.clients,
-        lanes => lanes.min(summary.clients),
+    // A client gets a new number after an indeterminate operation, and the final reads have clients of their own.
+    let clients = match BTreeSet::from_iter(run.operations.iter().map(|one| one.process)).len() {
+        0 => some(summary.clients, "client"),
+        all if (1..all).contains(&summary.clients) => {
+            some(all, "client").map(|all| format!("{all}, concurrency {}", summary.clients))
+        }
+        all => some(all, "client"),
     };
     let operations = operation_count(report);
     let count = |of: fn(&FunctionCounts) -> u64| report.operations.iter().map(of).sum::<u64>();
@@ -127,7 +130,7 @@ fn banner_facts(run: &RunData<'_>) -> Vec<TemplateValue> {
     };
     let workload = [
         Some(summary.workload.clone()),
-        some(clients, "client"),
+        clients,
         (summary.duration_ns > 0 && operations > 0).then(|| words::duration(summary.duration_ns)),
     ];
     // Such as "volatile: unsynced writes are lost with the process".

@@ -9,7 +9,6 @@ use tribunal_history::file::replace;
 use tribunal_history::jsonl::{self, ReadError};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Phase, Record as _, Report, Schedule};
-use tribunal_world_process::cluster::stack_trace;
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
@@ -19,7 +18,7 @@ use crate::checks::run::FinishedRun;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, write_report};
+use crate::output::{RunError, evidence, write_report};
 use crate::verdict::outcome::ExitPolicy;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
@@ -136,8 +135,12 @@ pub(crate) fn check_and_report(
     }
     write_panics(dir, seen)?;
     test.backend.driver().attach(spec, dir.path(), &report, seen)?;
+    if let Some(dumps) = &seen.holdings {
+        dumps.save(&test.backend, |node| dir.path().join(format!("nodes/{node}")))?;
+    }
     if !spec.system.has_virtual_time {
-        tribunal_reports::outage::add_findings(&mut report, &events, dir.path(), stack_trace);
+        evidence::add_to_report(&mut report, &events, dir.path());
+        evidence::redact_report(&mut report, &test.backend);
     }
     crate::output::walk_steps::add_to_findings(&mut report);
     write_report(&mut report, dir, &events, &[])?;

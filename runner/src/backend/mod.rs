@@ -19,6 +19,7 @@ use std::path::Path;
 use futures_util::future::LocalBoxFuture;
 use tribunal_history::{Report, Schedule};
 use tribunal_reports::shell_word;
+use tribunal_world_process::system::file::SystemFile;
 use tribunal_world_process::{ClusterConfig, System};
 
 pub use self::test::Test;
@@ -72,6 +73,13 @@ impl Backend {
             )?))),
             #[cfg(not(feature = "bundled"))]
             WorldName::Simulation => anyhow::bail!("simulation needs the feature `bundled` of tribunal-runner"),
+        }
+    }
+
+    pub(crate) fn system_file(&self) -> Option<&SystemFile> {
+        match self {
+            Self::Process(system) => system.file(),
+            _ => None,
         }
     }
 

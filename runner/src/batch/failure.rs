@@ -10,16 +10,26 @@
 //! failure, and differ from seed to seed, so each of them refers to the one that it was seen with.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use itertools::Itertools as _;
+use tribunal_checker::raft::{Auditor, Scope};
 use tribunal_history::campaign::Failure;
 use tribunal_history::reason::{Dependency, WatchViolation};
-use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report};
-use tribunal_reports::outage::is_outage;
+use tribunal_history::{AnomalyClass, Finding, Outcome, Property, PropertyClass, Report, log};
+use tribunal_reports::outage::{self, is_outage};
 
 use super::plan::sanitize_name;
 use crate::checks::evidence::ACKNOWLEDGED;
 use crate::checks::quorum::is_from_probe;
+use crate::verdict::BuiltInProperty;
+use crate::verdict::headline::EXIT_SEPARATOR;
+
+/// The cause of a crash or an outage in which no error stands out.
+const NO_ERROR: &str = "no-error";
+
+/// Number of words of an error that name a cause.
+const CAUSE_WORDS_MAX: usize = 12;
 
 /// Returns the failures of a run with the faults `nemesis`, each once.
 pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
@@ -80,16 +90,69 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         let sentence = tribunal_reports::failure(property);
         // Lost writes show in findings too, but a node that crashes is a failure of its own.
         let is_symptom = property.id == ACKNOWLEDGED;
-        let file = panic_source_file(&property.detail).unwrap_or_default();
-        add(
-            &[&property.id, &file, &faults],
-            &property.id,
-            class,
-            &sentence,
-            is_symptom,
-        );
+        for cause in causes(property, report) {
+            add(
+                &[&property.id, &cause, &faults],
+                &property.id,
+                class,
+                &sentence,
+                is_symptom,
+            );
+        }
     }
     failures
+}
+
+/// Returns the middle part of the ID of each failure that a property without findings stands for.
+fn causes(property: &Property, report: &Report) -> Vec<String> {
+    let named = |error: Option<&str>| {
+        let words = error.map(|error| stable_words(error, CAUSE_WORDS_MAX));
+        words
+            .filter(|words| !words.is_empty())
+            .unwrap_or_else(|| NO_ERROR.to_owned())
+    };
+
+    if let Some(file) = panic_source_file(&property.detail) {
+        vec![file]
+    } else if BuiltInProperty::NoCrash.matches(property) {
+        // A node that exits without an error has an arbitrary last line.
+        let messages = property
+            .detail
+            .split(EXIT_SEPARATOR)
+            .map(|exit| exit.split_once(": ")?.1.split("; its last line").next());
+        messages
+            .map(|message| named(message.filter(|text| outage::names_error(text))))
+            .collect()
+    } else if outage::PROPERTIES.contains(&property.id.as_str()) {
+        let finding = report.findings.iter().find(|finding| finding.property == property.id);
+        vec![named(finding.and_then(outage::cause))]
+    } else {
+        vec![String::new()]
+    }
+}
+
+/// Joins the first words of a message that stay the same from run to run.
+pub(crate) fn stable_words(message: &str, count: usize) -> String {
+    let kind = log::kind(message);
+    let plain = kind.split_whitespace().filter(|word| !word.contains(['/', '#']));
+    let words = plain.flat_map(|word| word.split(|c: char| !c.is_ascii_alphabetic()));
+    words
+        .filter(|word| word.len() > 1)
+        .take(count)
+        .join("-")
+        .to_ascii_lowercase()
+}
+
+/// Returns true for an invariant of Raft, after whose violation any other property may fail too.
+pub(super) fn is_protocol_invariant(property: &str) -> bool {
+    static IDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        Auditor::new(Scope::Exact)
+            .results()
+            .iter()
+            .map(|result| result.id)
+            .collect()
+    });
+    IDS.contains(&property)
 }
 
 /// Returns the ID of a finding's failure without its last part.

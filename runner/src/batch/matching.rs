@@ -7,6 +7,7 @@ use std::path::{Component, Path};
 
 use tribunal_history::campaign::{Accepted, CampaignPlan, CampaignSummary, CaseSummary, SeenFailure};
 use tribunal_history::{AnomalyClass, FaultKind};
+use tribunal_reports::outage;
 
 use super::summary::system_of;
 use crate::verdict::BuiltInProperty;
@@ -14,6 +15,14 @@ use crate::verdict::BuiltInProperty;
 /// Returns the ID of a failure without its last part, the requested faults.
 fn strip_fault_suffix(id: &str) -> &str {
     id.rsplit_once('/').map_or(id, |(rest, _)| rest)
+}
+
+/// Returns true if `stem` is the ID without its faults. Earlier releases named no cause of an outage, apart from the file
+/// of a panic, so such a stem stands for all the other causes.
+fn has_stem(id: &str, stem: &str) -> bool {
+    let own = strip_fault_suffix(id);
+    let is_any_cause = |(property, cause): (&str, &str)| property == stem && !cause.ends_with("_rs");
+    own == stem || outage::PROPERTIES.contains(&stem) && own.split_once('/').is_some_and(is_any_cause)
 }
 
 pub(crate) fn is_lost_write(id: &str) -> bool {
@@ -28,7 +37,7 @@ fn is_known_lost_write(known: &str, id: &str) -> bool {
 
 /// Returns true if `id` is a recurrence of the failure `known` of a baseline.
 pub(super) fn is_same_failure(known: &str, id: &str) -> bool {
-    strip_fault_suffix(known) == strip_fault_suffix(id) || is_known_lost_write(known, id)
+    has_stem(id, strip_fault_suffix(known)) || is_known_lost_write(known, id)
 }
 
 /// Returns true if an `[[accepted]]` entry matches a failure of a campaign with these cases.
@@ -39,14 +48,19 @@ pub(super) fn matches_accepted_entry(accepted: &Accepted, failure: &SeenFailure,
     let has_other_faults = accepted
         .failure
         .rsplit_once('/')
-        .is_some_and(|(rest, last)| is_fault_list(last) && rest == strip_fault_suffix(&failure.id));
+        .is_some_and(|(rest, last)| is_fault_list(last) && has_stem(&failure.id, rest));
+    let is_earlier_id = failure
+        .id
+        .rsplit_once('/')
+        .zip(accepted.failure.rsplit_once('/'))
+        .is_some_and(|((_, faults), (stem, last))| faults == last && has_stem(&failure.id, stem));
     let is_its_system = |wanted: &String| {
         is_same_path(wanted, &failure.system)
             || system_name(&failure.system, cases)
                 .and_then(|name| name.strip_prefix(wanted.as_str()))
                 .is_some_and(|version| version.is_empty() || version.starts_with([' ', ',']))
     };
-    (is_prefix || has_other_faults || is_known_lost_write(&accepted.failure, &failure.id))
+    (is_prefix || is_earlier_id || has_other_faults || is_known_lost_write(&accepted.failure, &failure.id))
         && accepted.system.as_ref().is_none_or(is_its_system)
 }
 
@@ -90,7 +104,14 @@ fn system_name<'a>(system: &str, cases: &'a [CaseSummary]) -> Option<&'a str> {
         .extension()
         .is_some_and(|extension| extension == "toml");
     let has_run = |case: &&CaseSummary| is_file && system_of(&case.flags) == system && !case.system.is_empty();
-    cases.iter().find(has_run).map(|case| case.system.as_str())
+    let name = cases.iter().find(has_run)?.system.as_str();
+
+    // A file without a `name` is known by its directory.
+    Some(
+        name.split_once('/')
+            .filter(|(_, file)| file.ends_with(".toml"))
+            .map_or(name, |(directory, _)| directory),
+    )
 }
 
 fn is_same_path(one: &str, other: &str) -> bool {

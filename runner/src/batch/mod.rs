@@ -3,11 +3,13 @@
 //! A command supplies a `TestSource`, and `Batch` runs its tests. Campaigns and searches also keep their results
 //! in a directory, from which they can be resumed, merged, and compared with known failures.
 
+mod exceptions;
 mod executor;
 pub mod failure;
 pub mod folder;
 pub(crate) mod matching;
 pub(crate) mod plan;
+mod rate;
 pub(crate) mod record;
 pub(crate) mod results;
 pub(crate) mod resume;

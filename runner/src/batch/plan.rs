@@ -44,6 +44,43 @@ pub fn fixed_seed(case: &CampaignCase) -> Option<u64> {
         .find_map(|flag| flag.strip_prefix("--seed=")?.parse().ok())
 }
 
+/// Returns true for a regression test as `rerun --save` writes it: a fixed seed in a table with a name or repetitions.
+pub(super) fn is_saved_test(case: &CampaignCase) -> bool {
+    let system = system_in_case_name(super::summary::system_of(&case.flags));
+    fixed_seed(case).is_some() && (case.seeds > 1 || !case.name.starts_with(&format!("{system}.")))
+}
+
+/// Returns the part of a case's name for a value of `--system`.
+pub(crate) fn system_in_case_name(system: &str) -> String {
+    match system.strip_prefix("etcd:") {
+        // As people write it: the dots of a version do not separate parts of the name.
+        Some(version) if is_version(version) => format!("etcd-{version}"),
+        Some(binary) => sanitize_name(binary),
+        None => sanitize_name(system),
+    }
+}
+
+/// Returns true for a version such as `3.6.17`, and false for a name or a path.
+fn is_version(text: &str) -> bool {
+    text.starts_with(|c: char| c.is_ascii_digit())
+        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
+}
+
+/// Splits the flags of a case into its command, such as `run`, and the flags of that command.
+#[doc(hidden)]
+pub fn split_command(flags: &[String]) -> (&str, Vec<&String>) {
+    const FLAG: &str = "--command=";
+    let command = match flags.iter().find_map(|flag| flag.strip_prefix(FLAG)) {
+        Some("explore") => "explore check",
+        command => command.unwrap_or("run"),
+    };
+    (command, flags.iter().filter(|flag| !flag.starts_with(FLAG)).collect())
+}
+
+pub(crate) fn is_exploration(flags: &[String]) -> bool {
+    split_command(flags).0.starts_with("explore")
+}
+
 /// Returns the first seed of a case in a block. Blocks have no seed in common.
 fn first_seed(block: u64, case: &CampaignCase) -> u64 {
     (block - 1) * case.seeds + 1

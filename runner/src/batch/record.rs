@@ -10,17 +10,28 @@ use super::failure::failures;
 use crate::backend::Test;
 
 pub(crate) fn run_record(test: &Test, report: Report, dir: Option<String>) -> CampaignRun {
+    let mut run = report_record(report, &test.spec.record.fault_list, test.command(), dir);
+
+    // Baselines and `[[accepted]]` know a file without a `name` by its directory.
+    if let Some(file) = test.backend.system_file().filter(|file| file.name != run.system) {
+        run.system = format!("{}/{}", file.name, run.system);
+    }
+    run
+}
+
+/// Returns the record of a command that was run with these faults.
+pub(crate) fn report_record(report: Report, faults: &str, command: String, dir: Option<String>) -> CampaignRun {
     CampaignRun {
         case: 0,
         seed: 0,
-        failures: failures(&report, &test.spec.record.fault_list),
+        failures: failures(&report, faults),
         system: report.run.system,
         outcome: report.verdict.outcome,
         headline: report.verdict.headline,
         ok: report.operations.iter().map(|count| count.ok).sum(),
         properties: report.properties,
         took_ms: 0,
-        command: test.command(),
+        command,
         dir,
     }
 }

@@ -5,9 +5,11 @@ use std::path::Path;
 
 use anyhow::Context as _;
 use tribunal_history::Property;
-use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary};
-use tribunal_reports::campaign::Notes;
+use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, FailureStatus};
+use tribunal_reports::EXCEPTIONS_TITLE;
+use tribunal_reports::campaign::{Notes, RecordedRates};
 
+use super::exceptions::SurvivedExceptions;
 use super::folder;
 use super::folder::{Folder, FolderError};
 use super::matching::unused_acceptances;
@@ -29,6 +31,8 @@ pub struct Results {
     pub(crate) warnings: Vec<String>,
     /// The earlier batch whose failures do not count.
     baseline: Option<CampaignSummary>,
+    baseline_rates: RecordedRates,
+    exceptions: SurvivedExceptions,
     allowed: Vec<CoverageGap>,
 }
 
@@ -41,7 +45,9 @@ impl Results {
     pub fn open(path: &Path, mut plan: CampaignPlan) -> Result<Self, FolderError> {
         let folder = Folder::open(path, &mut plan)?;
         let mut done = BTreeSet::new();
+        let mut exceptions = SurvivedExceptions::default();
         folder::visit(path, &plan, |run| {
+            exceptions.add(&run);
             done.insert((run.case, run.seed));
         })?;
         Ok(Self {
@@ -51,6 +57,8 @@ impl Results {
             problems: Vec::new(),
             warnings: Vec::new(),
             baseline: None,
+            baseline_rates: RecordedRates::default(),
+            exceptions,
             allowed: Vec::new(),
         })
     }
@@ -77,7 +85,24 @@ impl Results {
 
     pub(crate) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
         self.done.insert((run.case, run.seed));
+        self.exceptions.add(run);
         self.folder.append(run)
+    }
+
+    /// Returns true if the logs of a run are the first with some exception.
+    pub(crate) fn has_new_exception(&self, run: &CampaignRun) -> bool {
+        self.exceptions.would_list_run(run)
+    }
+
+    /// Sets the rates from the baseline's `summary.json`. Without them, none of its failures counts as fixed.
+    pub fn set_baseline_rates(&mut self, rates: RecordedRates) {
+        self.baseline_rates = rates;
+    }
+
+    fn new_tally(&self) -> Tally<'_> {
+        let mut tally = Tally::new(self.plan());
+        tally.baseline_rates.clone_from(&self.baseline_rates);
+        tally
     }
 
     /// Treats the failures of `baseline` like accepted ones while the batch runs.
@@ -117,11 +142,11 @@ impl Results {
             today: &today(),
             policy: &ExitPolicy::default(),
         };
-        let mut tally = Tally::new(&self.plan);
+        let mut tally = self.new_tally();
         tally.add(run);
         let failures = tally.finish(&comparison, Vec::new(), false).failures.into_iter();
         failures
-            .filter(|failure| failure.counts)
+            .filter(|failure| failure.counts && failure.status != FailureStatus::Follows)
             .map(|failure| failure.id)
             .collect()
     }
@@ -134,7 +159,7 @@ impl Results {
         mut own: Option<&mut dyn BatchCoverage>,
     ) -> anyhow::Result<(CampaignSummary, Notes)> {
         let path = self.path();
-        let mut tally = Tally::new(&self.plan);
+        let mut tally = self.new_tally();
         let damaged = folder::visit(path, &self.plan, |mut run| {
             if let Some(own) = &mut own {
                 own.count(&mut run);
@@ -146,8 +171,12 @@ impl Results {
             tally.end_search(own.properties(), own.untested_faults());
         }
 
-        let mut summary = tally.finish(comparison, [self.problems.clone(), damaged].concat(), interrupted);
+        let (mut summary, rates) =
+            tally.finish_with_rates(comparison, [self.problems.clone(), damaged].concat(), interrupted);
         let mut notes = own.map(|own| own.annotate(&mut summary)).unwrap_or_default();
+        notes.set_rates(rates);
+        notes.add_section(EXCEPTIONS_TITLE, self.exceptions.lines());
+        notes.add_brief_section(EXCEPTIONS_TITLE, self.exceptions.lines());
         notes.add_warnings(self.warnings(&summary));
         tribunal_reports::campaign::write_with_notes(path, &summary, &notes)
             .with_context(|| format!("cannot write the report in {}", path.display()))?;

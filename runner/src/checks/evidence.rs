@@ -50,7 +50,7 @@ fn assess_durability_proof(proof: &Proof) -> Assessment {
     let all = plural(*acknowledged, "logged request");
     parts.push(match acknowledged - proved {
         0 => format!("{all}, each durable on a majority when it was acknowledged"),
-        missing => format!("{} of {all} could not be shown to be durable", grouped(missing)),
+        missing => format!("{} of {all} had no proof of a sync on a majority", grouped(missing)),
     });
     match on_disks.map(|held| proved - held) {
         Some(0) if proved == acknowledged => parts.push("all are still on a majority of the disks".to_owned()),
@@ -301,7 +301,7 @@ mod tests {
             BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(633, 633)));
         assert_eq!(verdict, Outcome::Fail);
         assert!(
-            detail.starts_with("1,223 of 1,856 logged requests could not be shown"),
+            detail.starts_with("1,223 of 1,856 logged requests had no proof"),
             "{detail}"
         );
         let Property { verdict, detail, .. } =

@@ -6,19 +6,34 @@
 #![expect(clippy::disallowed_methods, reason = "real nodes are asked, in real time")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
+use tribunal_history::file::replace;
+use tribunal_history::text::listed;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Property};
+use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::{Cluster, ToolRuntime};
 
+use crate::backend::Backend;
 use crate::checks::agreement::grouped_by;
+use crate::output::RunError;
+use crate::output::evidence::redact;
 use crate::support::{counted, grouped};
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Interval between polls of replicas that are still catching up.
 const LOOK: Duration = Duration::from_millis(200);
+
+/// The file with the contents of a node, beside its log.
+const DUMP_FILE: &str = "holds.txt";
+
+/// Limits of the differences that a finding shows: the sets of nodes, the lines of each, and their length.
+const GROUPS_MAX: usize = 6;
+const LINES_MAX: usize = 6;
+const LINE_CHARS_MAX: usize = 200;
 
 /// The contents of each node when there are no more writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -108,9 +123,59 @@ impl NodeDumps {
     pub fn finding(&self, time_ns: u64) -> Option<Finding> {
         let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
         let sentence = format!("The replicas diverged. At the end of the run, {difference}.");
-        Some(Finding {
-            time_ns,
-            ..Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence)
+        let mut finding = Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence);
+        finding.time_ns = time_ns;
+        self.add_differences(&mut finding);
+        Some(finding)
+    }
+
+    /// Adds the lines that differ to a finding, by the nodes that have them.
+    pub(crate) fn add_differences(&self, finding: &mut Finding) {
+        let mut by_holders: BTreeMap<Vec<NodeId>, Vec<&String>> = BTreeMap::new();
+        for line in self.differing_items() {
+            let holders = self
+                .held
+                .iter()
+                .filter(|(_, held)| held.contains(line))
+                .map(|(node, _)| *node);
+            by_holders.entry(holders.collect()).or_default().push(line);
+        }
+
+        let mut shown = Vec::new();
+        for (holders, lines) in by_holders.iter().take(GROUPS_MAX) {
+            let others = self.held.keys().filter(|node| !holders.contains(node));
+            shown.push(format!(
+                "{} on {}, but not on {}:",
+                counted(lines.len(), "line"),
+                listed(holders),
+                listed(others)
+            ));
+            shown.extend(
+                lines
+                    .iter()
+                    .take(LINES_MAX)
+                    .map(|line| format!("  {:.LINE_CHARS_MAX$}", line.replace('\n', " "))),
+            );
+            shown.extend((lines.len() > LINES_MAX).then(|| "  …".to_owned()));
+        }
+        add_excerpt(
+            finding,
+            &format!("Lines that differ (each node's {DUMP_FILE} has all)"),
+            &shown,
+        );
+    }
+
+    /// Writes the contents of each node into its `directory`, if they differ.
+    pub(crate) fn save(&self, backend: &Backend, directory: impl Fn(NodeId) -> PathBuf) -> Result<(), RunError> {
+        if self.held.values().all_equal() {
+            return Ok(());
+        }
+        self.held.iter().try_for_each(|(node, lines)| {
+            let text = redact(&(lines.iter().join("\n") + "\n"), backend);
+            let path = directory(*node).join(DUMP_FILE);
+            std::fs::create_dir_all(directory(*node))
+                .and_then(|()| replace(&path, text.as_bytes()))
+                .map_err(RunError::write(path))
         })
     }
 
@@ -164,6 +229,13 @@ pub(crate) mod tests {
                 "The replicas diverged. At the end of the run, n1 has 2 entries, n2 has 1 entry, n3 has 2 entries; 1 is \
                  missing from some nodes, for example \"2\", which is present on n1 and n3, but absent on n2."
             )
+        );
+        assert!(
+            differ
+                .finding(7)
+                .unwrap()
+                .context
+                .ends_with("1 line on n1 and n3, but not on n2:\n  2")
         );
         let silent = NodeDumps {
             trouble: Some("n2 did not return its data: no".to_owned()),

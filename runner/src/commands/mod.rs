@@ -39,6 +39,11 @@ pub trait TestRunner {
     /// Returns an error if the test could not be run or its report could not be written.
     fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)>;
 
+    /// Returns true if the task should stop. A test that was interrupted after a violation does not show that.
+    fn is_interrupted(&self) -> bool {
+        false
+    }
+
     /// Receives a line that describes the progress of the task.
     fn status(&mut self, _line: &str) {}
 }

@@ -1,5 +1,6 @@
 //! The run directory and the report.
 
+pub(crate) mod evidence;
 pub(crate) mod node_names;
 pub mod recheck;
 pub mod report;

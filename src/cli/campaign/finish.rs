@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tribunal_history::campaign::{CampaignPlan, CampaignSummary};
 use tribunal_history::{Record as _, RecordError};
-use tribunal_reports::campaign as pages;
+use tribunal_reports::{campaign as pages, json};
 use tribunal_runner::campaigns::folder::FolderError;
 use tribunal_runner::campaigns::summary::{Comparison, today};
 use tribunal_runner::campaigns::{Earlier, Results, Reuse};
@@ -83,6 +83,15 @@ impl FinishArgs {
         reuse: Reuse,
         baseline: Option<&CampaignSummary>,
     ) -> Result<(Results, Earlier), FatalError> {
+        // The baseline may be in `--out`, whose results are about to be moved.
+        let file = baseline
+            .and(self.results.baseline())
+            .map(|dir| dir.join(pages::SUMMARY_FILE));
+        let rates = file
+            .map(|file| pages::RecordedRates::load(&file))
+            .transpose()
+            .map_err(usage_error)?;
+
         let reuse = if self.results.resume { Reuse::Everything } else { reuse };
         let path = match &self.results.out {
             Some(out) => out.clone(),
@@ -117,6 +126,7 @@ impl FinishArgs {
         }
 
         results.allow_untested(&self.coverage);
+        results.set_baseline_rates(rates.unwrap_or_default());
         if let Some(baseline) = baseline.filter(|_| self.results.only_new) {
             results.tolerate(baseline.clone());
         }
@@ -175,8 +185,13 @@ impl FinishArgs {
             .verdict
             .open_if_requested(&results.path().join("index.html"));
         if self.results.json {
-            output::print_json_record(&summary);
+            answer!("{}", json(&notes.rates().with_summary(&summary).to_string()));
         } else {
+            let notes = if output::verbose_count() > 0 {
+                notes
+            } else {
+                notes.into_brief()
+            };
             terminal::print_closing_lines(&pages::last_lines_with_notes(
                 &summary,
                 &results.path().display().to_string(),

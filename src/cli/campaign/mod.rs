@@ -13,7 +13,7 @@ pub(super) use finish::FinishArgs;
 use tribunal_history::campaign::{CampaignPlan, Shard};
 use tribunal_history::report::RunOutcome;
 use tribunal_reports::{plural, shell_word, visible};
-use tribunal_runner::campaigns::cases::fixed_seed;
+use tribunal_runner::campaigns::cases::{fixed_seed, split_command};
 use tribunal_runner::campaigns::{Campaign, Earlier, Reuse, folder};
 use tribunal_runner::program::program;
 use tribunal_runner::settings::secrets::redacted_command_line;
@@ -140,9 +140,10 @@ pub fn run(args: CampaignArgs) -> CommandResult {
 
 fn print_cases(plan: &CampaignPlan) {
     for case in &plan.cases {
-        let flags: Vec<String> = case.flags.iter().map(|flag| shell_word(flag)).collect();
+        let (command, flags) = split_command(&case.flags);
+        let flags: Vec<String> = flags.iter().map(|flag| shell_word(flag)).collect();
         let seeds = plural(case.seeds, fixed_seed(case).map_or("seed", |_| "run"));
-        answer!("{}  {seeds}: {} run {}", case.name, program(), flags.join(" "));
+        answer!("{}  {seeds}: {} {command} {}", case.name, program(), flags.join(" "));
     }
 }
 

@@ -118,7 +118,10 @@ pub(crate) fn is_quiet() -> bool {
 }
 
 pub(crate) fn print_to_stdout(text: fmt::Arguments<'_>) {
-    write(io::stdout().lock(), &(printed(&text.to_string()) + "\n"));
+    write(
+        io::stdout().lock(),
+        &(terminal::wrap(&printed(&text.to_string()), &console::Term::stdout()) + "\n"),
+    );
 }
 
 pub(crate) fn print_to_stderr(text: fmt::Arguments<'_>) {

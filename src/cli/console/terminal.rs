@@ -1,8 +1,9 @@
-//! Formats closing lines: wrapped to the width of the terminal, with the verdicts in color. Output to a file or a pipe is
+//! Formats output: wrapped to the width of the terminal, with the verdicts in color. Output to a file or a pipe is
 //! not wrapped, so scripts can rely on its lines.
 
 use console::{Color, Style, Term};
 use tribunal_reports::printed;
+use tribunal_runner::program::program;
 
 use super::output;
 
@@ -12,8 +13,10 @@ const WIDTH_MAX: usize = 120;
 /// Smallest width of a line: nothing fits into a narrower terminal.
 const WIDTH_MIN: usize = 40;
 
-/// Prefixes of lines that people copy. These lines are not wrapped, because the line break would be copied too.
-const WHOLE: [&str; 6] = [
+/// Prefixes of lines that people copy, and of JSON. These lines are not wrapped, because the line break would be copied too.
+const WHOLE: [&str; 8] = [
+    "{",
+    "next, run: ",
     "repeat: ",
     "report: ",
     "bundle: ",
@@ -23,7 +26,7 @@ const WHOLE: [&str; 6] = [
 ];
 
 /// The words that are colored at the start of a line.
-const VERDICTS: [(&str, Color); 17] = [
+const VERDICTS: [(&str, Color); 18] = [
     ("PASS", Color::Green),
     ("FAIL", Color::Red),
     ("NOT CAUGHT", Color::Yellow),
@@ -41,6 +44,7 @@ const VERDICTS: [(&str, Color); 17] = [
     ("error:", Color::Red),
     ("warning:", Color::Yellow),
     ("New:", Color::Red),
+    ("Regressed:", Color::Red),
 ];
 
 /// Returns the word for an outcome, as in the banner of a report.
@@ -48,34 +52,42 @@ pub use tribunal_reports::run_outcome as verdict;
 
 /// Prints the closing lines to standard output. With `--quiet`, only the paths of reports and the last line remain.
 pub fn print_closing_lines(text: &str) {
-    let term = Term::stdout();
-    let width = match term.is_term() {
-        true => usize::from(term.size().1).clamp(WIDTH_MIN, WIDTH_MAX),
-        false => usize::MAX,
-    };
     let text = printed(text.trim_end());
     let mut lines: Vec<&str> = text.lines().collect();
     let verdict = lines.pop();
     lines.retain(|line| !output::is_quiet() || line.trim_start().starts_with("report: "));
     let lines = lines.into_iter().chain(verdict);
-    let lines = lines.map(|line| color_verdict(&wrap_line(line, width), Style::new()) + "\n");
+    let lines = lines.map(|line| color_verdict(&wrap(line, &Term::stdout()), Style::new()) + "\n");
     output::print_raw(&lines.collect::<String>());
 }
 
-/// Colors the first word of a message for standard error, such as `error:`.
+/// Wraps a message for standard error, and colors its first word, such as `error:`.
 pub fn colored_for_stderr(text: &str) -> String {
-    color_verdict(text, Style::new().for_stderr())
+    color_verdict(&wrap(text, &Term::stderr()), Style::new().for_stderr())
+}
+
+/// Wraps text at words if it goes to a terminal.
+pub fn wrap(text: &str, term: &Term) -> String {
+    if !term.is_term() {
+        return text.to_owned();
+    }
+    let width = usize::from(term.size().1).clamp(WIDTH_MIN, WIDTH_MAX);
+    itertools::join(text.split('\n').map(|line| wrap_line(line, width)), "\n")
 }
 
 /// Wraps a line, and indents the following lines to where its text begins.
 fn wrap_line(line: &str, width: usize) -> String {
-    if line.chars().count() <= width || WHOLE.iter().any(|begin| line.trim_start().starts_with(begin)) {
+    let ends_with_command = line.contains(&format!(": {} ", program()));
+    if line.chars().count() <= width
+        || ends_with_command
+        || WHOLE.iter().any(|begin| line.trim_start().starts_with(begin))
+    {
         return line.to_owned();
     }
     let indent = line.len() - line.trim_start().len();
     // A verdict in a column is followed by two spaces or more.
     let column = line[indent..].rfind("  ").map(|gap| indent + gap + 2);
-    let inner = column.filter(|column| *column <= width / 3).unwrap_or(indent);
+    let inner = column.filter(|column| *column <= width / 2).unwrap_or(indent);
     let mut text = String::with_capacity(line.len() + 40);
     let mut used = 0;
     for (index, word) in line.split(' ').enumerate() {

@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 
 use clap::Args;
-use tribunal_history::report::RunOutcome;
 use tribunal_reports::shell_word;
 use tribunal_runner::demo::{self, DEFAULT_DEFECT};
 use tribunal_runner::outcome::ExitPolicy;
@@ -12,6 +11,7 @@ use tribunal_runner::{Registry, RunConfig};
 
 use crate::cli::console::results;
 use crate::cli::exit::{CommandResult, usage_error};
+use crate::cli::process::interrupt;
 use crate::cli::run::announce_and_run;
 
 /// Flags of `tribunal demo`.
@@ -42,8 +42,7 @@ pub fn run(args: DemoArgs) -> CommandResult {
         args.defect
     );
     let (mut report, mut dir) = announce_and_run(first, &ExitPolicy::new(true), None)?;
-    if args.defect == DEFAULT_DEFECT && report.findings.is_empty() && report.verdict.outcome != RunOutcome::Interrupted
-    {
+    if args.defect == DEFAULT_DEFECT && report.findings.is_empty() && !interrupt::was_requested() {
         status!("No client saw the bug, which happens on a busy machine. Trying again with longer timeouts.");
         (report, dir) = announce_and_run(test(&slow)?, &ExitPolicy::new(true), None)?;
     }

@@ -7,6 +7,7 @@ use clap::Args;
 use tribunal_reports::shell_word;
 use tribunal_runner::quorum::Quorum;
 use tribunal_runner::run_dir;
+use tribunal_runner::settings::secrets::redact_argument;
 use tribunal_store::defect::Defect;
 use tribunal_world_process::System;
 
@@ -71,7 +72,7 @@ pub fn run(args: &QuorumArgs) -> CommandResult {
         }
     })?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
-    let system = shell_word(&args.system);
+    let system = shell_word(&redact_argument(&args.system));
     let mode = match args.recall {
         true => " --recall".to_owned(),
         false => duration_argument("silence", args.silence),

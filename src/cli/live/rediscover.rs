@@ -124,6 +124,7 @@ pub fn run(args: &RediscoverArgs) -> CommandResult {
     let mut surprises = 0;
     for case in &cases {
         let Some(result) = search.check(case, &all, &mut TerminalTestRunner)? else {
+            answer!("INTERRUPTED  the table has only the bugs that were tested so far");
             return Ok(exit_code(RunOutcome::Interrupted));
         };
         let found = match (&case.affected, result.found_after) {

@@ -88,7 +88,7 @@ fn without_variables(line: &str) -> String {
 }
 
 /// Parses the arguments as `main` does. Inline code may be incomplete, because it often just names a command or a flag.
-fn parse(arguments: &str, is_inline: bool) -> anyhow::Result<()> {
+pub(super) fn parse(arguments: &str, is_inline: bool) -> anyhow::Result<()> {
     let arguments = without_variables(arguments).replace("help COMMAND", "help run");
     let is_operator = |word: &String| word.starts_with(['|', '&', '<', '>', ';']) || word.starts_with("2>");
     let mut words = shlex::split(&arguments).context("a quote is not closed")?;

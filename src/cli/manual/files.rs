@@ -6,7 +6,7 @@ use std::path::Path;
 use anyhow::{Context as _, ensure};
 use toml::{Table, Value};
 use tribunal_runner::RunConfig;
-use tribunal_runner::campaigns::cases::{cases, combinations};
+use tribunal_runner::campaigns::cases::{cases, combinations, split_command};
 use tribunal_runner::campaigns::file::CampaignFile;
 use tribunal_runner::doctor::validate_system;
 
@@ -107,7 +107,10 @@ fn load_system(example: &Snippet, table: &Table, path: &Path, workloads: &Table)
 fn load_campaign(text: String) -> anyhow::Result<()> {
     let file = CampaignFile::parse(Path::new("example"), text)?;
     for case in cases(&file, &combinations(&file)?)? {
-        RunConfig::parse_words(case.flags)?;
+        match split_command(&case.flags) {
+            ("run", _) => drop(RunConfig::parse_words(case.flags)?),
+            (command, flags) => super::commands::parse(&format!("{command} {}", itertools::join(flags, " ")), false)?,
+        }
     }
     Ok(())
 }

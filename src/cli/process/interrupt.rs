@@ -1,15 +1,26 @@
 //! Ctrl-C, and the runtime of commands that wait for it.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 
 use anyhow::Context as _;
 use tokio::signal::unix::{Signal, SignalKind, signal};
 pub use tribunal_runner::block_on;
 
+/// Stays set, so that a command with several tests also stops if one of them has ended with another outcome.
+static FLAG: OnceLock<Arc<AtomicBool>> = OnceLock::new();
+
+/// Returns true if there was an interruption since the first call of [`install_flag`].
+pub fn was_requested() -> bool {
+    FLAG.get().is_some_and(|flag| flag.load(Ordering::SeqCst))
+}
+
 /// Completes on Ctrl-C or a request to terminate.
 pub async fn wait_for_interrupt() {
-    listen_for_interrupt().await;
+    let next = listen_for_interrupt();
+    if !was_requested() {
+        next.await;
+    }
 }
 
 /// Like [`wait_for_interrupt`], but catches the signals from the call on, not from the first poll. Needs a runtime.
@@ -27,7 +38,11 @@ fn listen_for_interrupt() -> impl Future<Output = ()> + Send + 'static {
 
 /// Returns a flag that is set by Ctrl-C or a request to terminate. The command has to check it regularly.
 pub fn install_flag() -> anyhow::Result<Arc<AtomicBool>> {
-    let flag = Arc::new(AtomicBool::new(false));
+    if let Some(flag) = FLAG.get() {
+        return Ok(Arc::clone(flag));
+    }
+
+    let flag = Arc::clone(FLAG.get_or_init(Arc::default));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.context("cannot install the signal handlers")?;
     // Before this returns: the thread may begin late, and until then a signal would end the process.

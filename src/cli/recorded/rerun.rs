@@ -319,6 +319,7 @@ fn save_regressions(args: &RerunArgs, campaign: &Path) -> anyhow::Result<u8> {
             &mut crate::cli::run::TerminalTestRunner,
         );
         let Some(rate) = measured.with_context(context)? else {
+            answer!("INTERRUPTED  {name} was not saved");
             return Ok(exit_code(RunOutcome::Interrupted));
         };
         regression.save(rate)?;

@@ -1,7 +1,7 @@
 //! `tribunal shrink`: shrinks a failing run until it is small enough to read.
 
 use std::path::Path;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context as _, bail};
@@ -33,6 +33,19 @@ pub struct ShrinkArgs {
 }
 
 impl ShrinkArgs {
+    /// Prints the smallest failing run, and returns the exit code.
+    fn finish(&self, dir: &Path, repeat: &str, headline: &str) -> u8 {
+        let (verdict, code) = match interrupt::was_requested() {
+            true => (
+                format!("INTERRUPTED  the smallest failure so far: {headline}"),
+                exit_code(RunOutcome::Interrupted),
+            ),
+            false => (format!("FAIL  {headline}"), 0),
+        };
+        self.print_closing_lines(dir, repeat, &verdict);
+        code
+    }
+
     fn print_closing_lines(&self, dir: &Path, repeat: &str, verdict: &str) {
         let page = dir.join("report.html");
         if self.run.open {
@@ -57,12 +70,16 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
     if !processes::is_process_run(&dir) {
         return Ok(shrink_simulation(&args, record::load_test(&dir).map_err(rejected)?)?);
     }
-    if Manifest::load_within(&dir, "run.json")?
+    let report = Report::load_within(&dir, "report.json").map_err(|error| rejected(error.into()))?;
+    let reason = match Manifest::load_within(&dir, "run.json")?
         .config
         .contains_key("crash-test")
     {
-        let report = Report::load_within(&dir, "report.json").map_err(usage_error)?;
-        answer!("nothing to shrink: a crash test has already reduced each finding to its simplest state");
+        true => Some("a crash test has already reduced each finding to its simplest state"),
+        false => (report.faults.is_empty() && !report.findings.is_empty()).then_some(NEEDS_NO_FAULTS),
+    };
+    if let Some(reason) = reason {
+        answer!("nothing to shrink: {reason}");
         args.print_closing_lines(
             &dir,
             &rerun::repeat_command(&dir, &report),
@@ -73,10 +90,11 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
 
     let budget = args.budget.unwrap_or(BUDGETS[1]);
     let settings = args.run.settings(&dir).map_err(rejected)?;
-    let shrunk = processes::shrink_with(&dir, &settings, budget, &mut TerminalTestRunner);
-    let Some(shrunk) = shrunk.map_err(rejected)? else {
-        return Ok(exit_code(RunOutcome::Interrupted));
-    };
+    let shrunk = processes::shrink_until_interrupted(&dir, &settings, budget, &mut TerminalTestRunner);
+    let (shrunk, is_interrupted) = shrunk.map_err(rejected)?;
+    if is_interrupted && shrunk.failure.is_none() {
+        return Ok(args.finish(&dir, &rerun::repeat_command(&dir, &report), &report.verdict.headline));
+    }
     let runs = counted(shrunk.runs as usize, "run");
     let Some((headline, dir)) = &shrunk.failure else {
         answer!("INCONCLUSIVE  the failure did not recur in {runs}; raise --budget to try more");
@@ -92,13 +110,16 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
     });
     let failed = shrunk.confirmed;
     let of = shrunk.confirmations;
-    answer!("from {before} to {after} in {runs}; the smaller test failed {failed} of {of} times");
+    let rate = (of > 0).then(|| format!("; the smaller test failed {failed} of {of} times"));
+    answer!("from {before} to {after} in {runs}{}", rate.unwrap_or_default());
     print_faults(&shrunk.steps);
     for trigger in &shrunk.triggers {
         answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
     }
     if shrunk.steps.is_empty() && shrunk.triggers.is_empty() {
         answer!("{NEEDS_NO_FAULTS}");
+    } else if is_interrupted && shrunk.ran_out_of_time() {
+        answer!("some of these faults may be unnecessary");
     } else if shrunk.ran_out_of_time() {
         answer!("the budget ran out, so some of these faults may be unnecessary; raise --budget to go on");
     } else {
@@ -107,8 +128,7 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
             processes::TRIES
         );
     }
-    args.print_closing_lines(dir, shrunk.command(), &format!("FAIL  {headline}"));
-    Ok(0)
+    Ok(args.finish(dir, shrunk.command(), headline))
 }
 
 fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
@@ -127,6 +147,10 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     };
     let original = test.simulation_record().context("the run was not simulated")?;
     let first = tried(run_in_memory(&test, &policy, RunOptions::new(&interrupted)));
+    if interrupt::was_requested() {
+        answer!("INTERRUPTED  nothing was shrunk yet");
+        return Ok(exit_code(RunOutcome::Interrupted));
+    }
     let Some(mode) = chosen(&first.report) else {
         say!(
             "error: nothing to shrink, because the run does not fail: {}",
@@ -148,7 +172,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
     let shrunk = shrunk.context("the run does not fail")?;
     let mut test = test.replaying(&shrunk.plan)?;
     test.write_into(args.run.runs_dir(), FOLDER);
-    let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &interrupted, false)?;
+    let (report, dir, _) = simulated::run_test(&test, &policy, &Quiet, &AtomicBool::new(false), false)?;
     if failure_modes(&report)
         .iter()
         .all(|other| other.property != mode.property)
@@ -169,12 +193,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
         answer!("{NEEDS_NO_FAULTS}");
     }
     results::update_index(args.run.runs_dir());
-    args.print_closing_lines(
-        &dir,
-        &rerun::repeat_command(&dir, &report),
-        &format!("FAIL  {}", report.verdict.headline),
-    );
-    Ok(0)
+    Ok(args.finish(&dir, &rerun::repeat_command(&dir, &report), &report.verdict.headline))
 }
 
 /// Prints the faults that are left.

@@ -1,5 +1,6 @@
 //! `tribunal run --isolation all`: runs each isolation level, and prints the table of their anomalies.
 
+use tribunal_history::report::RunOutcome;
 use tribunal_reports::isolation::TableWithPhantoms;
 use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::isolation::IsolationTests;
@@ -8,6 +9,7 @@ use tribunal_runner::outcome::ExitPolicy;
 use super::announce_and_run;
 use crate::cli::console::{results, terminal};
 use crate::cli::exit::CommandResult;
+use crate::cli::process::interrupt;
 
 /// Runs the tests. The exit code is that of the worst run.
 pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open: bool) -> CommandResult {
@@ -16,6 +18,9 @@ pub(super) fn run(levels: &IsolationTests, policy: &ExitPolicy, json: bool, open
     }
     let mut table = TableWithPhantoms::default();
     let totals = in_turn(&levels.tests, StopRule::Never, |&test, _| {
+        if interrupt::was_requested() {
+            return Ok(RunOutcome::Interrupted);
+        }
         let (report, dir) = announce_and_run(test.clone(), policy, None)?;
         status!(
             "{}  {}",

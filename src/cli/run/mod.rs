@@ -83,6 +83,9 @@ pub fn run(args: RunCommand) -> CommandResult {
     let mut should_open = args.open;
     let mut sum = PropertySum::default();
     let totals = in_turn(1..=args.repeat, StopRule::Never, |&round, totals| {
+        if interrupt::was_requested() {
+            return Ok(RunOutcome::Interrupted);
+        }
         if round > 1 {
             status!("{totals}; starting run {round} of {}", args.repeat);
         }
@@ -143,6 +146,7 @@ pub fn run_with_progress(
     trace: Option<&Path>,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let test = test.into();
+    interrupt::install_flag()?;
     let display = progress::ProgressDisplay::new(test.time_limit());
     let result = match test.has_virtual_time() {
         true => interrupt::install_flag().and_then(|interrupted| {
@@ -165,6 +169,10 @@ pub(super) struct TerminalTestRunner;
 impl TestRunner for TerminalTestRunner {
     fn run(&mut self, test: Test) -> anyhow::Result<(Report, PathBuf)> {
         run_with_progress(test, &ExitPolicy::default(), None)
+    }
+
+    fn is_interrupted(&self) -> bool {
+        interrupt::was_requested()
     }
 
     fn status(&mut self, line: &str) {

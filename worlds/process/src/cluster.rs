@@ -83,7 +83,10 @@ use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
 #[doc(hidden)]
 #[doc(hidden)]
-pub use self::{crash_cause::stack_trace, probes::LeaderAnswer};
+pub use self::{
+    crash_cause::{exception_at, stack_trace},
+    probes::LeaderAnswer,
+};
 use crate::children::Spawner;
 use crate::client::{ClientPartitions, TonicClient};
 use crate::error::WorldError;

@@ -56,9 +56,20 @@ pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
     Ok(system)
 }
 
+/// A system file without a `name` is called by its file name, unless that says less than its directory's.
+fn title(system: &System) -> String {
+    let file_name = system.file().and_then(|file| {
+        let (path, text) = file.source().ok()?;
+        let is_named = text.parse::<toml::Table>().ok()?.contains_key("name");
+        let name = path.file_name()?.to_str()?;
+        (!is_named && name != "store.toml" && name.ends_with(".toml")).then(|| name.to_owned())
+    });
+    file_name.unwrap_or_else(|| format!("{} {}", system.name(), system.version()).trim_end().to_owned())
+}
+
 impl BackendDriver for System {
     fn traits(&self) -> SystemTraits {
-        let mut traits = SystemTraits::new(format!("{} {}", self.name(), self.version()).trim_end().to_owned());
+        let mut traits = SystemTraits::new(title(self));
         traits.takes_catchup_entries = self.keeps_entries();
         traits.network = NetworkMode::of(self);
         traits.can_probe_quorum = true;

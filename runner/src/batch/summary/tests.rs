@@ -1,4 +1,4 @@
-use tribunal_history::campaign::{Accepted, CampaignCase, Shard};
+use tribunal_history::campaign::{Accepted, CampaignCase, Failure, Shard};
 
 use super::*;
 use crate::batch::matching::unused_acceptances;
@@ -92,8 +92,8 @@ fn reported(summary: &CampaignSummary) -> Vec<(&str, FailureStatus, u64)> {
 }
 
 #[test]
-fn classifies_failures_as_new_known_or_gone() {
-    use FailureStatus::{Gone, Known, New};
+fn rare_failure_stays_known_while_it_is_not_seen() {
+    use FailureStatus::{Known, New};
     let plan = plan(&[]);
     let first = summary(
         &plan,
@@ -110,7 +110,7 @@ fn classifies_failures_as_new_known_or_gone() {
         ]
     };
     let second = summary(&plan, &all(&["a", "c"]), Some(&first));
-    assert_eq!(reported(&second), [("c", New, 1), ("a", Known, 1), ("b", Gone, 0)]);
+    assert_eq!(reported(&second), [("c", New, 1), ("a", Known, 1), ("b", Known, 0)]);
     assert_eq!(second.exit_code, 1);
     let third = summary(&plan, &all(&["b"]), Some(&second));
     assert_eq!(reported(&third)[0], ("b", Known, 1), "it has come back");
@@ -152,22 +152,150 @@ fn failures_sharing_symptom_are_grouped_without_hiding_new_ones() {
     assert_eq!(reported(&new)[0], ("stale", New, 1), "nothing that is known hides it");
 }
 
+/// Runs a campaign with `--only-new` for each list of runs, with the one before as its baseline. Returns the last.
+fn after_nights(mut plan: CampaignPlan, nights: &[Vec<CampaignRun>]) -> CampaignSummary {
+    let mut last: Option<(CampaignSummary, RecordedRates)> = None;
+    for (number, runs) in nights.iter().enumerate() {
+        plan.started = format!("night {number}");
+        let (baseline, rates) = last.unzip();
+        let mut tally = Tally::new(&plan);
+        tally.baseline_rates = rates.unwrap_or_default();
+        runs.iter().for_each(|run| tally.add(run));
+        let comparison = Comparison {
+            baseline: baseline.as_ref(),
+            only_new: true,
+            today: "2026-12-21",
+            policy: &ExitPolicy::default(),
+        };
+        last = Some(tally.finish_with_rates(&comparison, Vec::new(), false));
+    }
+    last.unwrap().0
+}
+
+/// Returns three runs with these failures, which follow the first one.
+fn night(ids: &[&str]) -> Vec<CampaignRun> {
+    let mut run = run(1, ids, Outcome::Pass);
+    for (failure, id) in run.failures.iter_mut().zip(ids) {
+        failure.property = id.split('/').next().unwrap().to_owned();
+        failure.after = (*id != ids[0]).then(|| ids[0].to_owned());
+    }
+    vec![run; 3]
+}
+
 #[test]
-fn incomplete_campaign_marks_no_failure_as_gone() {
+fn only_runs_that_could_have_shown_a_failure_fix_it() {
+    let mut plan = plan(&[]);
+    plan.cases.push(CampaignCase {
+        name: "other".to_owned(),
+        ..plan.cases[0].clone()
+    });
+    let has_regressed = |count, change: fn(&mut CampaignRun)| {
+        let mut clean = run(1, &[], Outcome::Pass);
+        change(&mut clean);
+        let failing = vec![night(&["linearizable/a/all"])];
+        let last = after_nights(
+            plan.clone(),
+            &[failing.clone(), vec![vec![clean]; count], failing].concat(),
+        );
+        assert_eq!(last.exit_code == 1, last.headline.starts_with("1 regressed failure"));
+        last.exit_code == 1
+    };
+
+    assert!(has_regressed(5, |_| {}));
+    assert!(!has_regressed(4, |_| {}));
+    assert!(!has_regressed(9, |run| run.case = 1));
+    assert!(!has_regressed(9, |run| run.outcome = RunOutcome::HarnessError));
+    assert!(!has_regressed(9, |run| run.properties[0].verdict = Outcome::Vacuous));
+    assert!(!has_regressed(9, |run| run.properties[1].verdict = Outcome::Fail));
+}
+
+#[test]
+fn baseline_does_not_excuse_a_saved_test() {
+    let mut plan = plan(&[]);
+    plan.cases[0].flags = vec!["--seed=7".to_owned()];
+    for (name, seeds, code) in [
+        ("builtin.register", 1, 0),
+        ("builtin.register", 3, 1),
+        ("a-7.builtin.register", 1, 1),
+    ] {
+        plan.cases[0].name = name.to_owned();
+        plan.cases[0].seeds = seeds;
+        assert_eq!(
+            after_nights(plan.clone(), &[night(&["a"]), night(&["a"])]).exit_code,
+            code,
+            "{name}"
+        );
+    }
+}
+
+#[test]
+fn new_property_counts_unless_it_follows_a_known_invariant() {
+    let stale = "linearizable/stale-read/read/all";
+    for (known, new, code) in [
+        (stale, "acknowledged-writes-proved/all", 1),
+        (stale, "members-agree/members-differ/all", 1),
+        (stale, "linearizable/stale-read/update/all", 0),
+        ("my-check/broken-promise/all", stale, 1),
+        ("acknowledged-on-quorum/broken-promise/all", stale, 0),
+    ] {
+        assert_eq!(
+            after_nights(plan(&[]), &[night(&[known]), night(&[known, new])]).exit_code,
+            code,
+            "{new} after {known}"
+        );
+    }
+}
+
+#[test]
+fn outage_matches_its_own_cause_and_an_id_without_one() {
+    for (known, now, code) in [
+        (
+            "progress-after-heal/lock-is-held/kill",
+            "progress-after-heal/bad-index/kill",
+            1,
+        ),
+        (
+            "progress-after-heal/bad-index/pause",
+            "progress-after-heal/bad-index/kill",
+            0,
+        ),
+        ("progress-after-heal/kill", "progress-after-heal/bad-index/kill", 0),
+        ("no-crash/my-fault", "no-crash/keyerror/my-fault", 0),
+        ("no-crash/kill", "no-crash/wal_rs/kill", 1),
+    ] {
+        assert_eq!(
+            after_nights(plan(&[]), &[night(&[known]), night(&[now])]).exit_code,
+            code,
+            "{known}"
+        );
+        assert_eq!(
+            after_nights(plan(&[(known, "2099-01-01")]), &[night(&[now])]).exit_code,
+            code,
+            "{known}"
+        );
+    }
+}
+
+#[test]
+fn interrupted_or_incomplete_campaign_has_an_error_in_junit() {
     let plan = plan(&[]);
-    let first = summary(&plan, &[run(1, &["a"], Outcome::Pass)], None);
-    let unfinished = summary(&plan, &[run(2, &[], Outcome::Pass)], Some(&first));
-    assert_eq!(reported(&unfinished), [("a", FailureStatus::Known, 0)]);
-    assert!(
-        unfinished.headline.starts_with("no failure in "),
-        "{}",
-        unfinished.headline
-    );
-    let all = [1, 2, 3].map(|seed| run(seed, &[], Outcome::Pass));
-    assert_eq!(
-        reported(&summary(&plan, &all, Some(&unfinished))),
-        [("a", FailureStatus::Gone, 0)]
-    );
+    let comparison = Comparison {
+        baseline: None,
+        only_new: false,
+        today: "",
+        policy: &ExitPolicy::default(),
+    };
+    for (problems, interrupted) in [(0, false), (0, true), (1, false)] {
+        let mut tally = Tally::new(&plan);
+        tally.add(&run(1, &[], Outcome::Pass));
+        let summary = tally.finish(
+            &comparison,
+            vec!["shard 2/2 is missing".to_owned(); problems],
+            interrupted,
+        );
+        let xml = tribunal_reports::campaign::junit(&summary).unwrap();
+        assert_eq!(xml.contains("<error"), interrupted || problems > 0, "{xml}");
+    }
 }
 
 #[test]
@@ -228,7 +356,7 @@ fn of_toy(plan: &mut CampaignPlan, path: &str, id: &str, baseline: Option<&Campa
 
 #[test]
 fn failure_stays_known_with_more_faults_or_moved_system_file() {
-    use FailureStatus::{Gone, Known, New};
+    use FailureStatus::{Known, New};
     let stale = "linearizable/stale-read/read/kill";
     let plan = &mut plan(&[]);
     let first = of_toy(plan, "toy/store.toml", stale, None);
@@ -240,8 +368,8 @@ fn failure_stays_known_with_more_faults_or_moved_system_file() {
         ),
         ("./toy/store.toml", stale, &[Known]),
         ("systems/toy.toml", stale, &[Known]),
-        ("toy/store.toml", "linearizable/stale-read/update/kill", &[New, Gone]),
-        ("etcd", stale, &[New, Gone]),
+        ("toy/store.toml", "linearizable/stale-read/update/kill", &[New, Known]),
+        ("etcd", stale, &[New, Known]),
     ] {
         let failures = of_toy(plan, path, id, Some(&first)).failures;
         let statuses = Vec::from_iter(failures.iter().map(|failure| failure.status));
@@ -306,8 +434,14 @@ fn coverage_is_met_if_any_run_of_a_case_meets_it() {
     );
     let mut part = plan.clone();
     part.shard = Shard { number: 1, of: 3 };
+    let shard = summary(&part, &[poor], None);
+    assert!(
+        shard.headline.contains("not met in this shard: faults"),
+        "{}",
+        shard.headline
+    );
     assert_eq!(
-        summary(&part, &[poor], None).outcome,
+        shard.outcome,
         RunOutcome::Pass,
         "the merged campaign evaluates coverage"
     );

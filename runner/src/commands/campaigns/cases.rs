@@ -6,8 +6,9 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::CampaignCase;
 
 use super::file::{Block, CampaignFile, FileError, RUNS_MAX, Setting};
-use crate::batch::plan::{CASES_MAX, redact_cases, sanitize_name};
-pub use crate::batch::plan::{Planned, contains, fixed_seed, runs};
+use crate::batch::plan::{CASES_MAX, redact_cases, sanitize_name, system_in_case_name};
+pub use crate::batch::plan::{Planned, contains, fixed_seed, runs, split_command};
+use crate::batch::summary::system_of;
 
 /// A combination of one value for each setting of a block: the flags of one `tribunal run`.
 #[derive(Clone, Debug)]
@@ -36,14 +37,10 @@ impl Combination<'_> {
     /// Returns a name that contains no seed: system, workload, and the settings for which the file has a list.
     fn case_name(&self) -> String {
         let mut parts: Vec<String> = self.block.name.iter().cloned().collect();
-        let system = self.value("system").unwrap_or("builtin");
-        parts.push(match system.strip_prefix("etcd:") {
-            // As people write it: the dots of a version do not separate parts of the name.
-            Some(version) if is_version(version) => format!("etcd-{version}"),
-            Some(binary) => sanitize_name(binary),
-            None => sanitize_name(system),
-        });
-        parts.push(sanitize_name(self.value("workload").unwrap_or("register")));
+        parts.push(system_in_case_name(system_of(&self.words_without(None))));
+        parts.push(sanitize_name(
+            self.block.command().or(self.value("workload")).unwrap_or("register"),
+        ));
         if self.value("world") == Some("simulation") {
             parts.push("simulation".to_owned());
         }
@@ -54,12 +51,6 @@ impl Combination<'_> {
         }
         parts.join(".")
     }
-}
-
-/// Returns true for a version such as `3.6.17`, and false for a name or a path.
-fn is_version(text: &str) -> bool {
-    text.starts_with(|c: char| c.is_ascii_digit())
-        && text.chars().all(|c| c.is_ascii_alphanumeric() || "-.".contains(c))
 }
 
 /// Returns every combination of a file, in the order of the file.

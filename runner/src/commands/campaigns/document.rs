@@ -49,11 +49,14 @@ pub(crate) struct RunsTable {
     pub seeds: Option<Spanned<u64>>,
     /// With a fixed `seed`, the number of runs of each combination. Default: 1.
     pub repeat: Option<Spanned<u64>>,
+    /// `"quorum"`, `"explore"`, or a subcommand such as `"explore replay"`. The other keys are then flags of that
+    /// command, and the top-level `seeds` does not apply. Default: `"run"`.
+    pub command: Option<String>,
     #[serde(rename = "bug")]
     _bug: Option<BugTable>,
 }
 
 impl RunsTable {
-    /// The names of the fields.
+    /// The fields that do not become settings of the cases.
     pub const KEYS: &[&str] = &["name", "seeds", "repeat", "bug"];
 }

@@ -131,8 +131,11 @@ impl Campaign {
         };
 
         let simulated_dirs = AtomicUsize::new(0);
-        let ended = batch.run(&mut source, |(_, config), abort| {
-            execute_run(config, &simulated_dirs, abort)
+        let ended = batch.run(&mut source, |((case, seed), config), abort| {
+            match &self.cases[*case].command {
+                Some(command) => command.run(&command_dir(config, *seed), abort),
+                None => execute_run(config, &simulated_dirs, abort),
+            }
         });
         remove_empty_case_dirs(&source.results.path().join(RUNS_DIR), &self.plan);
         if !interrupted.load(Ordering::SeqCst) {
@@ -162,7 +165,7 @@ struct CampaignSource<'a> {
 
 impl TestSource for CampaignSource<'_> {
     type Test = (Planned, RunConfig);
-    type Output = anyhow::Result<CampaignRun>;
+    type Output = anyhow::Result<(CampaignRun, Option<PathBuf>)>;
     type Error = FolderError;
 
     fn next(&mut self, time_left: Duration) -> Result<Option<Self::Test>, FolderError> {
@@ -185,22 +188,31 @@ impl TestSource for CampaignSource<'_> {
     }
 
     fn finish(&mut self, ended: FinishedTest<Self::Test, Self::Output>) -> Result<Option<RunOutcome>, FolderError> {
-        let ((index, seed), _) = ended.test;
+        let ((index, seed), config) = ended.test;
         let case = &self.campaign.cases[index];
         if case.is_simulated {
             self.simulations -= 1;
-        } else {
+        } else if case.command.is_none() {
             self.overhead = self.overhead.max(Some(ended.took.saturating_sub(case.time_limit)));
         }
 
-        let run = CampaignRun {
-            case: index,
-            seed,
-            took_ms: ended.took.as_millis() as u64,
-            ..ended
-                .output
-                .unwrap_or_else(|error| harness_error_record(&format!("{error:#}")))
+        let (mut run, dir) = ended
+            .output
+            .unwrap_or_else(|error| (harness_error_record(&format!("{error:#}")), None));
+        run.case = index;
+        run.seed = seed;
+        run.took_ms = ended.took.as_millis() as u64;
+
+        let is_kept = match run.outcome {
+            RunOutcome::Pass => config.keep_data && !config.crash_test || self.results.has_new_exception(&run),
+            outcome => outcome != RunOutcome::Interrupted,
         };
+        if is_kept {
+            run.dir = dir.and_then(|dir| Some(dir.strip_prefix(self.results.path()).ok()?.to_str()?.to_owned()));
+        } else if let Some(dir) = case.command.as_ref().map(|_| command_dir(&config, seed)).or(dir) {
+            // A directory that cannot be removed only takes space.
+            let _ = std::fs::remove_dir_all(dir);
+        }
 
         // A run that was cut short proves nothing, and is repeated when the campaign is resumed.
         if run.outcome != RunOutcome::Interrupted {
@@ -220,14 +232,13 @@ fn execute_run(
     config: &RunConfig,
     simulated_dirs: &AtomicUsize,
     abort: &Arc<AtomicBool>,
-) -> anyhow::Result<CampaignRun> {
+) -> anyhow::Result<(CampaignRun, Option<PathBuf>)> {
     let test = Test::new(config, &Registry::default(), &CallerOptions::for_generated_test())?;
     let (report, dir) = match test.has_virtual_time() {
         true => simulate(&test, simulated_dirs, abort)?,
         false => test.run_until_aborted(abort).map(|(report, dir)| (report, Some(dir)))?,
     };
-    let dir = dir.and_then(|dir| retain_or_remove_run_dir(&test, report.verdict.outcome, dir));
-    Ok(run_record(&test, report, dir))
+    Ok((run_record(&test, report, None), dir))
 }
 
 /// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
@@ -250,15 +261,7 @@ fn simulate(test: &Test, dirs: &AtomicUsize, interrupted: &AtomicBool) -> anyhow
     Ok((report, Some(dir)))
 }
 
-/// Removes the directory of a run that passed without `keep-data`. Returns that of any other, relative to the
-/// campaign's directory.
-fn retain_or_remove_run_dir(test: &Test, outcome: RunOutcome, dir: PathBuf) -> Option<String> {
-    let keeps_data = test.spec.config.keep_data && !test.spec.config.crash_test;
-    if outcome == RunOutcome::Interrupted || outcome == RunOutcome::Pass && !keeps_data {
-        // A directory that cannot be removed only takes space.
-        let _ = std::fs::remove_dir_all(&dir);
-        return None;
-    }
-    let inside = dir.strip_prefix(test.spec.config.runs_dir.parent()?).ok()?;
-    Some(inside.to_str()?.to_owned())
+/// Returns the directory for all runs of a command other than `run`.
+fn command_dir(config: &RunConfig, seed: u64) -> PathBuf {
+    config.runs_dir.join(&config.name).join(seed.to_string())
 }

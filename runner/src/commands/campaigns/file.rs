@@ -15,6 +15,7 @@ use tribunal_history::campaign::Accepted;
 use tribunal_history::names::with_suggestion;
 use tribunal_world_process::system::file::Spanned as Located;
 
+use super::command;
 use super::document::{Document, RunsTable};
 use super::resolve::allowed_flag_names;
 pub use crate::batch::plan::RUNS_MAX;
@@ -53,6 +54,14 @@ pub struct Block {
     pub seeds: u64,
     /// The other keys, in the order of the file.
     pub settings: Vec<Setting>,
+}
+
+impl Block {
+    /// Returns the command of the table, unless it is `run`.
+    pub(super) fn command(&self) -> Option<&str> {
+        let setting = self.settings.iter().find(|setting| setting.flag == command::KEY)?;
+        Some(&setting.values.first()?.0)
+    }
 }
 
 /// A key and its values, each of which is tried in a run of its own.
@@ -160,7 +169,11 @@ impl CampaignFile {
 
     /// Makes every table test this system.
     pub(super) fn replace_system(&mut self, system: &str) {
-        for block in &mut self.blocks {
+        for block in self
+            .blocks
+            .iter_mut()
+            .filter(|block| !block.command().is_some_and(|name| name.starts_with("explore")))
+        {
             block.settings.retain(|setting| setting.flag != "system");
             block.settings.push(Setting {
                 flag: "system".to_owned(),
@@ -240,6 +253,8 @@ fn entries_in_file_order<'t, 'i>(
 fn parse_run_matrix(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) -> Result<Block, SpannedError> {
     let entries = table.get_ref().as_table().map(entries_in_file_order);
     let entries = entries.ok_or_else(|| (table.span(), "expected a [[runs]] table".to_owned()))?;
+    let is_run = own.command.is_none_or(|command| command == "run");
+    let seeds = if is_run { seeds } else { 1 };
     let has_seed = entries.iter().any(|(key, _)| key.get_ref() == "seed");
     let runs = match (has_seed, own.seeds, own.repeat) {
         (true, Some(seeds), _) => {
@@ -260,7 +275,8 @@ fn parse_run_matrix(own: RunsTable, table: &Spanned<DeValue<'_>>, seeds: u64) ->
 
     let flags = entries
         .into_iter()
-        .filter(|(key, _)| !RunsTable::KEYS.contains(&key.get_ref().as_ref()));
+        .filter(|(key, _)| !RunsTable::KEYS.contains(&key.get_ref().as_ref()))
+        .filter(|(key, _)| !is_run || key.get_ref() != command::KEY);
     Ok(Block {
         at: table.span(),
         name: validate_name(own.name)?,

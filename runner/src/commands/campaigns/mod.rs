@@ -5,6 +5,7 @@
 //! failures a fingerprint, and [`summary`] tells new failures from known ones.
 
 pub mod cases;
+mod command;
 pub(crate) mod document;
 mod execute;
 pub mod file;

@@ -7,7 +7,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, PropertyClass, Record as _, RecordError, Report, output};
+use tribunal_history::{Manifest, Outcome, PropertyClass, Record as _, RecordError, Report, output};
 use tribunal_reports::outage::is_outage;
 use tribunal_reports::{plural, visible};
 
@@ -15,9 +15,11 @@ use super::file::{CampaignFile, FileError};
 use crate::batch::plan::sanitize_name;
 use crate::commands::TestRunner;
 use crate::commands::shrink::sequence;
+use crate::config::quorum::QuorumPromise;
 use crate::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
 use crate::config::settings::is_switch;
 use crate::config::{Registry, RunConfig};
+use crate::verdict::BuiltInProperty;
 
 /// The accepted probability that all repetitions miss the failure.
 const MISS_PROBABILITY: f64 = 0.01;
@@ -116,6 +118,19 @@ impl Regression {
         flags.insert("seed".to_owned(), test.seed().to_string());
 
         let property = finding.map_or(&violated.id, |finding| &finding.property).clone();
+
+        // A default run holds syncs only if its machine can, and no other violation needs that.
+        let is_requested = Manifest::load_within(dir, "run.json")?
+            .argv
+            .iter()
+            .any(|word| word.starts_with("--quorum"));
+        if let Some(promise) = flags
+            .get_mut("quorum")
+            .filter(|_| !is_requested && property != BuiltInProperty::Quorum.id())
+        {
+            QuorumPromise::Replicated.name().clone_into(promise);
+        }
+
         let anomaly = finding
             .filter(|finding| !is_outage(finding))
             .map_or(&*property, |finding| finding.class.name());
@@ -166,6 +181,7 @@ impl Regression {
             rate.is_deterministic = test.has_virtual_time();
             let (report, _) = runner.run(test)?;
             match report.verdict.outcome {
+                _ if runner.is_interrupted() => return Ok(None),
                 RunOutcome::Interrupted => return Ok(None),
                 RunOutcome::HarnessError => return Err(anyhow::Error::msg(report.verdict.headline).into()),
                 _ => {}

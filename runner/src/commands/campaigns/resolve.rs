@@ -10,9 +10,11 @@ use tribunal_history::campaign::CampaignCase;
 use tribunal_history::names::UnknownName;
 
 use super::cases::Combination;
+use super::command::{self, OtherCommand};
 use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
 use crate::backend::Backend;
+use crate::batch::plan::is_exploration;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::{Registry, RunConfig};
 
@@ -36,6 +38,8 @@ pub(crate) const RESERVED: [&str; 11] = [
 pub(super) struct ResolvedCase {
     /// Settings, without a seed unless the file fixes it.
     pub settings: RunConfig,
+    /// The command, unless it is `run`. The settings then have only its system.
+    pub command: Option<OtherCommand>,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
     pub time_limit: Duration,
@@ -66,7 +70,7 @@ pub(super) fn ignored(
     let tables = (1..).zip(&file.blocks).flat_map(|(number, block)| {
         let mut usage = SettingUsage::default();
         for (combination, case) in combinations.iter().zip(cases) {
-            if std::ptr::eq(combination.block, block) {
+            if std::ptr::eq(combination.block, block) && case.command.is_none() {
                 usage.merge(&case.usage);
             }
         }
@@ -96,7 +100,11 @@ pub(super) fn allowed_flag_names() -> Vec<String> {
 
 /// Checks each value separately, like the command line does.
 fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
-    for setting in file.blocks.iter().flat_map(|block| &block.settings) {
+    for (block, setting) in file
+        .blocks
+        .iter()
+        .flat_map(|block| block.settings.iter().map(move |one| (block, one)))
+    {
         if RESERVED.contains(&setting.flag.as_str()) {
             let message = match setting.flag.as_str() {
                 "url" => {
@@ -107,10 +115,13 @@ fn check_flags(file: &CampaignFile) -> Result<(), FileError> {
             };
             return Err(file.source.error(&setting.at, message));
         }
+        if block.command().is_some() {
+            continue;
+        }
         if !allowed_flag_names().contains(&setting.flag) {
             let known = allowed_flag_names()
                 .into_iter()
-                .chain(RunsTable::KEYS.iter().map(ToString::to_string));
+                .chain(RunsTable::KEYS.iter().chain([&command::KEY]).map(ToString::to_string));
             return Err(file
                 .source
                 .error(&setting.at, UnknownName::new("key", &setting.flag, known)));
@@ -148,7 +159,11 @@ enum CaseError {
 
 /// Checks the flags of a case.
 fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError> {
-    let written = RunConfig::parse_words(flags.iter().cloned()).map_err(CaseError::Flags)?;
+    let command = OtherCommand::parse(flags).map_err(CaseError::Flags)?;
+    let of_run = flags
+        .iter()
+        .filter(|flag| command.is_none() || flag.starts_with("--system="));
+    let written = RunConfig::parse_words(of_run.cloned()).map_err(CaseError::Flags)?;
     let settings = RunConfig {
         name: name.to_owned(),
         ..written
@@ -160,8 +175,13 @@ fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError>
     Ok(ResolvedCase {
         usage: SettingUsage::from_run(&settings, &test.spec),
         settings,
-        is_simulated: test.has_virtual_time(),
-        time_limit: test.time_limit(),
+        is_simulated: test.has_virtual_time() || is_exploration(flags),
+        time_limit: if command.is_some() {
+            Duration::ZERO
+        } else {
+            test.time_limit()
+        },
+        command,
         backend: test.backend,
     })
 }

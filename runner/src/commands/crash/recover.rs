@@ -238,9 +238,12 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
 pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<bool, Symptom> {
     let executor = session.executor;
     let began = Instant::now();
+    let mut dumps = None;
     let property = if executor.spec.system.replica_comparison == ReplicaComparison::Never {
-        let dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience).await;
-        let Some(dumps) = dumps else { return Ok(false) };
+        dumps = NodeDumps::at_rest(executor.cluster.cluster(), session.patience)
+            .await
+            .map(Box::new);
+        let Some(dumps) = &dumps else { return Ok(false) };
         dumps.property()
     } else {
         let nodes = session.nodes.all();
@@ -254,6 +257,7 @@ pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<boo
     };
 
     replica_comparison_result(&property, began.elapsed() >= session.patience)
+        .map_err(|symptom| Symptom { dumps, ..symptom })
 }
 
 pub(super) fn replica_comparison_result(property: &Property, is_timeout: bool) -> Result<bool, Symptom> {

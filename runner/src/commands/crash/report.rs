@@ -17,7 +17,7 @@ use super::saved::node_directory;
 use super::{FindingKind, SearchResults, SharedSearchState};
 use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, write_report};
+use crate::output::{RunError, evidence, write_report};
 use crate::support::nanos;
 use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::severity;
@@ -37,13 +37,17 @@ pub(super) fn write(
     let spec = &shared.test.spec;
     for (number, finding) in (1..).zip(&mut results.findings) {
         let directory = dir.path().join(format!("findings/{number}"));
-        save_finding(finding, &directory).map_err(RunError::write(directory))?;
+        save_finding(finding, &directory).map_err(RunError::write(&directory))?;
         if finding.saved.is_some() {
             finding.finding.context = format!(
                 "{} failed with this cause. findings/{number}{} has the files as the crash left them.",
                 plural(finding.states, "state"),
                 if shared.plan.is_cluster { "" } else { "/data" }
             );
+        }
+        if let Some(dumps) = &finding.symptom.dumps {
+            dumps.save(&shared.test.backend, |node| directory.join(node.to_string()))?;
+            dumps.add_differences(&mut finding.finding);
         }
         if let FindingKind::Exit(message) = &finding.kind {
             let cause = message
@@ -127,6 +131,7 @@ pub(super) fn write(
         }),
     };
     let mut report = draft.finish(policy, headline);
+    evidence::redact_report(&mut report, &shared.test.backend);
     write_report(&mut report, dir, events, &[])?;
     Ok(report)
 }

@@ -6,6 +6,7 @@ use itertools::Itertools as _;
 use tribunal_history::{Finding, NodeId};
 
 use super::series::FindingKind;
+use crate::checks::replica_dumps::NodeDumps;
 use crate::verdict::headline;
 
 pub(super) const EXITS: &str = "the node exits";
@@ -32,6 +33,8 @@ pub(super) struct Symptom {
     pub starvation: Option<String>,
     /// The finding of a check of the history.
     pub finding: Option<Box<Finding>>,
+    /// The contents of replicas that differ.
+    pub dumps: Option<Box<NodeDumps>>,
 }
 
 impl Symptom {
@@ -44,6 +47,7 @@ impl Symptom {
             is_timeout: false,
             starvation: None,
             finding: None,
+            dumps: None,
         }
     }
 

@@ -323,6 +323,7 @@ impl TestSource for SearchSource<'_> {
         let counts = reduction.is_none() || run.failures.iter().any(|failure| !self.causes.explains(&failure.id));
         let mut distinct = Vec::new();
         if counts {
+            is_kept |= self.results.has_new_exception(&run);
             distinct = self.distinct_failures(&run);
             for failure in &distinct {
                 is_kept |= self.add_occurrence(&drawn, &run, failure, &observed)?;

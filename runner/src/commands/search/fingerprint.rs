@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
 use tribunal_history::campaign::Failure;
-use tribunal_history::{Fault, FaultKind, PropertyClass, Report, log};
+use tribunal_history::{Fault, FaultKind, PropertyClass, Report};
 
 use super::causes::{ANY_FAULTS, DIVERGENCE, FailureOccurrence, occurrence_id};
 use crate::batch::failure;
@@ -36,8 +36,9 @@ pub(super) fn live_test_failures(report: &Report, maintenance: &[String]) -> Vec
         let crash = failures[index].clone();
         let names = exits.detail.split(EXIT_SEPARATOR).map(crash_signature).unique();
         let ids = names.map(|name| format!("no-crash/{name}/{ANY_FAULTS}")).collect_vec();
+        failures.retain(|failure| failure.property != crash.property);
         failures.splice(
-            index..=index,
+            index..index,
             ids.iter().map(|id| Failure {
                 id: id.clone(),
                 after: ids.first().filter(|first| *first != id).cloned(),
@@ -115,13 +116,10 @@ pub(super) fn crash_test_failures(report: &Report, summaries: &[FindingSummary])
 fn crash_signature(detail: &str) -> String {
     let first = detail.split(EXIT_SEPARATOR).next().unwrap_or(detail);
     let message = first.split_once(": ").map_or(first, |(_, message)| message);
-    let kind = log::kind(message);
-    let plain = kind.split_whitespace().filter(|word| !word.contains(['/', '#']));
-    let words = plain.flat_map(|word| word.split(|c: char| !c.is_ascii_alphabetic()));
-    let name = words.filter(|word| word.len() > 1).take(WORDS_MAX).join("-");
+    let name = failure::stable_words(message, WORDS_MAX);
     match name.is_empty() {
         true => "unknown".to_owned(),
-        false => name.to_ascii_lowercase(),
+        false => name,
     }
 }
 

@@ -362,10 +362,23 @@ impl BatchCoverage for SearchSummary {
         // The advice is the same for every failure, so only the first one has it.
         let mut new_failures = summary.failures.iter().filter(|failure| failure.counts);
         if let Some(first) = new_failures.find(|failure| self.smallest.contains_key(&failure.id)) {
-            notes.add_to_failure(&first.id, acceptance_note(first));
+            notes.add_section("Known bugs", vec![acceptance_note(first)]);
         }
 
-        notes.add_section("Tried (number of tests)", self.describe_tried());
+        // The faults say how much a pass is worth. After a failure, they are only noise.
+        let heading = "Tried (number of tests)";
+        let tried = self.describe_tried();
+        if summary.outcome != RunOutcome::Violation {
+            notes.add_brief_section(
+                heading,
+                tried
+                    .iter()
+                    .filter(|line| line.starts_with("faults"))
+                    .cloned()
+                    .collect(),
+            );
+        }
+        notes.add_section(heading, tried);
         notes.add_section("Never reached", self.describe_unreached());
         notes.add_section("Left out", self.left_out.clone());
         notes

@@ -109,6 +109,18 @@ pub fn shrink_with(
     budget: Duration,
     runner: &mut dyn TestRunner,
 ) -> anyhow::Result<Option<ShrinkResult>> {
+    let (result, is_interrupted) = shrink_until_interrupted(dir, settings, budget, runner)?;
+    Ok((!is_interrupted).then_some(result))
+}
+
+/// Like [`shrink_with`], but returns the best result so far, and whether it was interrupted.
+#[doc(hidden)]
+pub fn shrink_until_interrupted(
+    dir: &Path,
+    settings: &RunConfig,
+    budget: Duration,
+    runner: &mut dyn TestRunner,
+) -> anyhow::Result<(ShrinkResult, bool)> {
     let report = Report::load_within(dir, "report.json")?;
     let steps = Schedule::load_within(dir, "schedule.json")?.steps;
     let Some(property) = report.findings.first().map(|finding| finding.property.clone()) else {
@@ -175,7 +187,7 @@ pub fn shrink_with(
         }
         None => shrinker.test.command(),
     };
-    Ok((!shrinker.is_interrupted).then_some(ShrinkResult {
+    let result = ShrinkResult {
         faults_before,
         steps,
         triggers_before,
@@ -186,7 +198,8 @@ pub fn shrink_with(
         failure,
         command,
         ran_out_of_time,
-    }))
+    };
+    Ok((result, shrinker.is_interrupted))
 }
 
 /// A part of a run that may be needed for its failure.
@@ -300,8 +313,9 @@ impl Shrinker<'_> {
         let mut failed = 0;
         let mut of = 0;
         while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
-            failed += u32::from(self.run_with_faults(causes)?.is_some());
-            of += 1;
+            let has_failed = self.run_with_faults(causes)?.is_some();
+            failed += u32::from(has_failed);
+            of += u32::from(has_failed || !self.is_interrupted);
         }
         Ok((failed, of))
     }
@@ -327,7 +341,7 @@ impl Shrinker<'_> {
 
         let test = self.test.with_spec(spec.with_schedule(schedule, time_limit));
         let (report, dir) = self.runner.run(test)?;
-        self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted;
+        self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted || self.runner.is_interrupted();
         let is_same = report.findings.iter().any(|finding| finding.property == self.property);
         Ok(is_same.then_some((report.verdict.headline, dir)))
     }

@@ -85,7 +85,7 @@ pub(crate) fn chosen_flags(requested: &RunConfig) -> BTreeMap<String, String> {
     };
     let implied = implied.flags();
 
-    let mut flags = requested.flags();
+    let mut flags = requested.requested_flags();
     flags.retain(|flag, value| implied.get(flag) != Some(value));
     flags
 }

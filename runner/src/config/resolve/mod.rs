@@ -480,7 +480,7 @@ fn run_record(request: &RunRequest<'_>, capabilities: &Capabilities, workload: &
     config.workload = Some(workload.to_owned());
 
     let default_flags = with_defaults(RunConfig::default(), defaults, &Profile::default()).flags();
-    let mut changed_flags = config.flags();
+    let mut changed_flags = config.requested_flags();
     changed_flags.retain(|flag, value| default_flags.get(flag) != Some(value));
 
     // A repetition must get the same network, even on a machine where `auto` would choose another one.

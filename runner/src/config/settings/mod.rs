@@ -257,6 +257,10 @@ pub struct RunConfig {
     #[arg(skip)]
     #[serde(skip)]
     pub(crate) is_part_of_search: bool,
+    /// If `network` comes from the record of a run: the `--network` of that run's command, which is empty without one.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) requested_network: Option<String>,
     /// Leaves out the search for the request that made the replicas diverge.
     #[arg(skip)]
     #[serde(skip)]

@@ -10,7 +10,7 @@ use anyhow::{Context as _, bail, ensure};
 use itertools::Itertools as _;
 use serde::{Serialize as _, Serializer};
 use serde_json::{Map, Value};
-use tribunal_history::{Manifest, Record as _};
+use tribunal_history::{Manifest, Record as _, Report};
 use tribunal_reports::shell_word;
 use tribunal_world_process::System;
 
@@ -37,6 +37,17 @@ impl RunConfig {
         flags
             .filter_map(|(flag, value)| Some((flag, format_flag_value(&value)?)))
             .collect()
+    }
+
+    /// Like [`RunConfig::flags`], without the network that one machine has chosen, which another may not have.
+    pub(crate) fn requested_flags(&self) -> BTreeMap<String, String> {
+        let mut flags = self.flags();
+        match self.requested_network.as_deref() {
+            Some("") => flags.remove("network"),
+            Some(network) => flags.insert("network".to_owned(), network.to_owned()),
+            None => None,
+        };
+        flags
     }
 
     /// Parses the result of [`RunConfig::flags`].
@@ -105,8 +116,9 @@ impl RunConfig {
             bail!("{path} sets --{flag}, which a run directory cannot set; pass it on the command line instead");
         }
         let restored = Self::from_flags(&flags);
-        Ok(self
-            .with_recorded(restored.with_context(|| format!("{path} has settings that this version does not know"))?))
+        let mut restored = restored.with_context(|| format!("{path} has settings that this version does not know"))?;
+        restored.requested_network = requested_network(from).filter(|_| self.network.is_none());
+        Ok(self.with_recorded(restored))
     }
 
     /// Returns `recorded`, with the settings of `self` that no record may choose.
@@ -160,6 +172,17 @@ impl RunConfig {
             recorded.insert(flag, value);
         }
     }
+}
+
+/// Returns the `--network` in the command of the run in `dir`, or `None` if the run has left no report.
+fn requested_network(dir: &Path) -> Option<String> {
+    let report = Report::load_within(dir, "report.json").ok()?;
+    let words = report
+        .commands
+        .iter()
+        .filter_map(|command| shlex::split(command))
+        .flatten();
+    Some(words.skip_while(|word| word != "--network").nth(1).unwrap_or_default())
 }
 
 /// Formats recorded flags for a shell, each with a space before it.

@@ -57,6 +57,21 @@ pub fn stack_trace(log: &str) -> Vec<String> {
         .collect()
 }
 
+/// Returns the message of the exception or panic that begins at the first of `lines`, even if it was caught.
+#[doc(hidden)]
+pub fn exception_at(lines: &[&str]) -> Option<String> {
+    match lines {
+        // A panic that Go has recovered from, or an error of JavaScript or .NET.
+        [first, next, ..]
+            if next.starts_with("goroutine ") && first.to_lowercase().contains("panic")
+                || !is_indented(first) && next.starts_with("  ") && next.trim_start().starts_with("at ") =>
+        {
+            Some(truncate_line(first))
+        }
+        _ => parse_exception(lines).map(|(message, _)| message),
+    }
+}
+
 /// Returns the message of the exception or panic that begins at the first of `lines`, and the lines after that message.
 fn parse_exception<'a>(lines: &'a [&'a str]) -> Option<(String, &'a [&'a str])> {
     let (first, rest) = lines.split_first()?;

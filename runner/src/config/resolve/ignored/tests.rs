@@ -79,7 +79,10 @@ const REQUEST_KEYS: &str = "send body headers.* ok absent mismatch rejected";
 
 /// The same for a campaign file, apart from the flags of a run.
 const ALWAYS_APPLIED_CAMPAIGN_KEYS: &[(&str, &str)] = &[
-    ("", "name seeds budget jobs runs.name runs.seeds runs.repeat"),
+    (
+        "",
+        "name seeds budget jobs runs.name runs.seeds runs.repeat runs.command",
+    ),
     ("runs.bug.", "issue url effect fixed shows unfixed on_request"),
     ("accepted.", "failure system reason until"),
 ];

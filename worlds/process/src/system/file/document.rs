@@ -29,7 +29,7 @@ use crate::system::template::Template;
 #[derive(Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct Document {
-    /// The name in reports. The default is the name of the file's directory.
+    /// The name in reports. The default is the name of the file, or that of its directory for `store.toml`.
     name: Option<Spanned<String>>,
     /// A command that builds the system, before each run.
     build: Option<Spanned<Words>>,
