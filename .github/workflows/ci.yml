@@ -18,3 +18,19 @@ jobs:
     uses: ./.github/workflows/checks.yml
     with:
       part: ${{ matrix.part }}
+
+  campaign:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: ./docs/guide/ci
+        with:
+          campaign: campaigns/pull-request.toml
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: campaign
+          path: results

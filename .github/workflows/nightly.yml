@@ -1,4 +1,4 @@
-# `.ci/run --full`, with a machine for each part, and a check of the dependencies against the RustSec advisories.
+# `.ci/run --full`, with a machine for each part, a check against the RustSec advisories, and the nightly campaign.
 name: Nightly
 on:
   schedule:
@@ -26,3 +26,20 @@ jobs:
       - uses: actions/checkout@v4
       - run: cargo install --locked cargo-deny@0.19.0
       - run: cargo deny --locked --workspace check advisories
+
+  campaign:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 350
+    steps:
+      - uses: actions/checkout@v4
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: ./docs/guide/ci
+        with:
+          campaign: campaigns/nightly.toml
+          block: ${{ github.run_number }}
+      - uses: actions/upload-artifact@v4
+        if: always()
+        with:
+          name: campaign
+          path: results

@@ -10,25 +10,48 @@ inputs:
   out:
     description: The directory for the results
     default: results
+  block:
+    description: The set of seeds, such as the number of the workflow run
+    default: "1"
 runs:
   using: composite
   steps:
-    # A version tag selects that release. Any other reference selects the latest one.
-    - shell: bash
+    - id: source
+      shell: bash
+      run: |
+        cd "$GITHUB_ACTION_PATH/../../.."
+        digest=$(find . \( -name .git -o -name target \) -prune -o -type f -exec sha256sum {} + | sort | sha256sum)
+        echo "digest=${digest%% *}" >>"$GITHUB_OUTPUT"
+        echo "$RUNNER_TEMP/tribunal/bin" >>"$GITHUB_PATH"
+    - id: cache
+      uses: actions/cache/restore@v4
+      with:
+        path: ${{ runner.temp }}/tribunal
+        key: tribunal-binary-${{ runner.arch }}-${{ steps.source.outputs.digest }}
+    # A version tag selects that release, and any other reference the latest one. A local copy is built as it is.
+    - if: steps.cache.outputs.cache-hit != 'true'
+      shell: bash
       env:
         REPOSITORY: ${{ github.action_repository || github.repository }}
         REFERENCE: ${{ github.action_ref }}
       run: |
         case $REFERENCE in
+          "") exec cargo install --locked --path "$GITHUB_ACTION_PATH/../../.." --root "$RUNNER_TEMP/tribunal" ;;
           v[0-9]*) release=download/$REFERENCE ;;
           *) release=latest/download ;;
         esac
         sh "$GITHUB_ACTION_PATH/install.sh" "$GITHUB_SERVER_URL/$REPOSITORY/releases/$release" \
           "$GITHUB_ACTION_PATH/../../.." "$RUNNER_TEMP/tribunal"
-        echo "$RUNNER_TEMP/tribunal/bin" >>"$GITHUB_PATH"
+    # Saved at once, because a job that finds a bug fails.
+    - if: steps.cache.outputs.cache-hit != 'true'
+      uses: actions/cache/save@v4
+      with:
+        path: ${{ runner.temp }}/tribunal
+        key: ${{ steps.cache.outputs.cache-primary-key }}
     - if: inputs.campaign != ''
       shell: bash
       env:
         CAMPAIGN: ${{ inputs.campaign }}
         OUT: ${{ inputs.out }}
-      run: tribunal campaign "$CAMPAIGN" --out "$OUT"
+        BLOCK: ${{ inputs.block }}
+      run: tribunal campaign "$CAMPAIGN" --block "$BLOCK" --out "$OUT"

@@ -15,8 +15,10 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
+      # The private network and the volatile disk need user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - uses: OWNER/tribunal/docs/guide/ci@main
-      # Failures that the nightly campaign already found do not fail the pull request.
+      # Failures that the nightly campaign knows do not fail the pull request, unless they were fixed since.
       - uses: actions/cache/restore@v4
         with:
           path: baseline
@@ -40,6 +42,8 @@ jobs:
         shard: [1, 2, 3, 4]
     steps:
       - uses: actions/checkout@v4
+      # The private network and the volatile disk need user namespaces.
+      - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - uses: OWNER/tribunal/docs/guide/ci@main
       - run: >-
           tribunal campaign campaigns/nightly.toml --block "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/4

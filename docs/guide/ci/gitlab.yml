@@ -1,4 +1,5 @@
 # Copy to .gitlab-ci.yml, with the campaign files in campaigns/.
+# The private network and the volatile disk need a runner with user namespaces and /dev/fuse, such as a privileged one.
 stages: [run, merge]
 
 # Set the address here, because merge requests from forks cannot read the project's variables.
@@ -7,8 +8,14 @@ variables:
 
 default:
   image: rust:1
+  # Cargo builds again only if the source has a new commit.
+  cache: &binary
+    key: tribunal-binary
+    paths: [.tribunal]
+    when: always
   before_script:
-    - cargo install --locked --git "$TRIBUNAL_SOURCE" tribunal
+    - cargo install --locked --git "$TRIBUNAL_SOURCE" --root .tribunal tribunal
+    - export PATH="$PWD/.tribunal/bin:$PATH"
 
 pull-request:
   stage: run
@@ -45,9 +52,10 @@ merge:
       when: always
   # Last night's summary is the baseline for new failures.
   cache:
-    key: tribunal-baseline
-    paths: [baseline]
-    when: always
+    - *binary
+    - key: tribunal-baseline
+      paths: [baseline]
+      when: always
   script:
     - tribunal merge shards/* --baseline baseline --out results
   after_script:

@@ -1,9 +1,10 @@
-# Runs one campaign in four shards. An interrupted shard resumes from its directory on the volume. When all are complete, run:
+# Runs one campaign in four shards. Start it with `kubectl create -f`, with another BLOCK each time. An interrupted
+# shard resumes from its directory on the volume. When all are complete, run:
 #   tribunal merge /results/block-1/shard-* --out /results/block-1/merged
 apiVersion: batch/v1
 kind: Job
 metadata:
-  name: tribunal-nightly
+  generateName: tribunal-nightly-
 spec:
   completionMode: Indexed
   completions: 4
@@ -16,14 +17,16 @@ spec:
       restartPolicy: Never
       containers:
         - name: campaign
-          image: tribunal
+          image: tribunal:0.1.0
+          # The paths in a campaign file are relative to this directory.
+          workingDir: /campaigns
           env:
             - name: BLOCK
               value: "1"
           command: ["sh", "-c"]
           args:
             - >-
-              exec tribunal campaign /campaigns/nightly.toml --block "$BLOCK" --shard "$((JOB_COMPLETION_INDEX + 1))/4"
+              exec tribunal campaign nightly.toml --block "$BLOCK" --shard "$((JOB_COMPLETION_INDEX + 1))/4"
               --fail-on harness --out "/results/block-$BLOCK/shard-$JOB_COMPLETION_INDEX"
           resources:
             requests:
