@@ -60,6 +60,9 @@ pub const EXCEPTIONS_TITLE: &str = "Exceptions that nodes survived";
 /// The note with the line in which a node has logged its version.
 pub const VERSION_PROPERTY: &str = "logged-version";
 
+/// The note with the command of a node.
+pub const NODE_SETUP_PROPERTY: &str = "node-setup";
+
 /// Returns the legend of a run whose nodes have names of their own, such as "n1 = primary, n2 = replica".
 fn node_name_legend(report: &Report) -> Option<&str> {
     let legend = report.properties.iter().find(|property| property.id == "node-names")?;

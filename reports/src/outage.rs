@@ -269,7 +269,7 @@ impl FailedRun<'_> {
             FOLLOWERS => format!("A majority did not take over: {}.", property.detail),
             _ => format!("The cluster did not recover after the faults: {}.", property.detail),
         };
-        sentence.extend(began_ns.map(|ns| format!(" The outage began at {}.", moment(ns))));
+        sentence.extend(began_ns.map(|ns| format!(" The outage began after {}.", moment(ns))));
 
         // The fault that ends the last successful request is recorded just after it.
         let first_failure = |ns| {
@@ -353,7 +353,7 @@ impl FailedRun<'_> {
         let mut recurring = Vec::new();
         for node in BTreeSet::from_iter(self.node_events(NodeState::Started).map(|start| start.node)) {
             let mut kinds: BTreeMap<String, RecurringLogLine> = BTreeMap::new();
-            for line in node_log(self.dir, node).filter(|line| line.time_ns >= start_ns) {
+            for line in node_log(self.dir, node).filter(|line| (start_ns..=end_ns).contains(&line.time_ns)) {
                 let kind = log::kind(&line.text);
                 if let Some(known) = kinds.get_mut(&kind) {
                     known.count += 1;

@@ -10,7 +10,7 @@ use tribunal_history::{Finding, Manifest, Outcome, Property, PropertyClass, Repo
 
 use crate::findings::quorum;
 use crate::text::{fenced, markdown as escape, printed};
-use crate::{VERSION_PROPERTY, cluster_state, words};
+use crate::{NODE_SETUP_PROPERTY, VERSION_PROPERTY, cluster_state, words};
 
 /// Size limit of a summary. GitHub shows step summaries up to 1 MiB, and people still read 64 kB.
 pub const SUMMARY_BYTES_MAX: usize = 64_000;
@@ -149,7 +149,6 @@ fn format_versions_and_settings(report: &Report, manifest: &Manifest) -> String 
     let facts = [
         ("System", Some(manifest.system_version.clone())),
         ("Version in its log", logged.map(|note| note.detail.clone())),
-        ("SHA-256 of its program", manifest.system_sha256.clone()),
         (
             "Tested with",
             Some(format!("Tribunal {} on {}", manifest.tribunal_version, manifest.host)),
@@ -159,6 +158,17 @@ fn format_versions_and_settings(report: &Report, manifest: &Manifest) -> String 
     let lines = facts
         .into_iter()
         .filter_map(|(name, text)| Some(format!("- {name}: {}\n", escape(&text?))));
+    let setup = report
+        .properties
+        .iter()
+        .find(|property| property.id == NODE_SETUP_PROPERTY);
+    let lines = lines.chain(setup.map(|note| {
+        format!(
+            "\n{}:\n\n{}",
+            escape(&note.title),
+            fenced("text", &printed(&note.detail))
+        )
+    }));
     lines.fold("### Versions and settings\n\n".to_owned(), |text, line| text + &line)
 }
 
@@ -266,7 +276,11 @@ fn properties_table(properties: &[Property]) -> String {
     markdown_table(head, properties, |property| {
         let verdict = words::property_outcome(property);
         let verdict = match property.verdict {
-            Outcome::Pass if property.class == PropertyClass::Harness => "note".to_owned(),
+            Outcome::Pass
+                if property.class == PropertyClass::Harness || property.id == crate::terminal::LONGEST_OUTAGE =>
+            {
+                "note".to_owned()
+            }
             Outcome::Pass | Outcome::Vacuous => verdict.to_owned(),
             Outcome::Fail | Outcome::Unknown | Outcome::Error => format!("**{verdict}**"),
         };

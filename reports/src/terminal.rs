@@ -26,7 +26,7 @@ const EXCERPT_LINES_MAX: usize = 40;
 const PLANTED_BUG: &str = "planted-bug-caught";
 
 /// The measurement that a pass shows, since it is the only one that says how the faults affected clients.
-const LONGEST_OUTAGE: &str = "longest-outage";
+pub(crate) const LONGEST_OUTAGE: &str = "longest-outage";
 
 /// The property that names the server of a built-in client, and the promise that was checked.
 pub const SERVER_PROPERTY: &str = "server";

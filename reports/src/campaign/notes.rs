@@ -90,10 +90,10 @@ impl Notes {
     pub(super) fn lines_for_failure(&self, failure: &SeenFailure) -> Vec<String> {
         match self.rates.of(failure).filter(|_| failure.runs == 0) {
             Some(rate) => vec![format!(
-                "it showed in {} of {}, and in none of {} since{}",
+                "it showed in {} of {}, followed by {}{}",
                 grouped(rate.failing),
                 plural(rate.runs, "run"),
-                grouped(rate.clean),
+                plural(rate.clean, "clean run"),
                 if rate.fixed.is_some() {
                     ""
                 } else {

@@ -55,7 +55,7 @@ pub fn last_lines_with_notes(summary: &CampaignSummary, dir: &str, notes: &Notes
 
 fn failure_lines(failure: &SeenFailure, summary: &CampaignSummary, dir: &str, notes: &Notes) -> Vec<String> {
     // The failure that it follows has the evidence.
-    if failure.status == FailureStatus::Follows {
+    if failure.status == FailureStatus::Follows && failure.runs > 0 {
         return Vec::new();
     }
 

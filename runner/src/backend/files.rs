@@ -140,7 +140,7 @@ pub(crate) fn check_and_report(
     }
     if !spec.system.has_virtual_time {
         evidence::add_to_report(&mut report, &events, dir.path());
-        evidence::redact_report(&mut report, &test.backend);
+        evidence::prepare_for_sharing(&mut report, &test.backend);
     }
     crate::output::walk_steps::add_to_findings(&mut report);
     write_report(&mut report, dir, &events, &[])?;

@@ -45,7 +45,7 @@ pub fn fixed_seed(case: &CampaignCase) -> Option<u64> {
 }
 
 /// Returns true for a regression test as `rerun --save` writes it: a fixed seed in a table with a name or repetitions.
-pub(super) fn is_saved_test(case: &CampaignCase) -> bool {
+pub(crate) fn is_saved_test(case: &CampaignCase) -> bool {
     let system = system_in_case_name(super::summary::system_of(&case.flags));
     fixed_seed(case).is_some() && (case.seeds > 1 || !case.name.starts_with(&format!("{system}.")))
 }

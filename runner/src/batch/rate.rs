@@ -40,17 +40,22 @@ impl Chances {
         }
     }
 
-    /// Returns the number for a property. A case with a gap, such as a missing volatile disk, proves no fix.
-    pub fn of(&self, property: &str, case: &CaseSummary) -> u64 {
+    /// Returns the number for a failure. A case proves no fix if it has lost its faults, or has a gap such as a missing disk.
+    pub fn of(&self, failure: &SeenFailure, case: &CaseSummary) -> u64 {
+        let had_faults = failure
+            .id
+            .rsplit_once('/')
+            .is_some_and(|(_, faults)| faults != "all" && !faults.starts_with("none"));
+        let lacks_faults = had_faults && case.flags.iter().any(|flag| flag == "--nemesis=none");
         let mut coverage = case
             .properties
             .iter()
             .filter(|one| one.class == PropertyClass::Coverage);
-        match case.failing == 0 && coverage.any(|one| one.verdict == Outcome::Fail) {
+        match lacks_faults || case.failing == 0 && coverage.any(|one| one.verdict == Outcome::Fail) {
             true => 0,
             false => self
                 .decided
-                .saturating_sub(self.unchecked.get(property).copied().unwrap_or(0)),
+                .saturating_sub(self.unchecked.get(&failure.property).copied().unwrap_or(0)),
         }
     }
 }

@@ -20,7 +20,7 @@ use tribunal_reports::{failure, plural};
 
 use self::status::{FailureKey, TrackedFailure};
 use super::failure::is_failure;
-use super::plan::is_exploration;
+use super::plan::{is_exploration, is_saved_test};
 use super::rate::Chances;
 use crate::support::{counted, grouped};
 use crate::verdict::outcome::{ExitPolicy, PropertySum, outcome};
@@ -158,12 +158,12 @@ impl<'p> Tally<'p> {
             self.headline(outcome, &failures, &coverage),
             self.describe_runs(runs, planned)
         );
-        if comparison.only_new
-            && failures
-                .iter()
-                .any(|one| one.counts && one.status == FailureStatus::Known)
+        let mut cases = self.plan.cases.iter().zip(&self.cases);
+        if let Some((saved, _)) = cases.find(|(planned, case)| case.failing > 0 && is_saved_test(planned))
+            && comparison.only_new
+            && outcome == RunOutcome::Violation
         {
-            headline = format!("a saved regression test failed; {headline}");
+            headline = format!("the regression test {} failed; {headline}", saved.name);
         }
         if !problems.is_empty() && !failures.iter().any(|failure| failure.counts) {
             headline = format!("{}; {headline}", problems[0]);

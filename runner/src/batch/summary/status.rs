@@ -6,12 +6,12 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::campaign::{CampaignRun, CampaignSummary, FailingRun, Failure, FailureStatus, SeenFailure};
-use tribunal_history::{Property, PropertyClass};
+use tribunal_history::{AnomalyClass, Property, PropertyClass};
 use tribunal_reports::campaign::RecordedRate;
 
 use super::{Comparison, EXAMPLES_MAX, Tally};
 use crate::batch::failure::{is_invariant_failure, is_protocol_invariant};
-use crate::batch::matching::{current_system, is_lost_write, is_same_failure, matches_accepted_entry};
+use crate::batch::matching::{current_system, is_same_failure, matches_accepted_entry};
 use crate::batch::plan::{fixed_seed, is_saved_test};
 use crate::batch::rate;
 use crate::verdict::Assessment;
@@ -29,8 +29,8 @@ pub(super) struct TrackedFailure {
     is_clearest: bool,
     /// True if it was a symptom of another one in the baseline.
     was_symptom: bool,
-    /// True if a saved regression test had it.
-    is_in_saved_test: bool,
+    /// True if no baseline excuses it, because a saved regression test had it, or because the test itself has failed.
+    always_counts: bool,
 }
 
 /// The system in which a failure occurred, and the failure's id.
@@ -53,7 +53,7 @@ impl TrackedFailure {
             clearer: BTreeSet::new(),
             is_clearest: false,
             was_symptom: false,
-            is_in_saved_test: false,
+            always_counts: false,
             rate: RecordedRate::default(),
         }
     }
@@ -82,7 +82,7 @@ impl Tally<'_> {
             )
         });
         seen.is_clearest |= failure.after.is_none();
-        seen.is_in_saved_test |= is_saved_test(&self.plan.cases[run.case]);
+        seen.always_counts |= failure.class == PropertyClass::Harness || is_saved_test(&self.plan.cases[run.case]);
         seen.rate.cases.insert(case.clone());
         seen.clearer.extend(failure.after.clone());
         let seen = &mut seen.failure;
@@ -111,7 +111,7 @@ impl Tally<'_> {
             let is_excused = self.follows_from_known_failures(seen);
             let counts = match seen.failure.status {
                 FailureStatus::New => !is_excused,
-                FailureStatus::Known => seen.failure.runs > 0 && (!comparison.only_new || seen.is_in_saved_test),
+                FailureStatus::Known => seen.failure.runs > 0 && (!comparison.only_new || seen.always_counts),
                 FailureStatus::Follows | FailureStatus::Accepted | FailureStatus::Gone => false,
             };
             let is_symptom = is_excused || grouped.contains(key) || self.stays_a_symptom(seen);
@@ -228,10 +228,10 @@ impl Tally<'_> {
             other.status == FailureStatus::Known && other.system == failure.system && other.property == failure.property
         });
         let explains = |clearer: &&SeenFailure| {
-            // Which anomaly shows a violation is a matter of chance, but stale reads do not explain a loss of data.
+            // Which anomaly shows a violation is a matter of chance, but stale reads do not explain damaged data.
             let is_variant = is_known_property
                 && seen.rate.fixed.is_none()
-                && (!is_lost_write(&failure.id) || is_lost_write(&clearer.id));
+                && damage(&failure.id).is_none_or(|own| damage(&clearer.id) == Some(own));
             clearer.status == FailureStatus::Known && (is_variant || is_protocol_invariant(&clearer.property))
         };
 
@@ -256,7 +256,7 @@ impl Tally<'_> {
             .iter()
             .zip(&self.chances)
             .filter(|(case, _)| rate.cases.contains(&case.name));
-        let runs = own.map(|(case, chances)| chances.of(&failure.property, case)).sum();
+        let runs = own.map(|(case, chances)| chances.of(failure, case)).sum();
         rate::add_campaign(rate, failure.runs, runs, &self.plan.started);
         rate.id.clone_from(&failure.id);
         rate.system.clone_from(&failure.system);
@@ -296,4 +296,12 @@ fn secondary_failures(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeS
         }
     }
     symptoms
+}
+
+/// Returns the anomaly of a failure in which data was lost or made up.
+fn damage(id: &str) -> Option<AnomalyClass> {
+    use AnomalyClass::{ExecutedTwice, FailedTookEffect, LostWrite, PhantomValue};
+    [LostWrite, PhantomValue, FailedTookEffect, ExecutedTwice]
+        .into_iter()
+        .find(|class| id.split('/').nth(1) == Some(class.name()))
 }

@@ -210,6 +210,15 @@ fn only_runs_that_could_have_shown_a_failure_fix_it() {
 }
 
 #[test]
+fn baseline_does_not_excuse_a_harness_error() {
+    let runs = vec![
+        run(1, &[], Outcome::Pass),
+        crate::batch::record::harness_error_record("n1 did not start"),
+    ];
+    assert_eq!(after_nights(plan(&[]), &[runs.clone(), runs]).exit_code, 4);
+}
+
+#[test]
 fn baseline_does_not_excuse_a_saved_test() {
     let mut plan = plan(&[]);
     plan.cases[0].flags = vec!["--seed=7".to_owned()];
@@ -234,6 +243,7 @@ fn new_property_counts_unless_it_follows_a_known_invariant() {
     for (known, new, code) in [
         (stale, "acknowledged-writes-proved/all", 1),
         (stale, "members-agree/members-differ/all", 1),
+        (stale, "linearizable/phantom-value/read/all", 1),
         (stale, "linearizable/stale-read/update/all", 0),
         ("my-check/broken-promise/all", stale, 1),
         ("acknowledged-on-quorum/broken-promise/all", stale, 0),

@@ -21,6 +21,7 @@ use super::resolve::{ResolvedCase, ignored, resolve};
 use crate::backend::Test;
 use crate::backend::fingerprint::fingerprint;
 use crate::backend::simulation::run as simulated;
+use crate::batch::plan::is_saved_test;
 use crate::batch::record::{harness_error_record, remove_empty_case_dirs, run_record};
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::config::resolve::CallerOptions;
@@ -181,6 +182,12 @@ impl TestSource for CampaignSource<'_> {
 
             let mut config = case.settings.with_seed(case.settings.seed.unwrap_or(seed));
             self.results.configure_run(&mut config);
+            config.write_once_keys = match is_saved_test(&self.campaign.plan.cases[index]) {
+                // Other requests might not show its failure.
+                true => case.settings.write_once_keys,
+                // These keys change the class of a failure, so the campaign that becomes the baseline needs them too.
+                false => config.write_once_keys || !case.is_simulated && !config.crash_test,
+            };
             self.simulations += usize::from(case.is_simulated);
             return Ok(Some(((index, seed), config)));
         }

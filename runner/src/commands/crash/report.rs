@@ -131,7 +131,7 @@ pub(super) fn write(
         }),
     };
     let mut report = draft.finish(policy, headline);
-    evidence::redact_report(&mut report, &shared.test.backend);
+    evidence::prepare_for_sharing(&mut report, &shared.test.backend);
     write_report(&mut report, dir, events, &[])?;
     Ok(report)
 }

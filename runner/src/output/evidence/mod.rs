@@ -1,6 +1,7 @@
 //! Adds to a report what the disks and the logs of real nodes show.
 
 mod exceptions;
+mod node_setup;
 mod power_failures;
 
 use std::path::Path;
@@ -32,8 +33,14 @@ pub(crate) fn add_to_report(report: &mut Report, events: &[Event], dir: &Path) {
     }
 }
 
-/// Removes passwords from the texts of a report, which may quote a log or a dump.
-pub(crate) fn redact_report(report: &mut Report, backend: &Backend) {
+/// Adds the command of the nodes to a failure, and removes passwords from the texts, which may quote a log or a dump.
+pub(crate) fn prepare_for_sharing(report: &mut Report, backend: &Backend) {
+    if report.verdict.outcome == RunOutcome::Violation {
+        report
+            .properties
+            .extend(backend.system_file().and_then(node_setup::note));
+    }
+
     let findings = report
         .findings
         .iter_mut()

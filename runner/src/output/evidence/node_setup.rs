@@ -1,0 +1,80 @@
+//! Quotes how a system file starts its nodes, since the reader of a bug report does not have that file.
+
+use itertools::Itertools as _;
+use regex_lite::Regex;
+use tribunal_history::Property;
+use tribunal_reports::NODE_SETUP_PROPERTY;
+use tribunal_world_process::system::file::SystemFile;
+
+use crate::verdict::harness_status;
+
+/// Other files may hold nothing but a key.
+const CONFIGURATIONS: [&str; 7] = [".conf", ".cfg", ".cnf", ".properties", ".toml", ".yaml", ".yml"];
+
+const LINES_MAX: usize = 40;
+const LINE_CHARS_MAX: usize = 600;
+
+pub(super) fn note(file: &SystemFile) -> Option<Property> {
+    // The file has already been loaded once, and the report is still useful if it has gone since.
+    let document: toml::Table = SystemFile::text(&file.path).ok()?.parse().ok()?;
+    let roles = document
+        .get("role")
+        .and_then(toml::Value::as_table)
+        .into_iter()
+        .flatten();
+    let tables = document.get_key_value("node").into_iter().chain(roles);
+
+    let parts = tables.flat_map(|(name, table)| {
+        let files = table.get("files").and_then(toml::Value::as_table).into_iter().flatten();
+        let files = files.filter(|(name, _)| CONFIGURATIONS.iter().any(|suffix| name.ends_with(suffix)));
+        table
+            .get("command")
+            .map(|command| (name, command))
+            .into_iter()
+            .chain(files)
+    });
+    let text = parts
+        .filter_map(|(name, text)| {
+            Some(format!(
+                "{name}: {}",
+                without_secrets(text.as_str()?.trim()).replace('\n', "\n  ")
+            ))
+        })
+        .join("\n");
+    let lines = text
+        .lines()
+        .take(LINES_MAX)
+        .map(|line| format!("{line:.LINE_CHARS_MAX$}"))
+        .join("\n");
+    (!lines.is_empty()).then(|| {
+        harness_status(
+            NODE_SETUP_PROPERTY,
+            "Commands and configuration of the nodes",
+            Ok(lines),
+        )
+    })
+}
+
+/// A command or a configuration can have a password of its own, which no option declares.
+fn without_secrets(command: &str) -> String {
+    let value = Regex::new(
+        r#"(?i)((?:pass|pwd|secret|token|auth|key|credential|encrypt)[\w.-]*['"]?[=:\s]+)('[^']*'|"[^"]*"|[^\s-]\S*)"#,
+    );
+    value
+        .expect("a valid pattern")
+        .replace_all(command, "$1...")
+        .into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn command_loses_only_its_secrets() {
+        assert_eq!(
+            without_secrets("db --requirepass 'a b' --no-auth --sync no --API-KEY=c"),
+            "db --requirepass ... --no-auth --sync no --API-KEY=..."
+        );
+    }
+}
