@@ -16,7 +16,7 @@ named_enum! {
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
     pub enum Defect: (&'static str, &'static [&'static str]) {
         /// A node that believes it leads answers linearizable reads, its own and forwarded ones, without confirming
-        /// with a quorum that it still leads. Acts in `consensus::read`, before ReadIndex.
+        /// with a quorum that it still leads. Acts in `requests::read`, before ReadIndex.
         ReadWithoutQuorum = "read-without-quorum" => (
             "a deposed leader serves linearizable reads without confirming its leadership",
             &[PROCESS, SIMULATION],
@@ -24,7 +24,7 @@ named_enum! {
         /// The leader answers a put or a delete once its own log holds it durably, before a quorum does, as if that
         /// alone committed it. Transactions wait for their commit, and reads for everything that the leader
         /// acknowledged. So nothing is wrong until a leader is deposed, killed or partitioned while only it has an
-        /// entry: the acknowledged write is lost. Acts in `consensus::write`, in place of waiting for the commit.
+        /// entry: the acknowledged write is lost. Acts in `requests::write`, in place of waiting for the commit.
         AckBeforeQuorum = "ack-before-quorum" => (
             "the leader acknowledges a put before a quorum has it",
             &[PROCESS, SIMULATION],
@@ -48,20 +48,20 @@ named_enum! {
         /// of the log (`wal::writer`).
         VoteNotSynced = "vote-not-synced" => ("a vote is granted up to 250 ms before it is durable", &[SIMULATION]),
         /// A follower that knows a leader answers linearizable reads from its own state, as if they were serializable.
-        /// Acts in `consensus::read`, in place of asking the leader.
+        /// Acts in `requests::read`, in place of asking the leader.
         FollowerServesLinearizableRead = "follower-serves-linearizable-read" => (
             "a follower serves linearizable reads from its local state",
             &[PROCESS, SIMULATION],
         ),
         /// A read waits for the leader's confirmation, but not until the read index is applied locally. Acts in
-        /// `consensus::read`, after the confirmation.
+        /// `requests::read`, after the confirmation.
         ReadBeforeApply = "read-before-apply" => (
             "a linearizable read does not wait for its read index to be applied",
             &[SIMULATION],
         ),
         /// The leader answers linearizable reads without a quorum for as long as, by its own clock, no follower can
         /// have stood for election since a quorum last answered: one and a half election timeouts, with no margin for
-        /// clocks that run at different speeds. Acts in `consensus::read`, before ReadIndex.
+        /// clocks that run at different speeds. Acts in `requests::read`, before ReadIndex.
         LeaseRead = "lease-read" => (
             "the leader serves reads under a lease that has no margin for clock drift",
             &[SIMULATION],
@@ -74,45 +74,45 @@ named_enum! {
             &[SIMULATION],
         ),
         /// A follower whose forwarded write is not answered within an election timeout sends it again, although the
-        /// first one may still take effect. Acts in `consensus::write`, where writes are forwarded.
+        /// first one may still take effect. Acts in `requests::write`, where writes are forwarded.
         ForwardTwice = "forward-twice" => ("a follower forwards a write again if the leader does not respond", &[SIMULATION]),
         /// A follower that gets no response to a forwarded write, because the leader died or time ran out, tells the
         /// client that the write was refused (`too many requests`), although it may take effect. Acts in
-        /// `consensus::write`, where writes are forwarded.
+        /// `requests::write`, where writes are forwarded.
         LostAnswerTakenForRefusal = "timeout-reported-as-failure" => (
             "a forwarded write is reported as failed if its response is lost",
             &[SIMULATION],
         ),
         /// A transaction's conditions are evaluated when it is proposed, against the leader's state at that moment, and
         /// only the chosen branch goes through the log: concurrent writes in between are ignored. Acts in
-        /// `consensus::write`, before the proposal.
+        /// `requests::write`, before the proposal.
         TxnNotAtomic = "txn-not-atomic" => (
             "a transaction's conditions are evaluated before it is ordered in the log",
             &[SIMULATION],
         ),
         /// The metadata of a snapshot is taken when it is saved, its state when it is begun: the metadata covers
         /// entries that were applied meanwhile, but the state lacks them. A member that starts from the snapshot never
-        /// gets them. Acts in `consensus::machine`, where snapshots are built.
+        /// gets them. Acts in `storage::machine`, where snapshots are built.
         SnapshotWithoutLogTail = "snapshot-without-log-tail" => (
             "a snapshot claims to include entries that it lacks",
             &[SIMULATION],
         ),
         /// A snapshot is labelled with the entry before the last one in its state. A member that starts from it, after
-        /// a restart or because it lagged, applies that entry a second time. Acts in `consensus::machine`, where the
+        /// a restart or because it lagged, applies that entry a second time. Acts in `storage::machine`, where the
         /// state is frozen.
         ApplyTwiceAfterRestart = "apply-twice-after-restart" => (
             "a snapshot records too low an index, so entries are applied twice after a restart",
             &[SIMULATION],
         ),
         /// A snapshot sent by another member is installed even if the local state is newer: a duplicate or late message
-        /// reverts the state, and later entries are applied to the old one. Acts in `consensus::handler`, where
+        /// reverts the state, and later entries are applied to the old one. Acts in `peer::handler`, where
         /// snapshots arrive.
         StaleSnapshotInstalled = "stale-snapshot-installed" => (
             "a delayed snapshot overwrites newer state",
             &[SIMULATION],
         ),
         /// A state loaded from a snapshot omits deleted keys, and takes its revision from the remaining ones. If the
-        /// last change before the snapshot was a delete, revisions are reused. Acts in `consensus::machine`, where a
+        /// last change before the snapshot was a delete, revisions are reused. Acts in `storage::machine`, where a
         /// snapshot is loaded.
         ReusedRevision = "reused-revision" => (
             "a revision is reused after a snapshot is loaded",
@@ -146,7 +146,7 @@ named_enum! {
         ),
         /// The leader counts removed members as if they had acknowledged every entry: if it and they would make a
         /// majority of the voters, it answers a put or a delete once its own log holds it. Without a removal nothing is
-        /// wrong. Acts in `consensus::write`, in place of waiting for the commit.
+        /// wrong. Acts in `requests::write`, in place of waiting for the commit.
         RemovedNodeStillCounted = "removed-node-still-counted" => (
             "a member that was removed still counts toward the quorum of a write",
             &[SIMULATION],
@@ -160,21 +160,21 @@ named_enum! {
         ),
         /// A member that has applied other entries than its leader goes on as if they were the same, and keeps their
         /// effects: from then on the members differ. This requires directories that were replaced by older copies. Acts
-        /// in `consensus::log`, where a leader's entries are compared with the committed ones.
+        /// in `storage::log`, where a leader's entries are compared with the committed ones.
         OtherPastKept = "diverged-state-kept" => (
             "a member keeps the effects of applied entries that differ from its leader's",
             &[SIMULATION],
         ),
         /// A transaction that reads a compacted or future revision is refused by the member that answers it. The
         /// others, which need not answer, omit the reads and apply the rest: from then on the members differ. etcd up
-        /// to 3.6 has this bug (issue 18667). Acts where commands are applied (`consensus::planted`).
+        /// to 3.6 has this bug (issue 18667). Acts where commands are applied (`storage::planted`).
         RefusedByOneMember = "refused-by-one-member" => (
             "one member rejects a transaction, and the others apply it",
             &[PROCESS, SIMULATION],
         ),
         /// A compaction removes the states before its revision, but the revision is not recorded: a read at an earlier
         /// revision is answered from the remaining data instead of being refused. Acts where commands are applied
-        /// (`consensus::planted`).
+        /// (`storage::planted`).
         CompactedReadAnswered = "compacted-read-answered" => (
             "a read at a compacted revision returns partial data instead of an error",
             &[PROCESS, SIMULATION],
@@ -230,7 +230,7 @@ named_enum! {
             "a lock is granted to every client that requests it",
             &[PROCESS, SIMULATION],
         ),
-        /// A new leader ends all leases instead of renewing them. Acts in `consensus::lease`, where deadlines are kept.
+        /// A new leader ends all leases instead of renewing them. Acts in `requests::lease`, where deadlines are kept.
         NewLeaderEndsLeases = "new-leader-ends-leases" => (
             "a new leader revokes leases that the previous leader renewed",
             &[PROCESS, SIMULATION],
@@ -245,7 +245,7 @@ named_enum! {
     #[non_exhaustive]
     pub enum TimingDefect: &'static str {
         /// An append is sent in one call with a fixed timeout, and then again from its start. If it takes longer to
-        /// transmit, it never succeeds. Acts in `consensus::network`.
+        /// transmit, it never succeeds. Acts in `peer::network`.
         FixedAppendDeadline = "fixed-append-deadline" =>
             "an append has a fixed deadline, so a large entry stops all writes on a slow link",
     }

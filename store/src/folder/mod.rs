@@ -6,7 +6,7 @@
 //! *watermark* ([`watermark`]) says how far log and snapshot were durable. If anything is missing, truncated or older
 //! than that, the member notices at its start and refuses.
 //!
-//! An empty directory proves nothing, so the other members are asked (`consensus::admission`). They know a directory by
+//! An empty directory proves nothing, so the other members are asked (`cluster::admission`). They know a directory by
 //! an id that is drawn when it is created: the same member with another directory has lost the previous one. The id is
 //! in the manifest, together with those of the other members' directories.
 //!
@@ -14,7 +14,7 @@
 //!
 //! Limitations: a directory that is an older copy as a whole is consistent, and so are log and watermark if both were
 //! copied after the last start. Only other members can notice that, and the leader does as long as it lives: see
-//! `consensus::admission`. It also goes unnoticed if the log is replaced by an older copy after a power loss and before
+//! `cluster::admission`. It also goes unnoticed if the log is replaced by an older copy after a power loss and before
 //! the next start: the watermark may have lost its last notes.
 
 pub mod manifest;
