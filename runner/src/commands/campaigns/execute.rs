@@ -74,6 +74,7 @@ impl Campaign {
     #[doc(hidden)]
     pub fn load_with_system(path: &Path, block: u64, shard: Shard, system: Option<&str>) -> Result<Self, FileError> {
         let mut file = CampaignFile::load(path)?;
+        file.resolve_paths();
         if let Some(system) = system {
             file.replace_system(system);
         }

@@ -167,6 +167,20 @@ impl CampaignFile {
         Self::from_toml(&source, document, table.get_ref()).map_err(|(at, message)| source.error(&at, message))
     }
 
+    /// Looks for system files and sequences beside this file. Those in the current directory come first, because existing
+    /// campaigns and their baselines rely on that.
+    pub(super) fn resolve_paths(&mut self) {
+        let directory = self.source.path.parent().unwrap_or(Path::new(""));
+        let settings = self.blocks.iter_mut().flat_map(|block| &mut block.settings);
+        let with_paths = settings.filter(|setting| ["system", "nemesis"].contains(&setting.flag.as_str()));
+        for (value, _) in with_paths.flat_map(|setting| &mut setting.values) {
+            let path = Path::new(value.split_inclusive(".toml").next().unwrap_or_default());
+            if value.contains(".toml") && !path.exists() && directory.join(path).is_file() {
+                *value = directory.join(&value).display().to_string();
+            }
+        }
+    }
+
     /// Makes every table test this system.
     pub(super) fn replace_system(&mut self, system: &str) {
         for block in self
@@ -391,6 +405,24 @@ mod tests {
         );
         assert_eq!(file.blocks[0].settings[1].values[0].0, "1000");
         assert_eq!(file.accepted[0].until, "2027-03-31");
+    }
+
+    #[test]
+    fn paths_are_found_beside_the_file_unless_the_current_directory_has_them() {
+        let dir = tempfile::tempdir().unwrap();
+        for name in ["db.toml", "Cargo.toml", "etcd"] {
+            std::fs::write(dir.path().join(name), "").unwrap();
+        }
+        let text = "[[runs]]\nsystem = ['db.toml:a=b', 'Cargo.toml', 'etcd']";
+        let mut file = CampaignFile::parse(&dir.path().join("c.toml"), text.to_owned()).unwrap();
+        file.resolve_paths();
+
+        let values = file.blocks[0].settings[0]
+            .values
+            .iter()
+            .map(|(value, _)| value)
+            .join(" ");
+        assert_eq!(values, format!("{}/db.toml:a=b Cargo.toml etcd", dir.path().display()));
     }
 
     #[test]
