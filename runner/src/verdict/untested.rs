@@ -7,7 +7,7 @@ use tribunal_history::{Outcome, Property};
 use super::BuiltInProperty;
 
 /// A value of `--allow-untested`. Its name is the ID of a coverage property, which
-/// `docs/concepts/what-a-pass-means.md` explains.
+/// `docs/reference/properties.md` explains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum CoverageGap {

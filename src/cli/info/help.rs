@@ -8,6 +8,15 @@ use console::Term;
 
 use crate::cli::Cli;
 
+/// The lines with which the help begins.
+const MAIN_TASKS: [(&str, &str); 5] = [
+    ("run", "Run a replicated store under faults"),
+    ("check FILE", "Check that a history is linearizable"),
+    ("quorum", "Check that writes commit only on a quorum"),
+    ("explore check", "Explore the Raft protocol with stateright"),
+    ("campaign FILE", "Gate changes in CI"),
+];
+
 /// The headings of the help, with their commands. All other commands are listed under [`OTHER`].
 const GROUPS: [(&str, &[&str]); 5] = [
     (
@@ -294,7 +303,11 @@ pub fn command() -> Command {
     }
     let header = STYLES.get_header();
     let literal = STYLES.get_literal();
-    let mut template = "{about-with-newline}\n{usage-heading} {usage}\n".to_owned();
+    let mut template = "{about-with-newline}\n".to_owned();
+    for (arguments, task) in MAIN_TASKS {
+        let _ = writeln!(template, "  {literal}tribunal {arguments:<14}{literal:#} {task}");
+    }
+    template += "\n{usage-heading} {usage}\n";
     for (heading, commands) in command_groups(&command) {
         let _ = writeln!(template, "\n{header}{heading}:{header:#}");
         for command in commands {
