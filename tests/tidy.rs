@@ -125,7 +125,7 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/support/threads.rs",
     "runner/src/config/model/process.rs",
     "runner/src/support/user_program.rs",
-    "checker/src/budget.rs",
+    "checker/src/support/budget.rs",
     "benches/",
     "tests/",
     "examples/",

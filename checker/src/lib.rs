@@ -79,62 +79,36 @@
 //! that implements `linearizability::Search`.
 
 #[doc(hidden)]
-pub mod budget;
-#[doc(hidden)]
 pub mod check;
 #[doc(hidden)]
 pub mod consistency;
-#[doc(hidden)]
-pub mod convergence;
-mod counters;
-#[doc(hidden)]
-pub mod durability;
-mod entries;
-#[doc(hidden)]
-pub mod explain;
-mod faults;
-#[doc(hidden)]
-pub mod generate;
-mod invariants;
-#[doc(hidden)]
-pub mod leases;
-#[doc(hidden)]
-pub mod linearizability;
-#[doc(hidden)]
-pub mod locks;
-mod maelstrom;
-#[doc(hidden)]
-pub mod minimise;
+mod engines;
+mod etcd;
+mod explanations;
+mod guarantees;
 pub mod model;
-mod objects;
-#[doc(hidden)]
-pub mod online;
 #[doc(hidden)]
 pub mod raft;
-mod random;
 mod registry;
 #[doc(hidden)]
-pub mod requests;
-#[doc(hidden)]
-pub mod revisions;
-mod running_extrema;
-#[doc(hidden)]
-pub mod sensitivity;
-mod sets;
-mod sort;
-#[doc(hidden)]
 pub mod spec;
-mod tokens;
-#[doc(hidden)]
-pub mod transactions;
+mod support;
+mod synthetic;
 mod verdict;
-#[doc(hidden)]
-pub mod watches;
-mod weaker;
 
 pub use check::{CheckError, HistoryVerdict, Options, Specification, check, check_as, check_under, specifications};
 pub use consistency::{Consistency, ConsistencyModel};
 
+// These modules keep the paths under which they were released.
+#[doc(hidden)]
+pub use self::{
+    engines::{linearizability, online},
+    etcd::{leases, locks, requests, revisions, watches},
+    explanations::{explain, minimise},
+    guarantees::{convergence, durability, transactions},
+    support::budget,
+    synthetic::{generate, sensitivity},
+};
 #[doc(hidden)]
 pub use judge::{JudgeError, Judgement, judge, judge_as, judge_under};
 

@@ -7,23 +7,24 @@ use tribunal_history::Event;
 
 use crate::consistency::Consistency::{self, Invariant, Linearizable};
 use crate::consistency::ConsistencyModel;
-use crate::invariants::{self, Bank, CausalReverse, TotalQueue};
-use crate::maelstrom::{
+use crate::engines::online::{self, Follow};
+use crate::etcd::{leases, locks, requests, watches};
+use crate::guarantees::invariants::{self, Bank, CausalReverse, TotalQueue};
+use crate::guarantees::maelstrom::{
     self, Broadcast, DurableLog, Echo, EventualConvergence, GCounter, GSet, Guarantee, Kafka, ListingGuarantee,
     PnCounter,
 };
-use crate::objects::check_objects;
-use crate::online::{self, Follow};
-use crate::sensitivity::{self, Sensitivity};
+use crate::guarantees::objects::check_objects;
+use crate::guarantees::transactions::{self, ObjectKind};
+use crate::guarantees::{counters, sets};
 use crate::spec::erased::reader;
 use crate::spec::named_mutex::NamedMutex;
 use crate::spec::{
     CasRegister, Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Register, Set,
     UniqueIds, UnorderedQueue,
 };
-use crate::transactions::{self, ObjectKind};
+use crate::synthetic::sensitivity::{self, Sensitivity};
 use crate::verdict::{CheckError, HistoryVerdict, Options};
-use crate::{counters, leases, locks, requests, sets, watches};
 
 /// A specification that histories can be checked by.
 #[derive(Clone, Copy, Debug)]
@@ -38,7 +39,7 @@ pub struct Specification {
     pub(crate) check: CheckFn,
     /// Creates the online checker, if the specification has one.
     pub(crate) follow: Option<fn() -> Box<dyn Follow>>,
-    /// See [`sensitivity`](crate::sensitivity::sensitivity).
+    /// See [`sensitivity`](crate::synthetic::sensitivity::sensitivity).
     pub(crate) sensitivity: SensitivityFn,
     /// See [`Specification::property`].
     pub(crate) property: Option<(&'static str, &'static str)>,
@@ -113,7 +114,7 @@ static ALL: &[Specification] = &[
     },
     guarantee_specification::<Echo>(),
     Specification {
-        check: crate::revisions::check,
+        check: crate::etcd::revisions::check,
         sensitivity: sensitivity::measure_etcd,
         ..linearizable_specification::<EtcdKv>()
     },

@@ -1,10 +1,13 @@
-//! The crate's top-level modules form layers: none imports itself through others.
+//! The crate's modules form layers: none imports itself through others.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
 type Imports = BTreeMap<String, BTreeSet<String>>;
+
+/// The directories that group modules by their job. Each module in them is a layer of its own.
+const GROUPS: [&str; 6] = ["engines", "etcd", "explanations", "guarantees", "support", "synthetic"];
 
 /// These only give two functions of the registry their public paths; the modules do not call them.
 const REEXPORTS: [&str; 2] = [
@@ -17,6 +20,9 @@ fn imported_modules(source: &str) -> BTreeSet<String> {
     let code = source.split("#[cfg(test)]\nmod tests {").next().unwrap_or_default();
     let is_code = |line: &&str| !line.trim_start().starts_with("//") && !REEXPORTS.contains(line);
     let code = code.lines().filter(is_code).collect::<Vec<_>>().join(" ");
+    let code = GROUPS.iter().fold(code, |code, group| {
+        code.replace(&format!("crate::{group}::"), "crate::")
+    });
     let first_name = |path: &str| {
         let is_name = |c: &char| c.is_alphanumeric() || *c == '_';
         path.trim_start().chars().take_while(is_name).collect::<String>()
@@ -60,10 +66,17 @@ fn modules_in_cycles(mut imports: Imports) -> Vec<String> {
 #[test]
 fn top_level_modules_have_no_import_cycle() {
     let mut imports = Imports::new();
-    for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("src")).unwrap() {
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("src");
+    for entry in GROUPS
+        .iter()
+        .chain(&["."])
+        .flat_map(|group| fs::read_dir(source.join(group)).unwrap())
+    {
         let path = entry.unwrap().path();
         let module = path.file_stem().unwrap().to_string_lossy().into_owned();
-        imports.entry(module).or_default().extend(imported_under(&path));
+        if !GROUPS.contains(&module.as_str()) {
+            imports.entry(module).or_default().extend(imported_under(&path));
+        }
     }
     assert!(imports["registry"].contains("transactions") && imports["registry"].contains("watches"));
     let cycle = modules_in_cycles(imports.clone());

@@ -2,11 +2,11 @@
 
 use super::adapter::{ModelReader, PossibleStates};
 use super::{History, Model, guided};
-use crate::budget::Budget;
-use crate::linearizability::rounds::{self, Decision, Decisions, Engine};
-use crate::linearizability::{Linearization, greedy};
-use crate::sensitivity::{Sensitivity, measure_with_decider};
+use crate::engines::linearizability::rounds::{self, Decision, Decisions, Engine};
+use crate::engines::linearizability::{Linearization, greedy};
 use crate::spec::erased::{Partition, restore};
+use crate::support::budget::Budget;
+use crate::synthetic::sensitivity::{Sensitivity, measure_with_decider};
 use crate::verdict::Options;
 
 /// Number of operations above which the greedy linearization is tried first, because its steps are cheaper.

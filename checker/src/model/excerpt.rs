@@ -9,12 +9,12 @@
 
 use std::collections::BTreeSet;
 
-use crate::budget::Budget;
-use crate::linearizability::rounds::{Decision, Decisions};
-use crate::linearizability::{brute, initial};
-use crate::minimise::{Minimal, history_prefix};
+use crate::engines::linearizability::rounds::{Decision, Decisions};
+use crate::engines::linearizability::{brute, initial};
+use crate::explanations::minimise::{Minimal, history_prefix};
 use crate::spec::Erased;
 use crate::spec::erased::{Entry, Partition};
+use crate::support::budget::Budget;
 
 /// Counterexamples with up to this many operations are shown whole.
 const READABLE_MAX: usize = 12;

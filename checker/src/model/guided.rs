@@ -12,9 +12,9 @@ use std::fmt::Write as _;
 
 use super::Model;
 use super::adapter::PossibleStates;
-use crate::budget::Budget;
-use crate::random::Draw;
 use crate::spec::{Entry, Spec};
+use crate::support::budget::Budget;
+use crate::support::random::Draw;
 
 /// Number of steps without progress after which the search gives up.
 const PATIENCE: u64 = 1 << 15;

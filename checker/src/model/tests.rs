@@ -4,8 +4,8 @@ use stateright::semantics::{ConsistencyTester, LinearizabilityTester};
 use tribunal_history::Ending;
 
 use super::*;
-use crate::random::Draw;
 use crate::spec::{ParseOperation, Recorded, Spec};
+use crate::support::random::Draw;
 use crate::verdict::Options;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

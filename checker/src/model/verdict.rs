@@ -12,15 +12,15 @@ use super::adapter::{ModelReader, truncate_start};
 use super::decide::decide_partitions;
 use super::excerpt::find_counterexample_excerpt;
 use super::{History, Model};
-use crate::budget::Budget;
-use crate::entries::parse_erased_entries;
-use crate::explain::to_drawn_operation;
-use crate::linearizability::initial;
-use crate::linearizability::rounds::Decision;
-use crate::minimise::minimise_erased;
-use crate::objects::{ObjectDecisions, verdict_with_findings};
+use crate::engines::entries::parse_erased_entries;
+use crate::engines::linearizability::initial;
+use crate::engines::linearizability::rounds::Decision;
+use crate::explanations::explain::to_drawn_operation;
+use crate::explanations::minimise::minimise_erased;
+use crate::guarantees::objects::{ObjectDecisions, verdict_with_findings};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Erased, Spec};
+use crate::support::budget::Budget;
 use crate::verdict::{HistoryVerdict, Options};
 
 /// Maximum number of linearizable objects that are drawn, and of operations for each.

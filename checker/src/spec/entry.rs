@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::{Class, Spec};
-use crate::sort::sort_by_number;
+use crate::support::sort::sort_by_number;
 
 /// An operation as an engine sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -71,8 +71,8 @@ mod tests {
 
     use super::super::{Few, Range, Txn};
     use super::*;
-    use crate::generate::Draw;
     use crate::spec::Spec as _;
+    use crate::synthetic::generate::Draw;
 
     /// Draws an operation on one of three keys, mostly of the common kind.
     fn random_op(draw: &mut Draw) -> Op {

@@ -1,0 +1,355 @@
+//! Describes an anomaly in a sentence or two, with keys, clients, nodes and times.
+
+use itertools::Itertools;
+use tribunal_history::text::plural;
+use tribunal_history::time::distance;
+use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
+
+use super::patterns::{AnomalyPattern, NewerValueFate};
+use super::{ErasedCase, describe_client, phrase_if_nonzero, seconds};
+use crate::engines::linearizability::elements::Missing;
+use crate::spec::erased::Entry;
+use crate::spec::{Class, Erased, Spec};
+
+/// Maximum number of operations that a sentence lists.
+const LISTED_MAX: usize = 6;
+
+/// Returns the sentence for a pattern. For [`AnomalyPattern::Other`] it says why one of the `blocked` operations does not
+/// fit; their indexes are those in `ids`.
+pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: &[Blocked], ids: &[usize]) -> String {
+    let key = case.describe_key();
+    match story {
+        AnomalyPattern::Phantom {
+            observer,
+            observed,
+            is_part,
+            value,
+            later,
+            failed,
+        } => {
+            let seen =
+                capitalize(&describe_operation(case, *observer)) + &describe_phantom_origin(observed, *is_part, value);
+            match failed {
+                Some(id) => format!(
+                    "{seen}, but {}. The failed operation took effect.",
+                    describe_failure(case, *id)
+                ),
+                None => format!("{seen}, but {}.", describe_unwritten_value(case, value, *later)),
+            }
+        }
+        AnomalyPattern::Repeated { value, ins, outs, .. } => {
+            format!(
+                "The value {value} was enqueued {}, but dequeued {}.",
+                format_repeat_count(*ins),
+                format_repeat_count(*outs)
+            )
+        }
+        AnomalyPattern::ExecutedTwice { operation, value } => format!(
+            "{}. That is the value that this operation was itself writing, and no other client had tried to write \
+             {value}, so the operation ran twice.",
+            capitalize(&describe_operation(case, *operation)),
+        ),
+        AnomalyPattern::Replaced {
+            observer,
+            branch,
+            newer,
+            new,
+            fate,
+        } => {
+            let gap = format_time_between(&case.operations[*newer], &case.operations[*observer]);
+            let shown = describe_evidence(case, *newer, new);
+            let did = describe_operation(case, *observer);
+            let lineage = describe_derivation(branch, new);
+            match fate {
+                NewerValueFate::Lost => {
+                    let lineage = match branch.as_slice() {
+                        [old] => format!(" The value {old} was written before {new}."),
+                        _ => lineage,
+                    };
+                    format!(
+                        "{}, but {gap} later {did}.{lineage} The value {new} was never seen again. This is a lost write.",
+                        capitalize(&shown)
+                    )
+                }
+                NewerValueFate::Overwritten | NewerValueFate::Hidden => format!(
+                    "{}, but {gap} before that, {shown}.{lineage} This is {}.",
+                    capitalize(&did),
+                    match fate {
+                        NewerValueFate::Hidden => "a stale read",
+                        _ => "a lost update",
+                    }
+                ),
+            }
+        }
+        AnomalyPattern::LostUpdate { first, second, from } => format!(
+            "{}, and {}. The value was {from} only once, so both cannot have succeeded. This is a lost update.",
+            capitalize(&describe_operation(case, *first)),
+            describe_operation(case, *second),
+        ),
+        AnomalyPattern::Crossed { one, other } => format!(
+            "Clients saw the values {} and {} of {key} in opposite orders. {}, and then {}. \
+             But {}, and then {}. This is {}.",
+            one.value,
+            other.value,
+            capitalize(&describe_evidence(case, other.early, &other.value)),
+            describe_operation(case, one.late),
+            describe_evidence(case, one.early, &one.value),
+            describe_operation(case, other.late),
+            match story.class(case) {
+                AnomalyClass::StaleRead => "a stale read",
+                _ => "a lost update",
+            }
+        ),
+        AnomalyPattern::Missing {
+            observer,
+            shown_by,
+            token,
+            is_lost,
+        } => {
+            let early = &case.operations[*shown_by];
+            let late = &case.operations[*observer];
+            let how = match class_of(case, *shown_by) {
+                Some(Class::Grow(_)) => "appended",
+                Some(Class::Write(_)) => "written",
+                _ => "read",
+            };
+            let what = match is_lost {
+                true => "Later reads do not contain it either. This is a lost write.",
+                false => "This is a stale read.",
+            };
+            format!(
+                "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
+                capitalize(&describe_client(late)),
+                seconds(late.invoked_ns),
+                describe_client(early),
+                format_time_between(early, late),
+            )
+        }
+        AnomalyPattern::Lacks(missing) => describe_missing_elements(case, missing),
+        AnomalyPattern::Other => {
+            let key = case.partition.key.as_ref();
+            let on = key.map_or_else(String::new, |key| format!(" on key {key}"));
+            let no_order = format!("No order of the {}{on} is legal", plural(ids.len(), "operation"));
+            // The operation that ended first is the one that cannot be placed. The others may only wait for it.
+            match blocked
+                .iter()
+                .min_by_key(|blocked| case.operations[ids[blocked.operation]].completed)
+            {
+                Some(Blocked { operation, why }) => {
+                    let operation = &case.operations[ids[*operation]];
+                    let label = case.reader.label(operation);
+                    let when = seconds(operation.invoked_ns);
+                    format!(
+                        "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
+                        describe_client(operation)
+                    )
+                }
+                None => format!("{no_order}: {}.", list_operations(case)),
+            }
+        }
+    }
+}
+
+/// Describes a definite failure.
+fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
+    let operation = &case.operations[id];
+    let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
+    let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
+    let label = case.reader.label(operation);
+    let client = describe_client(operation);
+    format!(
+        "{label} by {client} had definitely failed{}",
+        cause.chain(at).format("")
+    )
+}
+
+/// Says that no client had written a value, which the operation `later` may have written afterwards.
+fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
+    if let Some(later) = later.map(|id| &case.operations[id]) {
+        let who = describe_client(later);
+        let when = seconds(later.invoked_ns);
+        return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
+    }
+    match same_value_of_other_type(case, value) {
+        Some(twin) => format!(
+            "only {} was written, never {}",
+            format_with_type(&twin),
+            format_with_type(value)
+        ),
+        None => format!("no client ever tried to write {value}"),
+    }
+}
+
+/// Describes the elements that a read lacks, and when they had been acknowledged.
+fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String {
+    let recorded = |index: usize| case.recorded_operation(case.partition.entries[index]);
+    let acknowledged = |index: usize| {
+        let add = recorded(index);
+        seconds(add.completed_ns.unwrap_or(add.invoked_ns))
+    };
+    let read = recorded(missing.read);
+    let of = case
+        .partition
+        .key
+        .as_ref()
+        .map_or_else(|| "the set".to_owned(), |key| format!("the set {key}"));
+    let begin = format!(
+        "{} read {of} at {}",
+        capitalize(&describe_client(read)),
+        seconds(read.invoked_ns)
+    );
+    let ((Some((first, added)), Some((_, last))), count) =
+        ((missing.parts.first(), missing.parts.last()), missing.parts.len())
+    else {
+        return format!("{begin}, and acknowledged elements were missing.");
+    };
+    let who = describe_client(recorded(*added));
+    let when = acknowledged(*added);
+    let what = match (missing.is_lost, count) {
+        (false, _) => "This is a stale read",
+        (true, 1) => "This is a lost write",
+        (true, _) => "These are lost writes",
+    };
+    if count == 1 {
+        return format!("{begin} without {first}, which {who} had added (acknowledged at {when}). {what}.");
+    }
+    // The durability check states the total. It counts up to another moment, so a total here would contradict it.
+    format!(
+        "{begin}, and {} were missing, for example {first}. The missing elements were acknowledged between \
+         {when} and {}. {what}.",
+        plural(count, "acknowledged element"),
+        acknowledged(*last)
+    )
+}
+
+/// Lists the first operations of a counterexample with their times, and counts the others.
+fn list_operations(case: &ErasedCase<'_>) -> String {
+    let entries = &case.minimal.entries;
+    let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
+        let operation = case.recorded_operation(entry);
+        let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), seconds);
+        let label = case.reader.label(operation);
+        let begin = seconds(operation.invoked_ns);
+        format!("{label} by {} ({begin} to {end})", describe_client(operation))
+    });
+    listed.join(", ") + &phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
+}
+
+/// Describes how `value` was known: `client 4 on n2 wrote 1131 to k2 (acknowledged at 0.003 s)`.
+fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String {
+    let operation = &case.operations[id];
+    let who = describe_client(operation);
+    let key = case.describe_key();
+    let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
+    match class_of(case, id) {
+        Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
+        Some(Class::Update { .. }) => format!("{who} found {value} in {key} with a compare-and-set at {when}"),
+        _ => format!("{who} read {value} from {key} at {when}"),
+    }
+}
+
+/// Formats a count: `once`, `twice`, `3 times`.
+fn format_repeat_count(count: usize) -> String {
+    match count {
+        1 => "once".to_owned(),
+        2 => "twice".to_owned(),
+        count => format!("{count} times"),
+    }
+}
+
+/// Returns a written value that looks like `value` but has another type.
+fn same_value_of_other_type(case: &ErasedCase<'_>, value: &Value) -> Option<Value> {
+    let plain = |value: &Value| value.as_text().map_or_else(|| value.to_string(), str::to_owned);
+    let looks_alike = |other: &Value| other != value && plain(other) == plain(value);
+    let written = case.partition.entries.iter().flat_map(|entry| {
+        let parts = Erased::parts(&entry.op, entry.ret.as_ref());
+        parts.into_iter().chain(entry.class().made().cloned())
+    });
+    written.into_iter().find(looks_alike)
+}
+
+fn format_with_type(value: &Value) -> String {
+    match value {
+        Value::Int(_) => format!("the number {value}"),
+        Value::Text(_) => format!("the string {value}"),
+        Value::Literal(text) if text.starts_with(':') => format!("the keyword {value}"),
+        _ => value.to_string(),
+    }
+}
+
+/// Describes how an observed value relates to one that no client wrote.
+fn describe_phantom_origin(observed: &Value, is_part: bool, value: &Value) -> String {
+    match value {
+        _ if observed == value => String::new(),
+        Value::Text(part) if is_part => format!(", which contains {part:?}"),
+        _ if is_part => format!(", which contains {value}"),
+        _ => format!(", which can only derive from {value}"),
+    }
+}
+
+/// Returns a sentence on how the first value of `branch` derives from the last one, the old value, if they differ.
+fn describe_derivation(branch: &[Value], new: &Value) -> String {
+    let [observed, between @ .., old] = branch else {
+        return String::new();
+    };
+    let steps = between.iter().rev().join(", ");
+    let way = phrase_if_nonzero(between.len(), |_| format!(" (through {steps})"));
+    format!(" The value {observed} derives from {old}{way}, which {new} had already replaced.")
+}
+
+/// Describes an operation with its time: `client 0 on n1 read 1844 from k2 at 36.481 s`.
+fn describe_operation(case: &ErasedCase<'_>, id: usize) -> String {
+    let operation = &case.operations[id];
+    let who = describe_client(operation);
+    let when = seconds(operation.invoked_ns);
+    let key = case.describe_key();
+    let is_open = operation.ending == Ending::Info;
+    match case
+        .reader
+        .parse(operation)
+        .map(|(op, ret)| (Erased::class(&op, None), Erased::class(&op, ret.as_ref())))
+    {
+        Ok((Class::Update { .. }, Class::Read(Some(value)))) => {
+            format!("{who} found {value} in {key} with a compare-and-set at {when}")
+        }
+        Ok((_, Class::Read(Some(value)))) => format!("{who} read {value} from {key} at {when}"),
+        Ok((_, Class::Update { from, to })) if is_open => {
+            format!("{who} changed {key} from {from} to {to} at {when} (never acknowledged, but later observed)")
+        }
+        Ok((_, Class::Update { from, to })) => format!("{who} changed {key} from {from} to {to} at {when}"),
+        Ok((_, Class::Write(value))) if is_open => {
+            format!("{who} wrote {value} to {key} at {when} (never acknowledged, but later observed)")
+        }
+        Ok((_, Class::Write(value))) => format!("{who} wrote {value} to {key} at {when}"),
+        _ => format!("{who} ran {} at {when}", case.reader.label(operation)),
+    }
+}
+
+fn class_of(case: &ErasedCase<'_>, id: usize) -> Option<Class> {
+    case.minimal
+        .entries
+        .iter()
+        .find(|entry| entry.id == id)
+        .map(Entry::class)
+}
+
+/// Formats the time between the end of one operation and the beginning of another: `2.4 s`, `213 ms`, `0.350 ms`. If
+/// the history has no times, it counts what stands in for them.
+fn format_time_between(early: &Operation, late: &Operation) -> String {
+    let end = early.completed_ns.unwrap_or(early.invoked_ns);
+    if let Some(distance) = distance(end, late.invoked_ns) {
+        return distance;
+    }
+    match late.invoked_ns.saturating_sub(end) {
+        ns if ns >= 1_000_000_000 => format!("{:.1} s", ns as f64 / 1e9),
+        ns if ns >= 10_000_000 => format!("{} ms", (ns + 500_000) / 1_000_000),
+        ns => format!("{:.3} ms", ns as f64 / 1e6),
+    }
+}
+
+pub(crate) fn capitalize(text: &str) -> String {
+    let mut chars = text.chars();
+    chars
+        .next()
+        .map_or_else(String::new, |first| first.to_uppercase().chain(chars).collect())
+}

@@ -1,0 +1,286 @@
+//! Checks a counter by the bounds on each read, and then searches for a linearization.
+//!
+//! A read includes every addition that was acknowledged before it began, and none that began after it ended. That gives
+//! a lower and an upper bound, in O(n log n). If the counter only grows, earlier reads raise the lower bound: a read is
+//! not below an earlier one, and indeterminate additions that an earlier read needed stay in effect.
+//!
+//! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
+//! If a short search does not decide it, the verdict is on [`ConsistencyModel::CounterBounds`] and says so.
+
+use tribunal_history::operation::pair;
+use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
+
+use crate::consistency::{Consistency, ConsistencyModel};
+use crate::engines::entries::parse_erased_entries;
+use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
+use crate::guarantees::objects::{check_objects, check_paired_operations};
+use crate::spec::counter::{Op, Ret};
+use crate::spec::erased::{Partition, reader, restore};
+use crate::spec::{Counter, Entry, Recorded as _};
+use crate::verdict::{CheckError, HistoryVerdict, Options, format_key_count};
+
+/// Steps of the search unless linearizability was requested by name: in all, and for each operation.
+const STEPS: [u64; 2] = [1 << 21, 33];
+
+/// Most operations for which that search is tried.
+const SEARCHED_MAX: usize = 200_000;
+
+/// Most operations in a history whose violation is also minimized by a search.
+const SHORT_MAX: usize = 500;
+
+/// Most additions that a finding shows.
+const SHOWN_MAX: usize = 6;
+
+/// Checks the bounds, and linearizability as far as the options ask for it.
+pub(crate) fn check_counter_history(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    if options
+        .consistency
+        .is_some_and(|model| model != Consistency::Linearizable)
+    {
+        return check_objects(reader::<Counter>(), events, options);
+    }
+    let operations = pair(events)?;
+    let mut bounded = check_reads_within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
+    let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
+    let search = |steps| {
+        check_paired_operations(
+            reader::<Counter>(),
+            events,
+            &operations,
+            &Options {
+                steps,
+                ..options.clone()
+            },
+        )
+    };
+    if bounded.outcome == Outcome::Fail {
+        // In a short history, a search may find a few operations that are enough to show the violation.
+        if operations.len() <= SHORT_MAX {
+            for better in search(steps / 16)?.findings {
+                let is_small = better.minimised.proved_again && better.operations.len() <= SHOWN_MAX + 2;
+                if let Some(own) = bounded
+                    .findings
+                    .iter_mut()
+                    .find(|own| is_small && own.key == better.key)
+                {
+                    *own = Finding {
+                        class: own.class,
+                        ..better
+                    };
+                }
+            }
+        }
+        return Ok(bounded);
+    }
+    if options.consistency.is_some() {
+        return search(options.steps);
+    }
+    if operations.len() <= SEARCHED_MAX {
+        let searched = search(steps)?;
+        if searched.outcome != Outcome::Unknown {
+            return Ok(searched);
+        }
+    }
+    bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
+    Ok(bounded.for_model(ConsistencyModel::CounterBounds))
+}
+
+/// Checks only the bounds.
+pub(crate) fn check_bounds(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+    Ok(
+        check_reads_within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
+            .for_model(ConsistencyModel::CounterBounds),
+    )
+}
+
+fn check_reads_within_bounds(
+    events: &[Event],
+    operations: &[Operation],
+    model: ConsistencyModel,
+    options: &Options,
+) -> Result<HistoryVerdict, CheckError> {
+    let reader = reader::<Counter>();
+    let entries = parse_erased_entries(reader, operations)?;
+    let partitions = entries.partitions();
+    let mut verdict = HistoryVerdict {
+        partitions: partitions.len(),
+        reads: entries
+            .done
+            .iter()
+            .filter(|entry| entry.class().observed().is_some())
+            .count(),
+        engine: "bounds".to_owned(),
+        ..HistoryVerdict::from_counts(Counter::NAME, model.nearest(), operations)
+    };
+    verdict.detail = verdict.describe_counts();
+    let violations = partitions
+        .iter()
+        .filter_map(|partition| Some((partition, first_out_of_bounds_read(partition, operations)?)));
+    let violations: Vec<_> = violations.collect();
+    let count = violations.len();
+    for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
+        let finding = anomaly.into_finding(model.name(), events, partition.entries.len(), |id| {
+            to_drawn_operation(reader, &operations[id])
+        });
+        verdict.findings.push(finding);
+    }
+    match count {
+        0 if verdict.reads == 0 => verdict.set_outcome(Outcome::Vacuous, crate::verdict::NOTHING_OBSERVED),
+        0 => verdict.set_outcome(
+            Outcome::Pass,
+            "every read is within the bounds that the increments allow",
+        ),
+        _ => verdict.set_outcome(
+            Outcome::Fail,
+            &format!("a read is out of bounds on {}", format_key_count(count)),
+        ),
+    }
+    Ok(verdict)
+}
+
+/// The least value that a read may return.
+#[derive(Clone, Copy, Default)]
+struct LowerBound {
+    value: i128,
+    /// The index of the earlier read that it follows from, if any.
+    after: Option<usize>,
+}
+
+/// Sums of the additions so far.
+#[derive(Clone, Copy, Default)]
+struct AdditionSums {
+    /// Positive and negative additions that were acknowledged.
+    acknowledged: [i128; 2],
+    /// Positive and negative additions that began.
+    begun: [i128; 2],
+    /// The part of the additions that began and will be acknowledged.
+    certain: i128,
+}
+
+/// Returns the first read that is out of bounds.
+fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
+    let entries: Vec<Entry<Counter>> = partition.entries.iter().map(|entry| restore(entry)).collect();
+    let only_grows = entries.iter().all(|entry| !matches!(entry.op, Op::Add(..0)));
+    let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(2 * entries.len());
+    for (index, entry) in entries.iter().enumerate() {
+        moments.push((entry.call, false, index));
+        moments.extend(entry.end.map(|end| (end, true, index)));
+    }
+    moments.sort_unstable();
+    let mut sums = AdditionSums::default();
+    // The highest read, and the highest sum of indeterminate additions that a read needed.
+    let mut highest = LowerBound::default();
+    let mut needed = LowerBound::default();
+    let mut open = std::collections::BTreeMap::new();
+    for (_, is_end, index) in moments {
+        let entry = &entries[index];
+        match (entry.op, entry.ret, is_end) {
+            (Op::Add(amount), _, true) => sums.acknowledged[usize::from(amount < 0)] += i128::from(amount),
+            (Op::Add(amount), _, false) => {
+                sums.begun[usize::from(amount < 0)] += i128::from(amount);
+                sums.certain += if entry.is_required() { amount.into() } else { 0 };
+            }
+            (Op::Read, Some(_), false) => {
+                let value = sums.acknowledged[0] + needed.value;
+                let floor = if highest.value > value {
+                    highest
+                } else {
+                    LowerBound { value, ..needed }
+                };
+                open.insert(index, (sums.acknowledged, floor));
+            }
+            (Op::Read, Some(Ret::Sum(sum)), true) => {
+                let (acknowledged, floor) = open.remove(&index)?;
+                let least = acknowledged[0] + sums.begun[1];
+                let most = acknowledged[1] + sums.begun[0];
+                let floor = if sum < least || !only_grows {
+                    LowerBound {
+                        value: least,
+                        after: None,
+                    }
+                } else {
+                    floor
+                };
+                if !(floor.value..=most).contains(&sum) {
+                    let anomaly = out_of_bounds_anomaly(&entries, operations, index, (sum, floor, most));
+                    return Some(anomaly.with_key(partition.key.as_ref()));
+                }
+                for (floor, value) in [(&mut highest, sum), (&mut needed, sum - sums.certain)] {
+                    if value > floor.value {
+                        *floor = LowerBound {
+                            value,
+                            after: Some(index),
+                        };
+                    }
+                }
+            }
+            (Op::Read, ..) => {}
+        }
+    }
+    None
+}
+
+/// Describes the read at `index`, which returned `sum`.
+fn out_of_bounds_anomaly(
+    entries: &[Entry<Counter>],
+    operations: &[Operation],
+    index: usize,
+    (sum, floor, most): (i128, LowerBound, i128),
+) -> Anomaly {
+    let read = &entries[index];
+    let earlier = floor.after.filter(|_| sum < floor.value).map(|index| &entries[index]);
+    let is_relevant = |add: &&Entry<Counter>| add.op != Op::Read && !read.precedes(add);
+    let additions = entries.iter().filter(is_relevant).count();
+    let mut shown: Vec<usize> = entries
+        .iter()
+        .rev()
+        .filter(is_relevant)
+        .take(SHOWN_MAX)
+        .map(|add| add.id)
+        .collect();
+    shown.extend([read].into_iter().chain(earlier).map(|entry| entry.id));
+    let (class, why) = match earlier.map(|earlier| &operations[earlier.id]) {
+        Some(earlier) => {
+            let who = describe_client(earlier);
+            let at = seconds(earlier.completed_ns.unwrap_or_default());
+            let why = format!(
+                "{who} had read {} at {at}, so with the increments since then it was at least {}",
+                earlier.output, floor.value
+            );
+            (AnomalyClass::StaleRead, why)
+        }
+        None if sum < floor.value => {
+            let why = format!(
+                "the increments acknowledged before the read add up to at least {}",
+                floor.value
+            );
+            // The additions are lost if no later read makes up for them.
+            let is_back = |later: &Entry<Counter>| matches!(later.ret, Some(Ret::Sum(sum)) if sum >= floor.value);
+            let mut later = entries[index + 1..]
+                .iter()
+                .filter(|later| later.op == Op::Read && later.is_required());
+            let is_lost = later.clone().next().is_some() && !later.any(is_back);
+            (
+                if is_lost {
+                    AnomalyClass::LostWrite
+                } else {
+                    AnomalyClass::StaleRead
+                },
+                why,
+            )
+        }
+        None => {
+            let why = format!("all increments sent by then add up to at most {most}");
+            (AnomalyClass::PhantomValue, why)
+        }
+    };
+    let operation = &operations[read.id];
+    let who = capitalize(&describe_client(operation));
+    let at = seconds(operation.invoked_ns);
+    Anomaly::new(
+        class,
+        shown,
+        format!("{who} read {sum} from the counter at {at}, but {why}."),
+    )
+    .with_confirmation(additions <= SHOWN_MAX)
+}
