@@ -10,11 +10,14 @@
 //! empty rows are skipped; a line with one cell is a log line. Each row becomes a map of its cells by the names in the
 //! header ([`super::row`]).
 
+mod padding;
+
 use std::borrow::Cow;
 use std::io::{self, BufRead, Read as _};
 
-use csv::{ByteRecord, ReaderBuilder, Trim};
+use csv::{ByteRecord, ReaderBuilder};
 
+use self::padding::WithoutPadding;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
 use super::mapping::Mapping;
@@ -62,6 +65,21 @@ fn column_role(name: &str, mapping: &Mapping) -> Option<FieldRole> {
     mapping.role(name).or_else(|| Some(meaning_of(name)?.role))
 }
 
+/// Returns true if the cells of a column can be any text.
+fn holds_data(role: Option<FieldRole>) -> bool {
+    role.is_none_or(|role| {
+        matches!(role, FieldRole::Client | FieldRole::Node | FieldRole::Ignore)
+            || (FieldRole::Key..=FieldRole::Expected).contains(&role)
+    })
+}
+
+/// Returns true for a cell such as `//home/a`, and false for the start of a row that was commented out.
+fn may_be_name(cell: &str, role: Option<FieldRole>) -> bool {
+    let rest = cell.trim_start_matches(['/', ';', '#']);
+    let is_client_number = role == Some(FieldRole::Client) && rest.parse::<u64>().is_ok();
+    !is_client_number && !rest.starts_with(char::is_whitespace)
+}
+
 /// Passes on each row.
 pub(super) fn for_each_row(
     mut source: impl BufRead,
@@ -82,8 +100,11 @@ pub(super) fn for_each_row(
         .delimiter(divider)
         .has_headers(false)
         .flexible(true)
-        .trim(Trim::All)
-        .from_reader(source);
+        .from_reader(WithoutPadding::new(source, divider));
+    let is_data: Vec<bool> = names
+        .iter()
+        .map(|name| holds_data(column_role(name, &options.mapping)))
+        .collect();
     // If semicolons separate cells, a comma in a time is a decimal point.
     let is_time = |name: &String| {
         matches!(
@@ -110,10 +131,20 @@ pub(super) fn for_each_row(
         let cells: Vec<Cow<'_, str>> = record.iter().map(String::from_utf8_lossy).collect();
         let is_empty = cells.iter().all(|cell| cell.is_empty());
         // Tables that were concatenated repeat their header.
-        if is_empty || is_comment(&cells[0]) || cells == names {
+        if is_empty || cells == names {
             continue;
         }
-        if cells.len() == 1 {
+        let is_complete = cells.len() >= names.len();
+        let is_remark = is_comment(&cells[0])
+            && !(is_complete && is_data[0] && may_be_name(&cells[0], column_role(&names[0], &options.mapping)));
+        if (is_remark || cells.len() == 1) && cells.iter().any(|cell| cell.trim_end().contains('\n')) {
+            let what = "a quote on this line is not closed, and hides the rows after it: close or remove it".to_owned();
+            return Err(RowError { at, what }.into());
+        }
+        if is_remark && !is_complete {
+            continue;
+        }
+        if is_remark || cells.len() == 1 {
             logged.get_or_insert((0, at)).0 += 1;
             continue;
         }
@@ -129,7 +160,12 @@ pub(super) fn for_each_row(
         let columns = names
             .iter()
             .zip(&has_decimal_comma)
-            .zip(&cells)
+            .zip(
+                cells
+                    .iter()
+                    .zip(&is_data)
+                    .map(|(cell, is_data)| if *is_data { cell.as_ref() } else { cell.trim() }),
+            )
             .filter(|((name, _), _)| !name.is_empty());
         let row = Edn::Map(
             columns
