@@ -395,20 +395,31 @@ fn parse_dbcop_json(mut reader: Reader<impl BufRead>) -> Result<Sessions, RowsEr
     Ok(sessions)
 }
 
+/// Parses `{"Write": {"variable": 0, "version": 1}}`, or its short form `["w", 0, 1]`.
 fn parse_dbcop_event(event: &Edn) -> Option<ParsedStep> {
-    let write = object_field(event, "Write");
-    let fields = write.or_else(|| object_field(event, "Read"))?;
-    let value = match object_field(fields, "version")? {
+    let (writes, key, version) = match event {
+        Edn::List(parts) => match parts.as_slice() {
+            [Edn::Text(kind), key, version] if kind == "r" || kind == "w" => (kind == "w", key, version),
+            _ => return None,
+        },
+        _ => {
+            let write = object_field(event, "Write");
+            let fields = write.or_else(|| object_field(event, "Read"))?;
+            (
+                write.is_some(),
+                object_field(fields, "variable")?,
+                object_field(fields, "version")?,
+            )
+        }
+    };
+    let value = match version {
         Edn::Int(version) => Some(*version),
-        Edn::Nil if write.is_none() => None,
+        Edn::Nil if !writes => None,
         _ => return None,
     };
-    let key = object_field(fields, "variable")
-        .filter(|key| matches!(key, Edn::Int(_) | Edn::Text(_)))?
-        .clone();
-    Some(ParsedStep {
-        writes: write.is_some(),
-        key,
+    matches!(key, Edn::Int(_) | Edn::Text(_)).then(|| ParsedStep {
+        writes,
+        key: key.clone(),
         value,
     })
 }
