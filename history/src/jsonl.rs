@@ -12,6 +12,7 @@ use flate2::read::MultiGzDecoder;
 use flate2::write::GzEncoder;
 use serde::{Deserialize, Serialize};
 
+use crate::check_settings::CheckSettings;
 use crate::event::Event;
 use crate::record::{Record, RecordError};
 
@@ -31,6 +32,26 @@ impl Record for Header {
     const VERSION_MIN: u32 = 1;
 }
 
+/// The first line of a history that says how it is checked. Others keep [`Header`], which older releases can read.
+#[derive(Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct HeaderWithSettings {
+    check: CheckSettings,
+}
+
+impl Record for HeaderWithSettings {
+    const FORMAT: &'static str = Header::FORMAT;
+    const VERSION: u32 = 5;
+}
+
+/// Parses the first line of a history.
+pub(crate) fn parse_header(line: &str) -> Result<CheckSettings, RecordError> {
+    match line.contains("\"check\"") {
+        true => HeaderWithSettings::from_json(line).map(|header| header.check),
+        false => Header::from_json(line).map(|_| CheckSettings::default()),
+    }
+}
+
 /// Appends events to a history.
 #[derive(Debug)]
 pub struct Writer<W: Write> {
@@ -40,8 +61,21 @@ pub struct Writer<W: Write> {
 
 impl<W: Write> Writer<W> {
     /// Creates a writer and writes the header.
-    pub fn new(mut out: W) -> io::Result<Self> {
-        writeln!(out, "{}", Header {}.to_json_line())?;
+    pub fn new(out: W) -> io::Result<Self> {
+        Self::with_settings(out, &CheckSettings::default())
+    }
+
+    /// Like [`new`](Self::new), with a header that says how the history is checked.
+    #[doc(hidden)]
+    pub fn with_settings(mut out: W, settings: &CheckSettings) -> io::Result<Self> {
+        let header = match *settings == CheckSettings::default() {
+            true => Header {}.to_json_line(),
+            false => HeaderWithSettings {
+                check: settings.clone(),
+            }
+            .to_json_line(),
+        };
+        writeln!(out, "{header}")?;
         Ok(Self {
             out,
             line: Vec::with_capacity(512),
@@ -123,6 +157,7 @@ pub struct Reader {
     line: usize,
     text: Vec<u8>,
     truncated: bool,
+    pub(crate) settings: CheckSettings,
 }
 
 impl Reader {
@@ -153,11 +188,12 @@ impl Reader {
             line: 0,
             text: Vec::new(),
             truncated: false,
+            settings: CheckSettings::default(),
         };
         while reader.next_line()? && is_comment(&reader.text) {}
         let head = String::from_utf8_lossy(&reader.text);
         // Some editors write a byte-order mark.
-        Header::from_json(head.trim_start_matches('\u{feff}')).map_err(|source| ReadError::Header {
+        reader.settings = parse_header(head.trim_start_matches('\u{feff}')).map_err(|source| ReadError::Header {
             path: path.to_owned(),
             source,
         })?;

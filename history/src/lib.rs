@@ -14,6 +14,7 @@
 pub mod binary;
 #[doc(hidden)]
 pub mod campaign;
+mod check_settings;
 pub mod event;
 pub mod evidence;
 #[cfg(feature = "import")]
@@ -62,6 +63,8 @@ pub mod view;
 
 #[doc(hidden)]
 pub use campaign::{CampaignPlan, CampaignRun, CampaignSummary};
+#[doc(hidden)]
+pub use check_settings::CheckSettings;
 pub use event::{
     Cause, CauseCode, Completion, Ending, Event, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent,
     NodeState, Phase, PhaseEvent,

@@ -30,6 +30,9 @@ pub const MAGIC: [u8; 8] = *b"\x89TRIB\r\n\x1a";
 /// Version of the layout of blocks and events.
 pub const VERSION: u16 = 1;
 
+/// Version of the layout in which a block of settings comes first.
+const VERSION_WITH_SETTINGS: u16 = 2;
+
 /// Most bytes of a block, plain or compressed.
 pub const BLOCK_BYTES_MAX: usize = 16 << 20;
 
@@ -59,6 +62,8 @@ mod block {
     pub const DEFLATED: u8 = 2;
     /// The end, with the number of events.
     pub const END: u8 = 3;
+    /// The settings of the check, as JSON.
+    pub const SETTINGS: u8 = 4;
 }
 
 /// Kinds of events, in the lower three bits of the first byte.

@@ -9,8 +9,9 @@ use super::batch::{Batch, CompletionDetails, EventHeader};
 use super::bytes::Cursor;
 use super::{
     BLOCK_BYTES_MAX, BLOCK_HEAD_BYTES, CAUSE_CODES, DEPTH_MAX, EVENT_VALUES_MAX, HEAD_BYTES, MAGIC, NAMED_MEMBERS_MAX,
-    NAMED_TEXT_BYTES_MAX, VERSION, block, has, kind, tag,
+    NAMED_TEXT_BYTES_MAX, VERSION, VERSION_WITH_SETTINGS, block, has, kind, tag,
 };
+use crate::check_settings::CheckSettings;
 use crate::event::{CauseCode, Ending, Event};
 use crate::flat::{Span, ValueNode};
 use crate::id::{MemberId, NodeId, ProcessId, Revision, Seq, Term};
@@ -62,7 +63,7 @@ enum HeaderError {
     ChecksumMismatch,
     #[error(
         "unsupported binary history version {layout} with event version {events}; this program reads \
-         version {VERSION} with event versions {min} to {max}",
+         versions {VERSION} and {VERSION_WITH_SETTINGS} with event versions {min} to {max}",
         min = Header::VERSION_MIN,
         max = Header::VERSION
     )]
@@ -101,6 +102,7 @@ pub struct Reader {
     events: u64,
     truncated: bool,
     is_at_end: bool,
+    pub(crate) settings: CheckSettings,
 }
 
 /// Data that later events of a block refer to.
@@ -155,12 +157,16 @@ impl Reader {
             events: 0,
             truncated: false,
             is_at_end: false,
+            settings: CheckSettings::default(),
         };
         reader.read_stored_bytes(HEAD_BYTES)?;
-        reader.validate_header().map_err(|error| BinaryError::Head {
+        let layout = reader.validate_header().map_err(|error| BinaryError::Head {
             path: path.to_owned(),
             what: error.to_string(),
         })?;
+        if layout == VERSION_WITH_SETTINGS {
+            reader.next_block()?;
+        }
         Ok(reader)
     }
 
@@ -249,7 +255,8 @@ impl Reader {
         }
     }
 
-    fn validate_header(&self) -> Result<(), HeaderError> {
+    /// Returns the version of the layout.
+    fn validate_header(&self) -> Result<u16, HeaderError> {
         if !self.stored.starts_with(&MAGIC) {
             return Err(HeaderError::WrongMagic);
         }
@@ -266,10 +273,10 @@ impl Reader {
         let layout = number(MAGIC.len());
         let events = number(MAGIC.len() + 2);
         let known = Header::VERSION_MIN..=Header::VERSION;
-        if layout != VERSION || !known.contains(&u32::from(events)) {
+        if ![VERSION, VERSION_WITH_SETTINGS].contains(&layout) || !known.contains(&u32::from(events)) {
             return Err(HeaderError::UnsupportedVersion { layout, events });
         }
-        Ok(())
+        Ok(layout)
     }
 
     /// Reads up to `count` bytes into `stored`.
@@ -326,6 +333,10 @@ impl Reader {
                     return self.corrupt_block_error(&format!("expected {plain} bytes compressed with deflate"));
                 }
             }
+            block::SETTINGS if self.block == HEAD_BYTES as u64 => match serde_json::from_slice(&self.stored) {
+                Ok(settings) => self.settings = settings,
+                Err(error) => return self.corrupt_block_error(&format!("invalid settings: {error}")),
+            },
             block::END => {
                 let mut cursor = Cursor::new(&self.stored);
                 let count = cursor.read_varint();

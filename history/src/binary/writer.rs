@@ -7,9 +7,10 @@ use flate2::write::DeflateEncoder;
 
 use super::bytes::{put_two_bytes, put_varint, put_zigzag};
 use super::{
-    BLOCK_BYTES_MAX, DEPTH_MAX, EVENT_VALUES_MAX, MAGIC, NAMED_MEMBERS_MAX, NAMED_TEXT_BYTES_MAX, VERSION, block,
-    cause_number, has, kind, tag,
+    BLOCK_BYTES_MAX, DEPTH_MAX, EVENT_VALUES_MAX, MAGIC, NAMED_MEMBERS_MAX, NAMED_TEXT_BYTES_MAX, VERSION,
+    VERSION_WITH_SETTINGS, block, cause_number, has, kind, tag,
 };
+use crate::check_settings::CheckSettings;
 use crate::event::{Completion, Event, Invocation};
 use crate::jsonl::{Header, LINE_BYTES_MAX};
 use crate::record::Record as _;
@@ -59,12 +60,24 @@ impl RemainingCapacity {
 
 impl<W: Write> Writer<W> {
     /// Creates a writer and writes the header.
-    pub fn new(mut out: W, compression: Compression) -> io::Result<Self> {
+    pub fn new(out: W, compression: Compression) -> io::Result<Self> {
+        Self::with_settings(out, compression, &CheckSettings::default())
+    }
+
+    /// Like [`new`](Self::new), with a first block that says how the history is checked.
+    #[doc(hidden)]
+    pub fn with_settings(mut out: W, compression: Compression, settings: &CheckSettings) -> io::Result<Self> {
+        let has_settings = *settings != CheckSettings::default();
+        let layout = if has_settings { VERSION_WITH_SETTINGS } else { VERSION };
         let mut head = MAGIC.to_vec();
-        head.extend_from_slice(&VERSION.to_le_bytes());
+        head.extend_from_slice(&layout.to_le_bytes());
         head.extend_from_slice(&(Header::VERSION as u16).to_le_bytes());
         head.extend_from_slice(&crc32c::crc32c(&head).to_le_bytes());
         out.write_all(&head)?;
+        if has_settings {
+            let json = serde_json::to_vec(settings)?;
+            write_block(&mut out, block::SETTINGS, json.len(), &json)?;
+        }
         Ok(Self {
             out,
             compression,

@@ -11,6 +11,7 @@
 mod logs;
 
 use std::collections::BTreeSet;
+use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::clock::{RecordedTime, is_zero_date, parse_time_field};
 use super::edn::{Edn, Position};
@@ -30,6 +31,9 @@ const NAME_BYTES_MAX: usize = 256;
 
 /// Most distinct values that are recorded for an unknown field.
 const VALUES_MAX: usize = 256;
+
+/// The names of fields that identify a request.
+const REQUEST_IDS: [&str; 7] = ["id", "opid", "operationid", "requestid", "reqid", "callid", "uuid"];
 
 /// An index into a [`FieldTable`].
 pub(super) type FieldId = usize;
@@ -85,6 +89,8 @@ pub(super) struct RowCells {
     pub start: Option<RecordedTime>,
     pub end: Option<RecordedTime>,
     pub is_final: bool,
+    /// A hash of the ID of the request, which may pair its two rows.
+    pub request_id: Option<u64>,
     /// The fields that have no role.
     pub unknown: Vec<(FieldId, Edn)>,
     /// The texts in fields that are usually irrelevant, such as `note`.
@@ -370,6 +376,12 @@ impl FieldTable {
         if may_be_list && matches!(&value, Edn::List(rows) if matches!(rows.first(), Some(Edn::Map(_)))) {
             cells.list = Some(id);
             return Ok(());
+        }
+        if matches!(role, None | Some(FieldRole::Ignore))
+            && field.scope == FieldScope::Row
+            && REQUEST_IDS.contains(&field.normalized.as_str())
+        {
+            cells.request_id = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(mapping_entry_name(&value)));
         }
         let signal = |source, word| OutcomeSignal {
             field: id,

@@ -95,6 +95,12 @@ impl Interpretation {
         &self.ambiguities
     }
 
+    /// Returns true if a verdict may depend on a guess about the file.
+    #[doc(hidden)]
+    pub fn has_guesses(&self) -> bool {
+        !self.ambiguities.is_empty() || !self.suspects.is_empty()
+    }
+
     /// Returns the question about an ignored field that may be the outcome in one of these rows.
     #[doc(hidden)]
     pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {

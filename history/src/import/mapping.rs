@@ -213,4 +213,14 @@ pub struct ReadOptions {
     pub(super) merged_files: Vec<PathBuf>,
     /// True if the caller has chosen a specification, so that notes do not mention the inferred one.
     pub(super) has_specification: bool,
+    /// True if the beginning of the history is missing; `None` to infer that.
+    pub(super) is_excerpt: Option<bool>,
+}
+
+impl ReadOptions {
+    /// States whether the beginning of the history is missing; `None` to infer that.
+    #[doc(hidden)]
+    pub fn set_excerpt(&mut self, is_excerpt: Option<bool>) {
+        self.is_excerpt = is_excerpt;
+    }
 }

@@ -26,6 +26,8 @@ pub(super) enum OutcomeMeaning {
     Info,
     /// The key does not exist: a read succeeded and returned nothing.
     Absent,
+    /// A compare-and-set had no effect, because the key did not have the expected value.
+    Mismatch,
     /// The row is an invocation.
     Invoke,
     /// The row is a completion, and other fields have the outcome.
@@ -33,11 +35,12 @@ pub(super) enum OutcomeMeaning {
 }
 
 impl OutcomeMeaning {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 7] = [
         Self::Ok,
         Self::Fail,
         Self::Info,
         Self::Absent,
+        Self::Mismatch,
         Self::Invoke,
         Self::Return,
     ];
@@ -49,6 +52,7 @@ impl OutcomeMeaning {
             Self::Fail => "fail",
             Self::Info => "info",
             Self::Absent => "absent",
+            Self::Mismatch => "mismatch",
             Self::Invoke => "invoke",
             Self::Return => "return",
         }
@@ -266,6 +270,9 @@ impl OutcomeSignal {
             (Some(OutcomeMeaning::Ok), _) => (OutcomeMeaning::Ok, Precedence::NoError),
             (Some(OutcomeMeaning::Absent), SignalSource::Flag) => (OutcomeMeaning::Absent, Precedence::AbsentFlag),
             (Some(OutcomeMeaning::Absent), _) => (OutcomeMeaning::Absent, Precedence::NotFound),
+            (Some(OutcomeMeaning::Mismatch), _) if self.word != Edn::Bool(false) => {
+                (OutcomeMeaning::Mismatch, Precedence::StatedFailure)
+            }
             (Some(OutcomeMeaning::Fail), _) if stated.is_some() => (OutcomeMeaning::Fail, Precedence::StatedFailure),
             (Some(meaning), _) if self.word == Edn::Bool(false) => (meaning, Precedence::False),
             (Some(meaning), _) => (meaning, Precedence::Failure),
@@ -713,6 +720,10 @@ impl OutcomeCase {
             (may_be_ok, OutcomeMeaning::Ok),
             (may_be_absent && is_read, OutcomeMeaning::Absent),
             (may_be_fail, OutcomeMeaning::Fail),
+            (
+                (may_be_ok || may_be_fail) && self.function.usual == "cas",
+                OutcomeMeaning::Mismatch,
+            ),
         ];
         let others: Vec<OutcomeMeaning> = all
             .into_iter()

@@ -44,6 +44,8 @@ pub(super) struct ParsedRow {
     pub has_one_value: bool,
     /// The process whose session the row continues, in a file that Tribunal exported.
     pub session: Option<u32>,
+    /// See [`RowCells::request_id`].
+    pub request_id: Option<u64>,
 }
 
 /// Reads the rows of one file, and records how it read them.
@@ -190,6 +192,7 @@ impl<'a> RowParser<'a> {
                     rows: vec![(row, moment.map_or(TimeNotation::WithUnit, |moment| moment.clock))],
                     is_final: cells.is_final,
                     session,
+                    request_id: cells.request_id,
                     ..ParsedRow::default()
                 }
             }
@@ -388,7 +391,7 @@ impl<'a> RowParser<'a> {
                 is_whole: true,
                 is_final: cells.is_final,
                 has_one_value,
-                session: None,
+                ..ParsedRow::default()
             });
         }
         // A fault was active from its start to its end.

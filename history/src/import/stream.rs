@@ -6,16 +6,15 @@ use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
-use super::reading::ImportMetadata;
+use super::reading::{ImportMetadata, RowError};
 use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
     merge, text,
 };
+use crate::check_settings::CheckSettings;
 use crate::event::Event;
 use crate::id::ProcessId;
-use crate::jsonl::Header;
-use crate::record::Record as _;
 use crate::text::{grouped, plural};
 use crate::view::{EventView, ValueView};
 use crate::{binary, jsonl};
@@ -67,8 +66,11 @@ impl Stream {
             Format::Binary => EventSource::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
                 return Self::from_encoded_events(path, format, options, |encoder| {
-                    etcd::read_report_file(path, whole, &mut |event| encoder.add(&event))?;
-                    Ok(ImportMetadata::default())
+                    let has_watches = etcd::read_report_file(path, whole, &mut |event| encoder.add(&event))?;
+                    Ok(ImportMetadata {
+                        has_watches,
+                        ..ImportMetadata::default()
+                    })
                 });
             }
             Format::Edn | Format::Json | Format::JepsenLog | Format::Table => {
@@ -99,7 +101,10 @@ impl Stream {
     pub fn of_reports(directory: &Path) -> Result<Self, ImportError> {
         Self::from_encoded_events(directory, Format::Etcd, &ReadOptions::default(), |encoder| {
             etcd::for_each_report_event(directory, &mut |event| encoder.add(&event))?;
-            Ok(ImportMetadata::default())
+            Ok(ImportMetadata {
+                has_watches: true,
+                ..ImportMetadata::default()
+            })
         })
     }
 
@@ -239,7 +244,37 @@ impl Stream {
     /// Returns false if the file only records the order within each session, so that the order of events from different
     /// processes means nothing.
     pub fn has_real_time(&self) -> bool {
-        !self.metadata.is_sessions
+        !self.settings().lacks_real_time
+    }
+
+    /// Returns what the file itself says about its check: the header of an export, or what an importer has found.
+    #[doc(hidden)]
+    pub fn settings(&self) -> CheckSettings {
+        match &self.events {
+            EventSource::JsonLines(reader, _) => reader.settings.clone(),
+            EventSource::Binary(reader) if self.format.is_own() => reader.settings.clone(),
+            _ => CheckSettings {
+                specification: self.specification().map(str::to_owned),
+                is_inferred: true,
+                lacks_real_time: self.metadata.is_sessions,
+                lacks_clients: self.metadata.lacks_clients,
+                overlaps: self.metadata.overlaps,
+                is_excerpt: self.metadata.is_excerpt,
+                ..CheckSettings::default()
+            },
+        }
+    }
+
+    /// Returns the row that leaves open whether the beginning of the history is missing, with the reason.
+    #[doc(hidden)]
+    pub fn doubt_about_beginning(&self) -> Option<&RowError> {
+        self.metadata.doubt_about_beginning.as_ref()
+    }
+
+    /// Returns true if this is a report of etcd's robustness tests whose watches need a check of their own.
+    #[doc(hidden)]
+    pub fn has_watches(&self) -> bool {
+        self.metadata.has_watches
     }
 
     /// Returns true if an operation in the file does not name its client.
@@ -394,7 +429,7 @@ fn read_format_prefix(source: &mut impl Read) -> io::Result<Vec<u8>> {
         let has_new_line = head[length..length + read].contains(&b'\n');
         length += read;
         let known = &head[..length];
-        let is_ours = |line: &[u8]| Header::from_json(&String::from_utf8_lossy(line)).is_ok();
+        let is_ours = |line: &[u8]| jsonl::parse_header(&String::from_utf8_lossy(line)).is_ok();
         if known.starts_with(&binary::MAGIC)
             || known[0] == b'{' && has_new_line && known.split(|byte| *byte == b'\n').next().is_some_and(is_ours)
         {

@@ -65,16 +65,18 @@ enum Client {
 /// Receives an event, and may reject it with a reason.
 type EventCallback<'a> = dyn FnMut(Event) -> io::Result<()> + 'a;
 
-/// Reads one file, and passes on its events.
+/// Reads one file, and passes on its events. Returns true if it has a watch.
 pub(super) fn read_report_file(
     path: &Path,
     source: impl BufRead,
     each: &mut EventCallback<'_>,
-) -> Result<(), ImportError> {
+) -> Result<bool, ImportError> {
     let mut recorded = Operations::default();
     load_file(path, source, WatchMode::AsRanges, &mut recorded)?;
+    let has_watches = recorded.has_watches;
     recorded
         .emit_events_in_order(each)
+        .map(|()| has_watches)
         .map_err(|error| import_error(path, 1, 1, error.to_string()))
 }
 
@@ -90,13 +92,23 @@ enum WatchMode {
 /// Reads a file or a directory of reports for the specification `watch`: operations as usual, and each watch as one
 /// operation with all its responses.
 pub fn read_watches(path: &Path) -> Result<Vec<Event>, ImportError> {
-    let mut recorded = Operations::default();
-    if path.is_dir() {
-        load_directory(path, WatchMode::Whole, &mut recorded)?;
-    } else {
-        let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
-        load_file(path, text::open_decoded(path, file)?, WatchMode::Whole, &mut recorded)?;
+    if !path.is_dir() {
+        return read_watches_from(path, File::open(path).map_err(|source| ImportError::io(path, source))?);
     }
+    let mut recorded = Operations::default();
+    load_directory(path, WatchMode::Whole, &mut recorded)?;
+    collect_events(path, recorded)
+}
+
+/// Like [`read_watches`], for the content of one file; `path` is for messages.
+#[doc(hidden)]
+pub fn read_watches_from(path: &Path, source: impl io::Read + Send + 'static) -> Result<Vec<Event>, ImportError> {
+    let mut recorded = Operations::default();
+    load_file(path, text::open_decoded(path, source)?, WatchMode::Whole, &mut recorded)?;
+    collect_events(path, recorded)
+}
+
+fn collect_events(path: &Path, recorded: Operations) -> Result<Vec<Event>, ImportError> {
     let mut events = Vec::new();
     let mut each = |event| {
         events.push(event);
@@ -209,6 +221,7 @@ fn load_file(
 
 fn record_line(line: ReportLine, watches: WatchMode, recorded: &mut Operations) -> Result<(), ReportError> {
     if let (Some(request), Some(responses)) = (line.request, line.responses) {
+        recorded.has_watches = true;
         let client = Client::Watch(recorded.count());
         if watches == WatchMode::Whole {
             recorded.push(&watches::convert_watch(client, request, responses)?);
@@ -273,7 +286,7 @@ fn watch_event_as_read(client: Client, time: i64, event: WatchEvent) -> Result<R
                 ("value", value_or_hash(event.value)),
                 ("mod", revision.clone()),
             ]);
-            if event.is_create {
+            if event.is_create == Some(true) {
                 fields.insert("create", revision);
                 fields.insert("version", Value::Int(1));
             }
@@ -564,14 +577,14 @@ mod tests {
     #[test]
     fn watch_specification_gets_one_operation_per_watch() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let watch = r#"{"Request":{"Key":"/a","Revision":0,"WithPrefix":true,"WithPrevKV":true},"Responses":[{"Events":[{"Type":"put-operation","Key":"/ab","Value":{"Value":"1"},"Revision":7,"IsCreate":true},{"Type":"delete-operation","Key":"/ab","Revision":8,"PrevValue":{"Value":"1"}}],"Revision":8,"Time":45},{"IsProgressNotify":true,"Revision":9,"Time":50}]}"#;
+        let watch = r#"{"Request":{"Key":"/a","Revision":0,"WithPrefix":true,"WithPrevKV":true},"Responses":[{"Events":[{"Type":"put-operation","Key":"/ab","Value":{"Value":"1"},"Revision":7,"IsCreate":true},{"Type":"delete-operation","Key":"/ab","Revision":8,"PrevValue":{"Value":{"Value":"1","Hash":0},"ModRevision":7}}],"Revision":8,"Time":45},{"IsProgressNotify":true,"Revision":9,"Time":50}]}"#;
         std::fs::write(file.path(), watch).expect("writes");
         let events = read_watches(file.path()).expect("reads");
         assert_eq!(
             describe_operations(&events),
             [
-                "watch {watches [{end /b, key /a, revision 0}]} Ok {responses [{created true, revision 6, watch 1} {events [{put [/ab \
-                 \"1\" 7 7 1 0]} {delete [/ab 8], prev [/ab \"1\" 0 0 0 0]}], revision 8, watch 1} {revision 9, watch 1}]}"
+                "watch {watches [{end /b, key /a, prev true, revision 0}]} Ok {responses [{created true, revision 6, watch 1} {events [{put [/ab \
+                 \"1\" 7 7 1 0]} {delete [/ab 8], prev [/ab \"1\" 0 7 0 0]}], revision 8, watch 1} {revision 9, watch 1}]}"
             ]
         );
     }

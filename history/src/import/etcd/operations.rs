@@ -21,6 +21,7 @@ pub(super) struct Operations {
     values: Vec<u8>,
     /// The number of each client.
     clients: BTreeMap<Client, u32>,
+    pub has_watches: bool,
 }
 
 /// The part of an operation that determines the order. There are many, so it is small.

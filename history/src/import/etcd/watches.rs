@@ -33,6 +33,8 @@ pub(super) fn convert_watch(
         Some(events) if !events.is_empty() => Some(events[0].revision - 1),
         _ => response.is_progress_notify.then_some(response.revision),
     });
+    let mut events = responses.iter().flat_map(|response| response.events.iter().flatten());
+    let has_previous_values = request.with_prev_kv && events.any(|event| event.is_create.is_some());
     let mut recorded = vec![Value::map([
         ("watch", 1.into()),
         ("revision", first.unwrap_or(0).into()),
@@ -62,17 +64,20 @@ pub(super) fn convert_watch(
     } else {
         String::new()
     };
-    let watch = Value::map([
-        ("key", request.key.into()),
+    let mut watch = Fields::from_iter([
+        ("key", Value::from(request.key)),
         ("end", end_of_range.into()),
         ("revision", request.revision.into()),
     ]);
+    if has_previous_values {
+        watch.insert("prev", true.into());
+    }
     Ok(RecordedOperation {
         client,
         call,
         end,
         function: "watch",
-        input: Value::map([("watches", Value::List(vec![watch]))]),
+        input: Value::map([("watches", Value::List(vec![Value::Map(watch)]))]),
         ended: RecordedOutcome::Ok {
             output: Value::map([("responses", Value::List(recorded))]),
             revision: None,
@@ -85,7 +90,11 @@ fn convert_watch_event(event: WatchEvent) -> Result<Value, ReportError> {
     let key = Value::from(event.key.as_str());
     let mut fields = match event.r#type.as_str() {
         "put-operation" | "put" => {
-            let [created, version] = if event.is_create { [event.revision, 1] } else { [0, 0] };
+            let [created, version] = if event.is_create == Some(true) {
+                [event.revision, 1]
+            } else {
+                [0, 0]
+            };
             let kv = vec![
                 key.clone(),
                 value_or_hash(event.value),
@@ -103,7 +112,14 @@ fn convert_watch_event(event: WatchEvent) -> Result<Value, ReportError> {
     };
     if let Some(before) = event.prev_value {
         let unknown = || Value::Int(0);
-        let kv = vec![key, value_or_hash(before), unknown(), unknown(), unknown(), unknown()];
+        let kv = vec![
+            key,
+            value_or_hash(before.value),
+            unknown(),
+            before.mod_revision.into(),
+            before.version.into(),
+            unknown(),
+        ];
         fields.insert("prev", Value::List(kv));
     }
     Ok(Value::Map(fields))

@@ -166,6 +166,8 @@ pub struct WatchRequest {
     pub key: String,
     pub revision: i64,
     pub with_prefix: bool,
+    #[serde(rename = "WithPrevKV")]
+    pub with_prev_kv: bool,
 }
 
 #[derive(Deserialize)]
@@ -192,7 +194,17 @@ pub struct WatchEvent {
     /// Until 2023, the operation that caused the event.
     pub op: Option<Operation>,
     pub revision: i64,
+    /// Absent in old reports, which have no previous values either.
+    pub is_create: Option<bool>,
+    pub prev_value: Option<ValueRevision>,
+}
+
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ValueRevision {
+    pub value: ValueOrHash,
     #[serde(default)]
-    pub is_create: bool,
-    pub prev_value: Option<ValueOrHash>,
+    pub mod_revision: i64,
+    #[serde(default)]
+    pub version: i64,
 }

@@ -176,6 +176,7 @@ impl PriorState {
             .entry((begun.input.get("key").cloned(), false))
             .or_default();
         match begun.function.as_str() {
+            "cas" if output.get("swapped") == Some(&Value::Bool(false)) => {}
             "write" | "put" | "cas" => {
                 object.replaced.get_or_insert(ended);
                 if let Some(expected) = begun.input.get("expect") {

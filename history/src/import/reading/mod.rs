@@ -21,10 +21,10 @@ use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
 use crate::event::{Ending, Event};
 use crate::id::{NodeId, Seq};
-use crate::text::plural;
 use crate::value::Value;
 use packed::PackedTransaction;
 
+mod beginning;
 mod clients;
 mod excerpt;
 mod faults;
@@ -33,6 +33,7 @@ mod keys;
 mod operations;
 mod order;
 pub(super) mod packed;
+mod request_ids;
 mod rows;
 mod signatures;
 mod values;
@@ -75,6 +76,9 @@ pub struct Row {
     /// `:error`, as written.
     pub error: Option<String>,
 }
+
+/// The [`Row::error`] of a successful compare-and-set that found another value. The released struct cannot gain a field.
+pub(super) const MISMATCH: &str = "tribunal/mismatch";
 
 /// An invalid row.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -158,6 +162,12 @@ pub(super) struct ImportMetadata {
     pub has_ties: bool,
     /// See [`ClientNumbering::overlaps`].
     pub overlaps: usize,
+    /// True if the history was read as one whose beginning is missing.
+    pub is_excerpt: bool,
+    /// The row that makes `is_excerpt` a guess, with the reason.
+    pub doubt_about_beginning: Option<RowError>,
+    /// True for a report of etcd's robustness tests that may have watches.
+    pub has_watches: bool,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
     pub interpretation: Option<Interpretation>,
 }
@@ -176,7 +186,11 @@ pub(super) fn for_each_event(
         .has_labels
         .then(|| operations::time_label(&rows, metadata))
         .flatten();
-    let cut = operations::add_missing_invocations(&mut rows, &mut clients, options.is_for_model)?;
+    (metadata.is_excerpt, metadata.doubt_about_beginning) = match options.is_excerpt {
+        Some(is_excerpt) => (is_excerpt, None),
+        None => beginning::infer_excerpt(&rows),
+    };
+    operations::add_missing_invocations(&mut rows, &mut clients, options.is_for_model)?;
     let signatures = options.is_for_model.then(|| {
         let interpretation = metadata.interpretation.get_or_insert_default();
         signatures::FunctionSignatures::infer(&rows, &options.mapping, interpretation)
@@ -184,7 +198,7 @@ pub(super) fn for_each_event(
     let form = operations::EventOptions { label, signatures };
     let mut seq = Seq(0);
     let mut note = None;
-    if cut > 0 {
+    if metadata.is_excerpt {
         let mut earlier = excerpt::PriorState::default();
         let mut look = |event: Event, at| {
             earlier.record_event(&event, at);
@@ -205,10 +219,7 @@ pub(super) fn for_each_event(
             })?;
             seq.0 += 1;
         }
-        note = Some(format!(
-            "the history starts in the middle of a run, with {cut} in progress; any initial value is accepted",
-            cut = plural(cut, "operation")
-        ));
+        note = Some("the history starts in the middle of a run; any initial value is accepted".to_owned());
     }
     let mut keys = keys::KeyExtractor::from_rows(&rows);
     operations::pair_rows(&rows, &form, &mut clients, &mut keys, seq, each)?;

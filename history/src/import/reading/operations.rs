@@ -9,8 +9,6 @@
 //! invocation without a row has the time of its completion, since no other is known. Any other rows without a
 //! `:process` all belong to one client.
 //!
-//! Completions alone are an excerpt too if their `:index` begins later than a first completion can.
-//!
 //! An indeterminate operation may still be running, so its client continues its session as another process.
 
 use std::collections::BTreeMap;
@@ -29,16 +27,12 @@ use crate::operation::SESSION_FIELD;
 use crate::time::{Label, untimed};
 use crate::value::Value;
 
-/// The number of clients that a history is assumed to have had, even if fewer appear in it.
-const CLIENTS_USUAL: usize = 10;
-
-/// Assigns all rows to clients, and adds the missing invocations. Returns the number of operations that were open when
-/// the history was cut; 0 if it was not.
+/// Assigns all rows to clients, and adds the missing invocations.
 pub(super) fn add_missing_invocations(
     rows: &mut Rows,
     clients: &mut ClientNumbering,
     is_for_model: bool,
-) -> Result<usize, RowError> {
+) -> Result<(), RowError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.client_rows().all(|head| head.ending.is_some());
     let anonymous = || rows.client_rows().filter(|head| head.who == ProcessKey::Anonymous);
@@ -57,16 +51,13 @@ pub(super) fn add_missing_invocations(
     let mut last: BTreeMap<ProcessKey, usize> = BTreeMap::new();
     let mut first: Vec<usize> = Vec::new();
     let mut behind: BTreeMap<usize, usize> = BTreeMap::new();
-    let mut cut = 0;
+
     for (index, head) in rows.heads.iter().enumerate() {
         match (head.who, head.ending) {
             (ProcessKey::Nemesis, _) => {}
             (ProcessKey::Anonymous, _) => first.push(index),
             (client, ending) => match (last.insert(client, index), ending) {
-                (None, Some(_)) => {
-                    first.push(index);
-                    cut += usize::from(!has_ends_only);
-                }
+                (None, Some(_)) => first.push(index),
                 (Some(before), Some(_)) if has_ends_only => {
                     behind.insert(before, index);
                 }
@@ -75,13 +66,7 @@ pub(super) fn add_missing_invocations(
         }
     }
     if first.is_empty() {
-        return Ok(0);
-    }
-    // Before the first completion of a whole history there are only invocations, one for each client, and faults.
-    let faults = rows.heads.iter().filter(|head| head.who == ProcessKey::Nemesis).count();
-    let begin = rows.client_rows().next().and_then(RowHeader::index);
-    if has_ends_only && begin.is_some_and(|index| index > (first.len().max(CLIENTS_USUAL) + faults) as i64) {
-        cut = first.len();
+        return Ok(());
     }
     let mut heads = std::mem::take(&mut rows.heads);
     for &index in &first {
@@ -114,7 +99,7 @@ pub(super) fn add_missing_invocations(
         all.extend(behind.remove(&index).map(|index| beginning(index, true)));
     }
     rows.heads = all;
-    Ok(cut)
+    Ok(())
 }
 
 /// Returns the label for the events of rows that are in order; `None` if they have times in a known unit.

@@ -15,7 +15,7 @@ use std::collections::BTreeMap;
 
 use super::clients::ClientNumbering;
 use super::rows::{ProcessKey, RowHeader, Rows};
-use super::{RowError, intervals, row_error};
+use super::{RowError, intervals, request_ids, row_error};
 
 /// Largest contradiction that results from taking an index and a time one after the other.
 const JITTER_NS: i64 = 10_000_000;
@@ -38,6 +38,7 @@ pub(super) fn sort_rows(rows: &mut Rows, clients: &mut ClientNumbering) -> Resul
     if rows.is_whole {
         return intervals::sort_and_assign_processes(rows, clients);
     }
+    request_ids::separate_overlapping_requests(rows, clients);
     if !rows.file_starts.is_empty() {
         sort_by_time(rows, clients);
         return Ok(());

@@ -32,6 +32,8 @@ pub(in super::super) struct Rows {
     pub(super) file_starts: Vec<usize>,
     /// The processes that the file says continue the session of another.
     pub(super) sessions: BTreeMap<u32, u32>,
+    /// The index of each row that names its request, with a hash of the ID, until the rows are sorted.
+    pub(super) request_ids: Vec<(usize, u64)>,
     /// True if a time has decimals.
     has_decimals: bool,
 }
@@ -125,6 +127,8 @@ impl Rows {
             {
                 self.sessions.insert(process, session);
             }
+            self.request_ids
+                .extend(parsed.request_id.map(|id| (self.heads.len(), id)));
             head.is_final = parsed.is_final;
             head.has_one_value = parsed.has_one_value;
             self.has_decimals |= matches!(clock, TimeNotation::Decimal(_));

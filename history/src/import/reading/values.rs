@@ -224,7 +224,7 @@ pub(super) fn operation_output(begun: &OpenOperation, end: &Row) -> Result<Value
         );
     }
     Ok(match function {
-        "cas" => Value::map([("swapped", true.into())]),
+        "cas" => Value::map([("swapped", (end.error.as_deref() != Some(super::MISMATCH)).into())]),
         _ => Value::Null,
     })
 }

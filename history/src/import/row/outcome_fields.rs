@@ -8,7 +8,7 @@ use crate::import::functions::Function;
 use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, is_not_found_phrase,
 };
-use crate::import::reading::{Row, abbreviate, is_transaction, is_write};
+use crate::import::reading::{MISMATCH, Row, abbreviate, is_transaction, is_write};
 use crate::import::vocabulary::FieldRole;
 
 impl RowParser<'_> {
@@ -56,7 +56,11 @@ impl RowParser<'_> {
         row.error = cause.filter(|_| meaning != OutcomeMeaning::Absent);
         row.ending = Some(match meaning {
             OutcomeMeaning::Ok | OutcomeMeaning::Absent => Ending::Ok,
-            OutcomeMeaning::Fail => Ending::Fail,
+            OutcomeMeaning::Mismatch if function.usual == "cas" && !self.options.is_for_model => {
+                row.error = Some(MISMATCH.to_owned());
+                Ending::Ok
+            }
+            OutcomeMeaning::Fail | OutcomeMeaning::Mismatch => Ending::Fail,
             OutcomeMeaning::Info | OutcomeMeaning::Invoke | OutcomeMeaning::Return => Ending::Info,
         });
         meaning
