@@ -110,6 +110,21 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
             let end = operations[watch.operation].completed.map_or(u64::MAX, |seq| seq.0);
             watch.compacted_max = i64::try_from(compactions.possibly_compacted_by(end)).unwrap_or(i64::MAX);
         }
+    } else if let Some(compacted) = highest_requested_compaction(&operations) {
+        watches.iter_mut().for_each(|watch| watch.compacted_max = compacted);
+    }
+
+    /// Returns the highest revision that a report of etcd's robustness tests tried to compact, or 0. Without requests, as in a
+    /// single `watch.json`, that is unknown.
+    fn highest_requested_compaction(operations: &[Operation]) -> Option<i64> {
+        let revisions = operations
+            .iter()
+            .filter_map(|operation| match operation.function.as_str() {
+                "watch" => None,
+                "compact" => operation.input.get("revision")?.as_int(),
+                _ => Some(0),
+            });
+        revisions.max()
     }
     let (mut found, compared) = find_violations(&watches, &known);
     let mut decision = None;
