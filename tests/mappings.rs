@@ -81,8 +81,8 @@ fn merged_files_keep_their_clients_apart() {
         (
             table("1,get,x,,20,30"),
             " --merge --consistency read-your-writes",
-            0,
-            "PASS",
+            3,
+            "no client read a key after writing it",
         ),
         (
             table("1,get,x,1,30,20"),

@@ -115,7 +115,9 @@ fn each_session_guarantee_rejects_only_its_own_set_anomaly() {
         ),
     ];
     for (violated, ending) in anomalies {
-        let events = history(&format!("0 add {{\"value\":1}} null\n{}", ending.replace("; ", "\n")));
+        // Client 9 exercises every guarantee, and keeps them all.
+        let exercise = r#"9 read null []; 9 add {"value":8} null; 9 add {"value":9} null; 9 read null [8,9]"#;
+        let events = history(&format!("{exercise}; 0 add {{\"value\":1}} null; {ending}").replace("; ", "\n"));
         for (model, _) in anomalies {
             let options = Options {
                 consistency: Some(model),

@@ -119,13 +119,29 @@ fn each_session_guarantee_can_be_violated_alone() {
 #[test]
 fn repeated_values_are_decided_by_a_search() {
     let mut twice = History::default();
-    twice.write(0, "x", 1).write(1, "x", 1).write(1, "x", 2).read(0, "x", 1);
+    twice
+        .write(0, "x", 1)
+        .write(1, "x", 1)
+        .write(1, "x", 2)
+        .read(0, "x", 1)
+        .read(0, "x", 1);
     for model in [Sequential, MonotonicReads] {
         assert_eq!(check_under_model(&twice, model).outcome, Outcome::Pass);
     }
     twice.read(0, "x", Value::Null);
     assert_eq!(check_under_model(&twice, Sequential).outcome, Outcome::Fail);
-    let open = check_under_model(&twice, MonotonicReads);
+    assert_eq!(violated_guarantees(&twice), [MonotonicReads, ReadYourWrites]);
+
+    // Two writes of 1 could explain reading it on both sides of 2, but not in the order of their client.
+    let mut unclear = History::default();
+    unclear
+        .write(0, "x", 1)
+        .write(0, "x", 1)
+        .write(0, "x", 2)
+        .read(1, "x", 1)
+        .read(1, "x", 2)
+        .read(1, "x", 1);
+    let open = check_under_model(&unclear, MonotonicReads);
     assert_eq!(open.outcome, Outcome::Unknown);
     assert!(open.detail.contains("a value was written twice"), "{}", open.detail);
     let mut phantom = History::default();
@@ -395,4 +411,55 @@ fn sequential_search_hardly_backtracks_on_a_linearizable_history() {
         let verdict = check("register", &events, &options).expect("well formed");
         assert_eq!(verdict.outcome, Outcome::Pass, "seed {seed}: {}", verdict.detail);
     }
+}
+
+#[test]
+fn repeated_value_leaves_other_keys_decided() {
+    let mut history = History::default();
+    history
+        .write(2, "y", 7)
+        .write(2, "y", 7)
+        .write(0, "x", 1)
+        .write(0, "x", 2)
+        .read(1, "x", 2)
+        .read(1, "x", 1);
+    assert_eq!(check_under_model(&history, MonotonicReads).outcome, Outcome::Pass);
+
+    history.read(1, "x", 2);
+    assert_eq!(check_under_model(&history, MonotonicReads).outcome, Outcome::Fail);
+}
+
+#[test]
+fn overwritten_repeated_value_is_refuted_without_search() {
+    let options = Options {
+        consistency: Some(Sequential),
+        steps: 0,
+        ..Options::default()
+    };
+    let mut history = History::default();
+    history
+        .write(0, "x", 1)
+        .write(0, "x", 1)
+        .write(0, "x", 2)
+        .read(0, "x", 1);
+    assert_eq!(
+        check("register", &history.events, &options)
+            .expect("well formed")
+            .outcome,
+        Outcome::Fail
+    );
+
+    history.write(1, "x", 1);
+    assert_eq!(check_under_model(&history, Sequential).outcome, Outcome::Pass);
+}
+
+#[test]
+fn guarantee_that_could_not_be_violated_is_untested() {
+    let outcomes = |history: &History| SESSIONS.map(|model| check_under_model(history, model).outcome);
+    let mut history = History::default();
+    history.write(0, "x", 1).write(0, "x", 2).read(1, "x", 2);
+    assert_eq!(outcomes(&history), [Outcome::Vacuous; 4]);
+
+    history.cas(1, "x", 2, 3, swapped()).read(1, "x", 3);
+    assert_eq!(outcomes(&history), [Outcome::Pass; 4]);
 }

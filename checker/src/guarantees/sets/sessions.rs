@@ -1,4 +1,4 @@
-//! The four session guarantees (Terry et al., 1994) for sets whose elements are added once each.
+//! The four session guarantees (Terry et al., 1994) for sets.
 //!
 //! A read of a set shows exactly which additions it reflects, so no order has to be found. Each client builds up a list
 //! of elements, and each guarantee says which reads must have them:
@@ -12,6 +12,7 @@
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
+use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessId, Value};
 
@@ -19,6 +20,7 @@ use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, Rea
 use crate::engines::entries::parse_erased_entries;
 use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
 use crate::guarantees::maelstrom::find_phantom_elements;
+use crate::guarantees::weaker::{first_undecided_key, untested_reason};
 use crate::spec::erased::reader;
 use crate::spec::{Recorded as _, Set, fields};
 use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, format_key_count};
@@ -30,7 +32,7 @@ struct IndexedOperation<'a> {
     op: &'a Operation,
 }
 
-/// Checks a history. Returns `None` if the model is not a session guarantee, or if an element is added twice.
+/// Checks a history. Returns `None` if the model is not a session guarantee.
 pub(super) fn check_session_guarantee(
     events: &[Event],
     options: &Options,
@@ -40,15 +42,7 @@ pub(super) fn check_session_guarantee(
         return Ok(None);
     };
     let operations = pair(events)?;
-    parse_erased_entries(reader::<Set>(), &operations)?;
-    let mut added = HashSet::new();
-    let mut adds = operations
-        .iter()
-        .filter(|one| one.function == "add" && one.ending != Ending::Fail);
-    if !adds.all(|add| added.insert((add.input.get("key"), add.input.get("value")))) {
-        return Ok(None);
-    }
-
+    let entries = parse_erased_entries(reader::<Set>(), &operations)?;
     let mut by_key: BTreeMap<&str, Vec<IndexedOperation<'_>>> = BTreeMap::new();
     for (id, op) in operations.iter().enumerate() {
         by_key
@@ -81,12 +75,34 @@ pub(super) fn check_session_guarantee(
                 .push(anomaly.into_finding(model.name(), events, all.len(), draw));
         }
     }
-    match violated {
-        0 if verdict.reads == 0 => verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED),
-        0 => verdict.set_outcome(Outcome::Pass, "every read has the elements that the sessions require"),
-        _ => verdict.set_outcome(Outcome::Fail, &format!("violated on {}", format_key_count(violated))),
+
+    // Only the guarantees about writes need to know which addition a read saw.
+    let partitions = entries.partitions();
+    let inexact = partitions.iter().filter(|partition| {
+        let mut added = partition
+            .entries
+            .iter()
+            .filter_map(|entry| added_element(&operations[entry.id]));
+        matches!(model, MonotonicWrites | WritesFollowReads) && !added.all_unique()
+    });
+    let inexact = inexact.map(|partition| (partition, "an element was added twice"));
+
+    if violated > 0 {
+        verdict.set_outcome(Outcome::Fail, &format!("violated on {}", format_key_count(violated)));
+    } else if verdict.reads == 0 {
+        verdict.set_outcome(Outcome::Vacuous, NOTHING_OBSERVED);
+    } else if let Some(why) = untested_reason(reader::<Set>(), model, &operations, &partitions) {
+        verdict.set_outcome(Outcome::Vacuous, &why);
+    } else if let Some(why) = first_undecided_key(reader::<Set>(), &operations, inexact, options) {
+        verdict.set_outcome(Outcome::Unknown, &why);
+    } else {
+        verdict.set_outcome(Outcome::Pass, "every read has the elements that the sessions require");
     }
     Ok(Some(verdict))
+}
+
+fn added_element(operation: &Operation) -> Option<&Value> {
+    operation.input.get("value").filter(|_| operation.function == "add")
 }
 
 fn is_read(operation: &Operation) -> bool {
@@ -110,8 +126,11 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
     let mut sessions: HashMap<ProcessId, Session<'_>> = HashMap::new();
     let mut adds = HashMap::new();
     for one in operations.iter().copied().filter(|one| one.op.ending != Ending::Fail) {
-        let added = one.op.input.get("value").filter(|_| one.op.function == "add");
-        adds.extend(added.map(|element| (element, one)));
+        let added = added_element(one.op);
+        if let Some(element) = added {
+            // An element that is added twice identifies neither addition.
+            adds.entry(element).and_modify(|add| *add = None).or_insert(Some(one));
+        }
         let listed = match added {
             // An indeterminate addition may never take effect.
             Some(element) if !lists_reads && one.op.ending == Ending::Ok => std::slice::from_ref(element),
@@ -136,7 +155,10 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
             if matches!(model, MonotonicReads | ReadYourWrites) {
                 latest.insert(read.op.process, read);
             } else {
-                for add in elements(read.op).iter().filter_map(|element| adds.get(element)) {
+                for add in elements(read.op)
+                    .iter()
+                    .filter_map(|element| adds.get(element)?.as_ref())
+                {
                     let known = latest.entry(add.op.process).or_insert(*add);
                     if add.id > known.id {
                         *known = *add;

@@ -2,9 +2,11 @@
 //! ([`sessions`]), for any specification whose operations show their values; and [`serializable_reads`] for etcd, which
 //! is checked by revisions.
 //!
-//! These checks require that each value is written once. If that does not hold, or if operations hide their values, a
-//! linearization or a sequential order (`state_search`) is searched for, either of which implies the model. Without
-//! one, sequential consistency is violated, and a session guarantee is unknown.
+//! The cheap checks come first, and can refute any key. They prove a model only for keys whose values are each written
+//! once. For the others, a linearization or a sequential order (`state_search`) is searched for, either of which implies
+//! the model. Without one, sequential consistency is violated, and a session guarantee is unknown for that key.
+
+use std::slice;
 
 use itertools::Itertools;
 use tribunal_history::operation::pair;
@@ -22,15 +24,17 @@ use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 mod sequential;
 pub(crate) mod serializable_reads;
+mod session_scan;
 mod sessions;
 mod state_search;
 pub(crate) mod ties;
 mod values;
 
 use sequential::OrderResult;
+pub(crate) use session_scan::untested_reason;
 use sessions::{OrderReason, VersionCycle};
 use state_search::SearchResult;
-use values::{Action, ValueHistory, ValueHistoryError};
+use values::{Action, UnwrittenValue, ValueHistory};
 
 /// Checks `events` by a specification under a model that is weaker than linearizability.
 pub(crate) fn check_weak_model(
@@ -49,41 +53,79 @@ pub(crate) fn check_weak_model(
         options,
         specification: reader,
     };
-    let values = match ValueHistory::from_partitions(reader, &operations, &partitions) {
-        Ok(values) => values,
-        Err(ValueHistoryError::Open(why)) => {
-            let observed = entries
-                .done
-                .iter()
-                .filter_map(|entry| Some((&entry.op, entry.ret.as_ref()?)));
-            let reads = observed.filter(|(op, ret)| reader.observes(op, ret)).count();
-            let mut verdict = case.initial_verdict(partitions.len(), reads);
-            case.check_by_state_search(&partitions, &why, &mut verdict);
-            return Ok(verdict);
-        }
-        Err(ValueHistoryError::Unwritten {
-            reader,
-            failed,
-            key,
-            value,
-        }) => {
-            let mut verdict = case.initial_verdict(partitions.len(), 1);
-            case.report_unwritten_value(&mut verdict, reader, failed, &key, &value);
-            return Ok(verdict);
-        }
-    };
-    let reads = values
+    let results = entries
         .done
         .iter()
-        .filter(|done| done.action.observed_value().is_some())
-        .count();
+        .filter_map(|entry| Some((&entry.op, entry.ret.as_ref()?)));
+    let reads = results.filter(|(op, ret)| reader.observes(op, ret)).count();
     let mut verdict = case.initial_verdict(partitions.len(), reads);
-    match model {
-        _ if reads == 0 => verdict.set_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
-        Consistency::Sequential => case.check_sequential(&values, &mut verdict),
-        _ => case.check_session_guarantee(&values, &mut verdict),
+    match ValueHistory::from_partitions(reader, &operations, &partitions) {
+        Err(unwritten) => case.report_unwritten_value(&mut verdict, unwritten),
+        Ok(_) if reads == 0 => verdict.set_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check"),
+        Ok(values) => case.check_values(&values, &partitions, &mut verdict),
     }
     Ok(verdict)
+}
+
+/// Returns a share of a budget for a search that must leave time for others.
+fn short_budget(budget: &Budget, partitions: &[Partition<'_>]) -> Budget {
+    /// Steps in all, and for each operation.
+    const STEPS: [u64; 2] = [1 << 16, 64];
+
+    let operations: usize = partitions.iter().map(|one| one.entries.len()).sum();
+    budget.share(STEPS[0] + STEPS[1] * operations as u64)
+}
+
+/// Returns true if a short search finds a linearization that keeps each client's order, which implies every model here.
+fn is_linearizable(
+    reader: &dyn Reader,
+    operations: &[Operation],
+    partitions: &[Partition<'_>],
+    budget: &Budget,
+) -> bool {
+    /// Hard spots take many steps, even in a short history.
+    const EXTRA_STEPS: u64 = 1 << 20;
+
+    // A read that may be stale keeps no order, not even that of its client.
+    let entries = || partitions.iter().flat_map(|one| &one.entries);
+    if entries().any(|entry| reader.may_be_stale(&entry.op)) {
+        return false;
+    }
+
+    let mut share = budget.share(EXTRA_STEPS + short_budget(budget, partitions).steps_left());
+    if ties::has_same_client_overlap(entries().map(|entry| entry.id).sorted().map(|id| &operations[id])) {
+        return matches!(
+            ties::find_linearization(operations, partitions.to_vec(), budget),
+            SearchResult::Order
+        );
+    }
+    let decisions = decide(partitions, &mut share).decisions;
+    decisions
+        .iter()
+        .all(|decision| matches!(decision, Decision::Linearizable(_)))
+}
+
+/// Searches each key for a sequential order, which implies the session guarantees. Each comes with the reason why it
+/// needs a search. Returns a description of the first key that stays undecided.
+pub(crate) fn first_undecided_key<'a>(
+    reader: &dyn Reader,
+    operations: &[Operation],
+    keys: impl IntoIterator<Item = (&'a Partition<'a>, &'static str)>,
+    options: &Options,
+) -> Option<String> {
+    let mut budget = Budget::new(options.steps, options.time, options.memory_bytes);
+    keys.into_iter().find_map(|(partition, why)| {
+        let key = partition.key.as_deref().unwrap_or("the object");
+        let alone = slice::from_ref(partition);
+        if is_linearizable(reader, operations, alone, &budget) {
+            return None;
+        }
+        match state_search::find_session_preserving_order(operations, alone, false, &mut budget) {
+            SearchResult::Order => None,
+            SearchResult::None(_) => Some(format!("{key} is not sequentially consistent, and {why}")),
+            SearchResult::Open(limit) => Some(format!("{key}: {why}; raise {}", limit.flag())),
+        }
+    })
 }
 
 struct WeakModelCheck<'a> {
@@ -110,14 +152,51 @@ impl WeakModelCheck<'_> {
         verdict
     }
 
-    fn report_unwritten_value(
-        &self,
-        verdict: &mut HistoryVerdict,
-        reader: usize,
-        failed: Option<usize>,
-        key: &str,
-        value: &Value,
-    ) {
+    fn check_values(&self, values: &ValueHistory, partitions: &[Partition<'_>], verdict: &mut HistoryVerdict) {
+        let mut inexact = values.inexact.keys().map(|key| &partitions[*key]);
+        if let Some(finding) = inexact.find_map(|partition| self.replaced_value_finding(partition)) {
+            verdict.set_outcome(Outcome::Fail, "a client read a value that it had seen replaced");
+            verdict.findings.push(finding);
+        } else if self.model != Consistency::Sequential {
+            self.check_session_guarantee(values, partitions, verdict);
+        } else if !values.inexact.is_empty() {
+            self.check_by_state_search(values, partitions, verdict);
+        } else if !self.report_dependency_cycles(values, verdict) {
+            self.check_sequential(values, verdict);
+        }
+    }
+
+    /// Returns the findings of the checks of sequential consistency that take about linear time, if they refute it.
+    fn refute_without_search(&self, partitions: &[Partition<'_>]) -> Option<Vec<Finding>> {
+        if let Some(finding) = partitions.iter().find_map(|one| self.replaced_value_finding(one)) {
+            return Some(vec![finding]);
+        }
+        let values = ValueHistory::from_partitions(self.specification, self.operations, partitions).ok()?;
+        let mut verdict = self.initial_verdict(partitions.len(), 0);
+        self.report_dependency_cycles(&values, &mut verdict)
+            .then_some(verdict.findings)
+    }
+
+    fn replaced_value_finding(&self, partition: &Partition<'_>) -> Option<Finding> {
+        let [earlier, read] = session_scan::find_return_to_replaced_value(self.model, self.operations, partition)?;
+        let sentence = format!(
+            "The operation {} saw a value that was already replaced at the same client's earlier {}, and no \
+             write can have restored it: {}.",
+            self.describe_operation(read),
+            self.specification.label(&self.operations[earlier]),
+            self.model.violated()
+        );
+        let anomaly = Anomaly::new(AnomalyClass::SessionGuarantee, [earlier, read], sentence);
+        Some(self.anomaly_to_finding(anomaly.with_key(partition.key.as_ref())))
+    }
+
+    fn report_unwritten_value(&self, verdict: &mut HistoryVerdict, unwritten: UnwrittenValue) {
+        let UnwrittenValue {
+            reader,
+            failed,
+            ref key,
+            value,
+        } = unwritten;
         let read = self.describe_operation(reader);
         let (class, sentence) = match failed {
             Some(failed) => (
@@ -138,9 +217,21 @@ impl WeakModelCheck<'_> {
         verdict.findings.push(finding);
     }
 
-    fn check_session_guarantee(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) {
+    fn check_session_guarantee(
+        &self,
+        values: &ValueHistory,
+        partitions: &[Partition<'_>],
+        verdict: &mut HistoryVerdict,
+    ) {
         let cycles = sessions::find_version_cycles(values, self.model);
         if cycles.is_empty() {
+            if let Some(why) = untested_reason(self.specification, self.model, self.operations, partitions) {
+                return verdict.set_outcome(Outcome::Vacuous, &why);
+            }
+            let inexact = values.inexact.iter().map(|(key, why)| (&partitions[*key], *why));
+            if let Some(why) = first_undecided_key(self.specification, self.operations, inexact, self.options) {
+                return verdict.set_outcome(Outcome::Unknown, &why);
+            }
             let why = "each key has a version order that agrees with what every client saw";
             return verdict.set_outcome(Outcome::Pass, why);
         }
@@ -188,9 +279,10 @@ impl WeakModelCheck<'_> {
         self.anomaly_to_finding(anomaly.with_key(Some(key)).with_confirmation(true))
     }
 
-    fn check_sequential(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) {
+    /// Fails the verdict and returns true if the dependencies between operations rule out a sequential order.
+    fn report_dependency_cycles(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) -> bool {
         let steps = self.as_transactions(values);
-        // This check only looks for a short explanation, so it must leave the time to the search below.
+        // This check only looks for a short explanation, so it must leave the time to the searches.
         let options = Options {
             steps: self.options.steps.min(transactions::short_search_steps(steps.len())),
             ..self.options.clone()
@@ -211,8 +303,12 @@ impl WeakModelCheck<'_> {
                 .into_iter()
                 .map(|finding| self.to_operation_finding(finding))
                 .collect();
-            return;
+            return true;
         }
+        false
+    }
+
+    fn check_sequential(&self, values: &ValueHistory, verdict: &mut HistoryVerdict) {
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
         let answer = sequential::find_sequential_order(values, self.operations, &mut budget);
         verdict.steps = verdict.steps.saturating_add(budget.steps_used());
@@ -239,44 +335,43 @@ impl WeakModelCheck<'_> {
         }
     }
 
-    /// Checks a history whose values do not determine the dependencies, for the reason `why`.
-    fn check_by_state_search(&self, partitions: &[Partition<'_>], why: &str, verdict: &mut HistoryVerdict) {
-        /// Steps for the attempt to linearize: in all, and for each operation.
-        const STEPS: [u64; 2] = [1 << 20, 64];
-        if verdict.reads == 0 {
-            return verdict.set_outcome(Outcome::Vacuous, "nothing was read, so there was nothing to check");
-        }
+    /// Checks the sequential consistency of a history whose values do not determine all dependencies.
+    fn check_by_state_search(&self, values: &ValueHistory, partitions: &[Partition<'_>], verdict: &mut HistoryVerdict) {
         let mut budget = Budget::new(self.options.steps, self.options.time, self.options.memory_bytes);
-        let mut share = budget.share(STEPS[0] + STEPS[1] * self.operations.len() as u64);
-        let decisions = decide(partitions, &mut share).decisions;
-        // A read that may be stale keeps no order, not even that of its client.
-        let is_ordered = partitions
-            .iter()
-            .flat_map(|one| &one.entries)
-            .all(|entry| !self.specification.may_be_stale(&entry.op));
-        if is_ordered
-            && decisions
-                .iter()
-                .all(|decision| matches!(decision, Decision::Linearizable(_)))
-        {
-            verdict.certificates_verified = decisions.len();
+        if is_linearizable(self.specification, self.operations, partitions, &budget) {
+            verdict.certificates_verified = partitions.len();
             return verdict.set_outcome(Outcome::Pass, "the history is linearizable, which implies this model");
         }
-        match state_search::find_session_preserving_order(self.operations, partitions, false, &mut budget) {
+        if self.report_dependency_cycles(values, verdict) {
+            return;
+        }
+
+        // An order of all keys contains one of each key, and those are much cheaper to rule out.
+        let search = |partitions, budget: &mut Budget| {
+            state_search::find_session_preserving_order(self.operations, partitions, false, budget)
+        };
+        for alone in partitions.chunks(1).filter(|_| partitions.len() > 1) {
+            if let SearchResult::None(ids) = search(alone, &mut short_budget(&budget, alone)) {
+                return self.report_not_sequential(ids, verdict);
+            }
+        }
+
+        match search(partitions, &mut budget) {
             SearchResult::Order => {
                 verdict.set_outcome(Outcome::Pass, "found a total order that preserves each client's order")
             }
-            SearchResult::None(ids) if self.model == Consistency::Sequential => {
-                self.report_not_sequential(ids, verdict)
-            }
-            SearchResult::None(_) => {
-                verdict.set_outcome(Outcome::Unknown, &format!("not sequentially consistent, and {why}"))
-            }
+            SearchResult::None(ids) => self.report_not_sequential(ids, verdict),
             SearchResult::Open(limit) => {
-                verdict.set_outcome(Outcome::Unknown, &format!("{why}; raise {}", limit.flag()))
+                let why = values
+                    .inexact
+                    .iter()
+                    .take(1)
+                    .map(|(key, why)| format!("{}: {why}", values.keys[*key]))
+                    .join("");
+                verdict.set_outcome(Outcome::Unknown, &format!("{why}; raise {}", limit.flag()));
             }
         }
-        verdict.steps += budget.steps_used() + share.steps_used();
+        verdict.steps += budget.steps_used();
     }
 
     /// Reports that no order exists, and that the search got stuck at these operations.

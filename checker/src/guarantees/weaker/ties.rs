@@ -3,28 +3,31 @@
 //! With a coarse clock, two clients may each end an operation and start the next one in the same tick. Each client's
 //! pair is ordered, but the pairs are concurrent, and no sequence of events says both. The importer then lets a client's
 //! operations overlap. The engines check that weaker order, so their violations stand. This module checks their passes
-//! again, one object at a time, with a search that keeps both orders.
+//! again with a search that keeps both orders: first each object, and then together those that such pairs connect, since
+//! linearizability is not local under the combined order.
 
 use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Value};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Value};
 
+use super::WeakModelCheck;
 use super::state_search::{self, SearchResult};
+use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::{FastHashMap, initial};
 use crate::explanations::explain::{Anomaly, describe_client, seconds, to_drawn_operation};
 use crate::spec::erased::{Entry, Partition, Reader};
-use crate::spec::{Class, Erased, ParseOperation, Spec as _};
+use crate::spec::{Class, Erased, Spec as _};
 use crate::support::budget::Budget;
-use crate::verdict::HistoryVerdict;
+use crate::verdict::{CheckError, HistoryVerdict, Options};
 
 /// Steps of the search on an object with a small state: in all, and for each operation.
 const STEPS: [u64; 2] = [1 << 18, 64];
 
 /// Returns true if an operation overlaps a successful one of the same client.
-fn has_same_client_overlap<'a>(mut operations: impl Iterator<Item = &'a Operation>) -> bool {
+pub(super) fn has_same_client_overlap<'a>(mut operations: impl Iterator<Item = &'a Operation>) -> bool {
     let mut ends = FastHashMap::default();
     operations.any(|operation| {
         let end = ends.entry(operation.process).or_insert(None);
@@ -43,7 +46,7 @@ pub(crate) fn check_client_order(
     operations: &[Operation],
     budget: &Budget,
     verdict: &mut HistoryVerdict,
-) -> Result<(), ParseOperation> {
+) -> Result<(), CheckError> {
     if verdict.outcome != Outcome::Pass || !has_same_client_overlap(operations.iter()) {
         return Ok(());
     }
@@ -55,42 +58,97 @@ pub(crate) fn check_client_order(
         budget.memory_limit(),
     );
     let entries = parse_erased_entries(reader, operations)?;
-    let mut undecided = 0;
-    for mut partition in entries.partitions() {
-        if !has_same_client_overlap(partition.entries.iter().map(|entry| &operations[entry.id])) {
-            continue;
-        }
+    let partitions = entries.partitions();
+    let has_tie = |one: &&Partition<'_>| has_same_client_overlap(one.entries.iter().map(|entry| &operations[entry.id]));
+    let single = partitions.iter().filter(has_tie).map(|one| vec![one.clone()]);
 
-        drop_unobserved_writes(&mut partition);
-        let steps = (STEPS[0] + STEPS[1] * partition.entries.len() as u64) / step_cost(&partition);
-        match state_search::find_session_preserving_order(
-            operations,
-            std::slice::from_ref(&partition),
-            true,
-            &mut budget.share(steps),
-        ) {
+    let mut undecided = BTreeSet::new();
+    for group in single.chain([connected_by_ties(operations, &partitions)]) {
+        match find_linearization(operations, group.clone(), &budget) {
             SearchResult::Order => {}
-            SearchResult::Open(_) => undecided += 1,
+            SearchResult::Open(_) => undecided.extend(group.into_iter().map(|one| one.key)),
             SearchResult::None(blocked) => {
-                let anomaly = client_order_anomaly(reader, operations, &partition, &blocked);
+                let key = group.iter().exactly_one().ok().and_then(|only| only.key.clone());
+                let merged = Partition::new(key, group.iter().flat_map(|one| one.entries.iter().copied()));
+                let anomaly = client_order_anomaly(reader, operations, &merged, &blocked);
                 let draw = |id| to_drawn_operation(reader, &operations[id]);
-                verdict.findings =
-                    vec![anomaly.into_finding(verdict.consistency.name(), events, partition.entries.len(), draw)];
-                verdict.certificates_verified -= 1;
-                verdict.detail = verdict.describe_counts();
-                verdict.set_outcome(Outcome::Fail, "no linearization keeps the order of each client");
+                verdict.certificates_verified -= group.len();
+                report_violation(
+                    verdict,
+                    vec![anomaly.into_finding("", events, merged.entries.len(), draw)],
+                );
                 return Ok(());
             }
         }
     }
+    if undecided.is_empty() {
+        return Ok(());
+    }
 
-    if undecided > 0 {
-        verdict.add_gap(&format!(
+    // The cheap refutations of the weaker model do not depend on the length of the history.
+    let options = Options {
+        steps: STEPS[0],
+        time: budget.time_left(),
+        memory_bytes: budget.memory_limit(),
+        ..Options::default()
+    };
+    let weaker = WeakModelCheck {
+        model: Consistency::Sequential,
+        events,
+        operations,
+        options: &options,
+        specification: reader,
+    };
+    match weaker.refute_without_search(&partitions) {
+        Some(findings) => report_violation(verdict, findings),
+        None => verdict.add_gap(&format!(
             "the order of a client's operations with equal times, on {}",
-            plural(undecided, "key")
-        ));
+            plural(undecided.len(), "key")
+        )),
     }
     Ok(())
+}
+
+fn report_violation(verdict: &mut HistoryVerdict, findings: Vec<Finding>) {
+    verdict.findings = findings;
+    for finding in &mut verdict.findings {
+        verdict.consistency.name().clone_into(&mut finding.property);
+    }
+    verdict.detail = verdict.describe_counts();
+    verdict.set_outcome(Outcome::Fail, "no linearization keeps the order of each client");
+}
+
+/// Returns the objects on which an operation overlaps one of the same client on another object.
+fn connected_by_ties<'a>(operations: &[Operation], partitions: &[Partition<'a>]) -> Vec<Partition<'a>> {
+    let entries = partitions
+        .iter()
+        .enumerate()
+        .flat_map(|(key, one)| one.entries.iter().map(move |entry| (key, *entry)));
+    let mut previous = FastHashMap::default();
+    let mut connected = BTreeSet::new();
+    for (key, entry) in entries.sorted_by_key(|(_, entry)| entry.id) {
+        let client = operations[entry.id].process;
+        if let Some(&(other, end)) = previous.get(&client)
+            && other != key
+            && end > entry.call
+        {
+            connected.extend([key, other]);
+        }
+        previous.extend(entry.end.map(|end| (client, (key, end))));
+    }
+    connected.into_iter().map(|key| partitions[key].clone()).collect()
+}
+
+/// Searches briefly for one order of these objects that keeps real time and the order of each client.
+pub(super) fn find_linearization(
+    operations: &[Operation],
+    mut partitions: Vec<Partition<'_>>,
+    budget: &Budget,
+) -> SearchResult {
+    partitions.iter_mut().for_each(drop_unobserved_writes);
+    let count: usize = partitions.iter().map(|one| one.entries.len()).sum();
+    let steps = (STEPS[0] + STEPS[1] * count as u64) / partitions.iter().map(step_cost).max().unwrap_or(1);
+    state_search::find_session_preserving_order(operations, &partitions, true, &mut budget.share(steps))
 }
 
 /// Removes the indeterminate writes of a register on which nothing depends. The search would try every subset of them.

@@ -1,4 +1,7 @@
 //! Reduces operations of any specification to their effect on unique values.
+//!
+//! Where a value is written twice, each write gets a version of its own, and the reads of that value are left out. That
+//! only removes constraints, so a violation among the rest is real, but a pass proves nothing about such a key.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -62,23 +65,18 @@ pub(super) struct ValueHistory {
     pub keys: Vec<String>,
     /// The values of each key by their numbers.
     pub values: Vec<Vec<Value>>,
+    /// The keys of which operations were left out, each by its index and with the reason.
+    pub inexact: BTreeMap<usize, &'static str>,
 }
 
-/// The reason why a history cannot be checked by its values, or a violation found in the attempt.
-pub(super) enum ValueHistoryError {
-    /// The history cannot be checked, for this reason.
-    Open(String),
-    /// A value was read that no operation wrote, or only a failed one.
-    Unwritten {
-        /// Index of the operation that read the value.
-        reader: usize,
-        /// Index of the failed operation that wrote it.
-        failed: Option<usize>,
-        /// The key.
-        key: String,
-        /// The value.
-        value: Value,
-    },
+/// A value that was read although no operation wrote it, or only a failed one.
+pub(super) struct UnwrittenValue {
+    /// Index of the operation that read the value.
+    pub reader: usize,
+    /// Index of the failed operation that wrote it.
+    pub failed: Option<usize>,
+    pub key: String,
+    pub value: Value,
 }
 
 impl ValueHistory {
@@ -88,7 +86,7 @@ impl ValueHistory {
         reader: &dyn Reader,
         operations: &[Operation],
         partitions: &[Partition<'_>],
-    ) -> Result<Self, ValueHistoryError> {
+    ) -> Result<Self, UnwrittenValue> {
         let mut all = Self::default();
         for partition in partitions {
             all.add_partition(reader, operations, partition)?;
@@ -102,33 +100,43 @@ impl ValueHistory {
         reader: &dyn Reader,
         operations: &[Operation],
         partition: &Partition<'_>,
-    ) -> Result<(), ValueHistoryError> {
+    ) -> Result<(), UnwrittenValue> {
         let key = self.keys.len() as u32;
         let name = partition.key.clone().unwrap_or_else(|| "the object".to_owned());
         let initial = initial::<Erased>(&partition.entries).value();
         let mut numbers: BTreeMap<Value, u32> = [(initial.clone(), 0)].into();
         let mut values = vec![initial];
-        let open = |why: &str| Err(ValueHistoryError::Open(format!("{name}: {why}")));
         let mut classes: Vec<(usize, Class)> = Vec::new();
         for entry in &partition.entries {
             match entry.class() {
                 Class::Opaque | Class::Grow(_) => {
-                    return open("the operations do not expose the values that this model needs");
+                    self.inexact.insert(
+                        key as usize,
+                        "the operations do not expose the values that this model needs",
+                    );
+                    classes.clear();
+                    break;
                 }
                 Class::Differs(_) if entry.is_required() => {
-                    return open("a compare-and-set was rejected without returning the current value");
+                    self.inexact.insert(
+                        key as usize,
+                        "a compare-and-set was rejected without returning the current value",
+                    );
                 }
                 Class::Read(None) | Class::Differs(_) => {}
                 class => classes.push((entry.id, class)),
             }
         }
         drop_impossible_cas(operations, &values[0], &mut classes);
+        if separate_repeated_values(&values[0], &mut classes) {
+            self.inexact.insert(
+                key as usize,
+                "a value was written twice, so reads cannot be matched to writes",
+            );
+        }
         for (_, class) in &classes {
             let Some(made) = class.made() else { continue };
-            let number = values.len() as u32;
-            if numbers.insert(made.clone(), number).is_some() {
-                return open("a value was written twice, so reads cannot be matched to writes");
-            }
+            numbers.insert(made.clone(), values.len() as u32);
             values.push(made.clone());
         }
         let mut done: Vec<AppliedOperation> = Vec::new();
@@ -154,7 +162,7 @@ impl ValueHistory {
                 (None, Some(value)) if is_certain => {
                     let mut failures = reader.failed_entries(operations, partition);
                     let failed = failures.find(|failure| failure.class().made() == Some(&value));
-                    return Err(ValueHistoryError::Unwritten {
+                    return Err(UnwrittenValue {
                         reader: id,
                         failed: failed.map(|failure| failure.id),
                         key: name,
@@ -171,6 +179,36 @@ impl ValueHistory {
         self.done.extend(done);
         Ok(())
     }
+}
+
+/// Renames each write of a repeated value, and forgets that the value was observed. Returns true if there is one.
+fn separate_repeated_values(initial: &Value, classes: &mut [(usize, Class)]) -> bool {
+    let mut written = BTreeSet::from([initial]);
+    let repeated = classes
+        .iter()
+        .filter_map(|(_, class)| class.made())
+        .filter(|made| !written.insert(*made));
+    let mut copies: BTreeMap<Value, u32> = repeated.map(|value| (value.clone(), 0)).collect();
+    if copies.is_empty() {
+        return false;
+    }
+
+    for (_, class) in classes {
+        let observed = class.observed().filter(|value| !copies.contains_key(value)).cloned();
+        let made = class.made().map(|value| match copies.get_mut(value) {
+            Some(count) => {
+                *count += 1;
+                Value::Literal(format!("{value} (copy {count})"))
+            }
+            None => value.clone(),
+        });
+        *class = match (observed, made) {
+            (Some(from), Some(to)) => Class::Update { from, to },
+            (None, Some(to)) => Class::Write(to),
+            (observed, None) => Class::Read(observed),
+        };
+    }
+    true
 }
 
 /// Removes indeterminate compare-and-sets that cannot have succeeded, since no remaining operation can have written
