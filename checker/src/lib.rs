@@ -86,6 +86,8 @@ mod engines;
 mod etcd;
 mod explanations;
 mod guarantees;
+#[doc(hidden)]
+pub mod initial;
 pub mod model;
 #[doc(hidden)]
 pub mod raft;

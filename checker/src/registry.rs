@@ -109,7 +109,7 @@ static ALL: &[Specification] = &[
     },
     invariant_specification::<CausalReverse>(),
     Specification {
-        check: counters::check_counter_history,
+        check: |events, options| counters::check_counter_history(reader::<Counter>(), events, options),
         ..linearizable_specification::<Counter>()
     },
     guarantee_specification::<Echo>(),
@@ -251,7 +251,9 @@ pub fn check_under(
                 },
             );
         }
-        (Counter::NAME, ConsistencyModel::CounterBounds) => return counters::check_bounds(events, options),
+        (Counter::NAME, ConsistencyModel::CounterBounds) => {
+            return counters::check_bounds(reader::<Counter>(), events, options);
+        }
         (_, ConsistencyModel::CounterBounds) => None,
         (transactions::LIST_APPEND, _) => Some(ObjectKind::Lists),
         (transactions::RW_REGISTER | transactions::LONG_FORK, _) => Some(ObjectKind::Registers),
@@ -298,26 +300,34 @@ pub fn sensitivity(
     }
 }
 
-/// Checks a history of `kv`. With a compare-and-set, which its public types cannot express, the keys are registers.
 fn check_kv(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    let has = |function| {
-        events
-            .iter()
-            .any(|event| matches!(event, Event::Invoke(call) if call.function == function))
-    };
-    match has("cas") && !has("append") {
+    match is_kv_of_registers(events) {
         true => check_as::<CasRegister>(events, options),
         false => check_as::<Kv>(events, options),
     }
 }
 
+/// Returns true if a history of `kv` has a compare-and-set, which its public types cannot express.
+pub(crate) fn is_kv_of_registers(events: &[Event]) -> bool {
+    let has = |function| {
+        events
+            .iter()
+            .any(|event| matches!(event, Event::Invoke(call) if call.function == function))
+    };
+    has("cas") && !has("append")
+}
+
+/// Most events of a `multi-register` that go to the search at once.
+pub(crate) const MULTI_REGISTER_SEARCHED_MAX: usize = 200;
+
 /// Checks a history of `multi-register`: a long one by its dependencies if they confirm it, any other by a search.
 fn check_multi_register(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    const SEARCHED_MAX: usize = 200;
     let long = transactions::LongHistory::new(MultiRegister::NAME, options.consistency.map(ConsistencyModel::Basic));
-    let confirmed = long.filter(|_| events.len() > SEARCHED_MAX).and_then(|mut long| {
-        events.iter().try_for_each(|event| long.event(event)).ok()?;
-        long.finish(&[], options).ok()?
-    });
+    let confirmed = long
+        .filter(|_| events.len() > MULTI_REGISTER_SEARCHED_MAX)
+        .and_then(|mut long| {
+            events.iter().try_for_each(|event| long.event(event)).ok()?;
+            long.finish(&[], options).ok()?
+        });
     confirmed.map_or_else(|| check_as::<MultiRegister>(events, options), Ok)
 }

@@ -9,6 +9,7 @@ mod direct_checks;
 mod durability;
 mod eventual;
 mod formats;
+mod hierarchy;
 mod imported_histories;
 mod layers;
 mod minimise;

@@ -29,7 +29,13 @@ impl<'a> StringTokens<'a> {
         let mut tokens: BTreeMap<String, TokenWriters<'a>> = BTreeMap::new();
         for entry in entries {
             let class = entry.class();
-            if !is_string_operation(&class) || writes_empty_string(&entry.op, &class) {
+            // No operation wrote the initial string, so it would look like a part that no client added.
+            let has_initial_text = tokens.is_empty()
+                && Erased::initial(&entry.op)
+                    .value()
+                    .as_text()
+                    .is_some_and(|text| !text.is_empty());
+            if has_initial_text || !is_string_operation(&class) || writes_empty_string(&entry.op, &class) {
                 return None;
             }
             let Some(token) = class.clone().into_written_string() else {

@@ -7,16 +7,21 @@
 //! The bounds do not prove linearizability, which is NP-hard here: a read between them may be no sum of the additions.
 //! If a short search does not decide it, the verdict is on [`ConsistencyModel::CounterBounds`] and says so.
 
+use std::collections::{BTreeMap, BTreeSet};
+
+use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::engines::entries::parse_erased_entries;
+use crate::engines::linearizability::initial;
+use crate::engines::online::first_illegal_entry;
 use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
 use crate::guarantees::objects::{check_objects, check_paired_operations};
 use crate::spec::counter::{Op, Ret};
-use crate::spec::erased::{Partition, reader, restore};
-use crate::spec::{Counter, Entry, Recorded as _};
+use crate::spec::erased::{Partition, Reader, restore};
+use crate::spec::{Counter, Entry, Erased, Recorded as _, Spec as _, fields};
 use crate::verdict::{CheckError, HistoryVerdict, Options, format_key_count};
 
 /// Steps of the search unless linearizability was requested by name: in all, and for each operation.
@@ -32,21 +37,35 @@ const SHORT_MAX: usize = 500;
 const SHOWN_MAX: usize = 6;
 
 /// Checks the bounds, and linearizability as far as the options ask for it.
-pub(crate) fn check_counter_history(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
+pub(crate) fn check_counter_history(
+    reader: &dyn Reader,
+    events: &[Event],
+    options: &Options,
+) -> Result<HistoryVerdict, CheckError> {
     if options
         .consistency
         .is_some_and(|model| model != Consistency::Linearizable)
     {
-        return check_objects(reader::<Counter>(), events, options);
+        return check_objects(reader, events, options);
     }
     let operations = pair(events)?;
-    let mut bounded = check_reads_within_bounds(events, &operations, Consistency::Linearizable.into(), options)?;
-    let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
-    let search = |steps| {
-        check_paired_operations(
-            reader::<Counter>(),
+    let scan = |is_followed| {
+        check_reads_within_bounds(
+            reader,
             events,
             &operations,
+            Consistency::Linearizable.into(),
+            is_followed,
+            options,
+        )
+    };
+    let mut bounded = scan(operations.len() > SEARCHED_MAX)?;
+    let steps = options.steps.min(STEPS[0] + STEPS[1] * operations.len() as u64);
+    let search = |operations: &[Operation], steps| {
+        check_paired_operations(
+            reader,
+            events,
+            operations,
             &Options {
                 steps,
                 ..options.clone()
@@ -56,7 +75,7 @@ pub(crate) fn check_counter_history(events: &[Event], options: &Options) -> Resu
     if bounded.outcome == Outcome::Fail {
         // In a short history, a search may find a few operations that are enough to show the violation.
         if operations.len() <= SHORT_MAX {
-            for better in search(steps / 16)?.findings {
+            for better in search(&operations, steps / 16)?.findings {
                 let is_small = better.minimised.proved_again && better.operations.len() <= SHOWN_MAX + 2;
                 if let Some(own) = bounded
                     .findings
@@ -73,33 +92,89 @@ pub(crate) fn check_counter_history(events: &[Event], options: &Options) -> Resu
         return Ok(bounded);
     }
     if options.consistency.is_some() {
-        return search(options.steps);
+        return search(&operations, options.steps);
     }
     if operations.len() <= SEARCHED_MAX {
-        let searched = search(steps)?;
+        let searched = search(&operations, steps)?;
         if searched.outcome != Outcome::Unknown {
             return Ok(searched);
         }
+        bounded = scan(true)?;
+    } else {
+        let searched = search(&operations_on_short_keys(&operations), steps)?;
+        if searched.outcome == Outcome::Fail {
+            bounded.detail = bounded.describe_counts();
+            bounded.set_outcome(Outcome::Fail, "no order of the increments explains the reads");
+            bounded.findings = searched.findings;
+        }
+    }
+    if bounded.outcome == Outcome::Fail {
+        return Ok(bounded);
     }
     bounded.detail += "; linearizability was not decided (use --consistency linearizable for a longer search)";
     Ok(bounded.for_model(ConsistencyModel::CounterBounds))
 }
 
-/// Checks only the bounds.
-pub(crate) fn check_bounds(events: &[Event], options: &Options) -> Result<HistoryVerdict, CheckError> {
-    Ok(
-        check_reads_within_bounds(events, &pair(events)?, ConsistencyModel::CounterBounds, options)?
-            .for_model(ConsistencyModel::CounterBounds),
-    )
+/// Returns the operations on as many keys as can be searched, so that a long key hides no violation on a short one.
+fn operations_on_short_keys(operations: &[Operation]) -> Vec<Operation> {
+    let mut counts: BTreeMap<&str, usize> = BTreeMap::new();
+    for operation in operations {
+        *counts.entry(fields::operation_key(operation)).or_default() += 1;
+    }
+
+    let shortest_first = counts.into_iter().sorted_by_key(|(_, count)| *count);
+    let keys: BTreeSet<&str> = shortest_first
+        .scan(0, |total, (key, count)| {
+            *total += count;
+            (*total <= SEARCHED_MAX).then_some(key)
+        })
+        .collect();
+    operations
+        .iter()
+        .filter(|one| keys.contains(fields::operation_key(one)))
+        .cloned()
+        .collect()
 }
 
+/// Returns the first read that no order explains, as far as a single pass over the operations can tell.
+fn first_unexplained_read(partition: &Partition<'_>, operations: &[Operation]) -> Option<Anomaly> {
+    let id = first_illegal_entry(partition)?.id;
+    let read = &operations[id];
+    let sentence = format!(
+        "{} read {} from the counter at {}, but no order of the increments explains this read and the earlier ones.",
+        capitalize(&describe_client(read)),
+        read.output,
+        seconds(read.invoked_ns)
+    );
+    Some(Anomaly::new(AnomalyClass::NotLinearizable, [id], sentence).with_key(partition.key.as_ref()))
+}
+
+/// Checks only the bounds.
+pub(crate) fn check_bounds(
+    reader: &dyn Reader,
+    events: &[Event],
+    options: &Options,
+) -> Result<HistoryVerdict, CheckError> {
+    Ok(check_reads_within_bounds(
+        reader,
+        events,
+        &pair(events)?,
+        ConsistencyModel::CounterBounds,
+        false,
+        options,
+    )?
+    .for_model(ConsistencyModel::CounterBounds))
+}
+
+/// If `is_followed`, each key also gets the check of a stream, so that the bounds never accept what a stream rejects.
 fn check_reads_within_bounds(
+    reader: &dyn Reader,
     events: &[Event],
     operations: &[Operation],
     model: ConsistencyModel,
+    is_followed: bool,
     options: &Options,
 ) -> Result<HistoryVerdict, CheckError> {
-    let reader = reader::<Counter>();
     let entries = parse_erased_entries(reader, operations)?;
     let partitions = entries.partitions();
     let mut verdict = HistoryVerdict {
@@ -113,9 +188,13 @@ fn check_reads_within_bounds(
         ..HistoryVerdict::from_counts(Counter::NAME, model.nearest(), operations)
     };
     verdict.detail = verdict.describe_counts();
-    let violations = partitions
-        .iter()
-        .filter_map(|partition| Some((partition, first_out_of_bounds_read(partition, operations)?)));
+    let violations = partitions.iter().filter_map(|partition| {
+        let unexplained = || is_followed.then(|| first_unexplained_read(partition, operations))?;
+        Some((
+            partition,
+            first_out_of_bounds_read(partition, operations).or_else(unexplained)?,
+        ))
+    });
     let violations: Vec<_> = violations.collect();
     let count = violations.len();
     for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
@@ -132,7 +211,7 @@ fn check_reads_within_bounds(
         ),
         _ => verdict.set_outcome(
             Outcome::Fail,
-            &format!("a read is out of bounds on {}", format_key_count(count)),
+            &format!("a read contradicts the increments on {}", format_key_count(count)),
         ),
     }
     Ok(verdict)
@@ -146,8 +225,8 @@ struct LowerBound {
     after: Option<usize>,
 }
 
-/// Sums of the additions so far.
-#[derive(Clone, Copy, Default)]
+/// Sums of the additions so far. The first of each pair includes the initial value.
+#[derive(Clone, Copy)]
 struct AdditionSums {
     /// Positive and negative additions that were acknowledged.
     acknowledged: [i128; 2],
@@ -167,11 +246,19 @@ fn first_out_of_bounds_read(partition: &Partition<'_>, operations: &[Operation])
         moments.extend(entry.end.map(|end| (end, true, index)));
     }
     moments.sort_unstable();
-    let mut sums = AdditionSums::default();
+    let start = i128::from(initial::<Erased>(&partition.entries).value().as_int().unwrap_or(0));
+    let mut sums = AdditionSums {
+        acknowledged: [start, 0],
+        begun: [start, 0],
+        certain: start,
+    };
     // The highest read, and the highest sum of indeterminate additions that a read needed.
-    let mut highest = LowerBound::default();
+    let mut highest = LowerBound {
+        value: start,
+        after: None,
+    };
     let mut needed = LowerBound::default();
-    let mut open = std::collections::BTreeMap::new();
+    let mut open = BTreeMap::new();
     for (_, is_end, index) in moments {
         let entry = &entries[index];
         match (entry.op, entry.ret, is_end) {

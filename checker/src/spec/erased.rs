@@ -28,6 +28,11 @@ use tribunal_history::{Ending, Operation, Value};
 
 use super::{Class, ParseOperation, Passage, Recorded, Spec};
 
+mod preset;
+
+use preset::PresetOperation;
+pub(crate) use preset::PresetReader;
+
 /// An operation of any specification, with its result and its times.
 pub type Entry = super::Entry<Erased>;
 
@@ -85,7 +90,10 @@ impl Op {
     /// Returns the operation, if it is one of `S`.
     pub fn get<S: Spec>(&self) -> Option<&S::Op> {
         let op: &dyn Any = &*self.0;
-        op.downcast_ref().map(|of: &SpecOperation<S>| &of.op)
+        let typed = op
+            .downcast_ref()
+            .or_else(|| PresetOperation::inner_of(op)?.downcast_ref());
+        typed.map(|of: &SpecOperation<S>| &of.op)
     }
 
     fn downcast<S: Spec>(&self) -> &S::Op {

@@ -33,11 +33,13 @@
 //! assert_eq!(found.expect("a stale read").seq.0, 3);
 //! ```
 
+use std::collections::BTreeMap;
+
 use tribunal_history::operation::PairError;
 use tribunal_history::{Event, EventView, Seq};
 
 pub use crate::registry::follow;
-use crate::spec::erased::reader;
+use crate::spec::erased::{Entry, Partition, reader};
 use crate::spec::words::Words;
 use crate::spec::{FifoQueue, Recorded, Set};
 use crate::verdict::CheckError;
@@ -56,8 +58,9 @@ mod value_id;
 mod zones;
 
 use configurations::Configurations;
-use delayed::DelayedChecker;
+use delayed::{DelayedChecker, ObjectChecker as _};
 use fifo::FifoChecker;
+use key::StopReason;
 pub use prefetch::read_ahead;
 use set::GrowOnlySet;
 pub use zones::Zones;
@@ -100,6 +103,33 @@ pub(crate) fn fifo_checker() -> Box<dyn Follow> {
 /// Returns the online checker for grow-only sets.
 pub(crate) fn set_checker() -> Box<dyn Follow> {
     Box::new(DelayedChecker::<GrowOnlySet>::new(reader::<Set>()))
+}
+
+/// Follows the recorded operations on one object, and returns the one whose end proves a violation. `None` proves
+/// nothing, since the object may have been given up.
+pub(crate) fn first_illegal_entry<'a>(partition: &Partition<'a>) -> Option<&'a Entry> {
+    let mut object = Configurations::resume(Configurations::fresh(&partition.entries.first()?.op));
+    let mut open_by_end: BTreeMap<u64, &Entry> = BTreeMap::new();
+    let mut entries = partition
+        .entries
+        .iter()
+        .filter(|entry| entry.is_required() || !entry.class().is_read());
+    loop {
+        let next = entries.next();
+        while let Some(first) = open_by_end
+            .first_entry()
+            .filter(|first| next.is_none_or(|next| *first.key() < next.call))
+        {
+            let ended = first.remove();
+            if let Err(reason) = object.end(ended.call) {
+                return matches!(reason, StopReason::Violated(_)).then_some(ended);
+            }
+        }
+
+        let next = *next?;
+        object.begin(next.clone()).ok()?;
+        open_by_end.extend(next.end.map(|end| (end, next)));
+    }
 }
 
 /// Records the number of the next event, which must be greater than the previous one.
