@@ -95,9 +95,13 @@ pub fn without_secrets(word: &str) -> String {
 
 /// Returns `FILE.toml:NAME=VALUE,...` without the secrets in its options, or `None` for any other text.
 fn redact_system_options(text: &str) -> Option<String> {
-    let (file, options) = text
-        .split_once(".toml:")
-        .filter(|(file, _)| !file.contains("://") && !has_secret(file))?;
+    const END: &str = ".toml:";
+
+    let start = text.to_ascii_lowercase().find(END)?;
+    if text[..start].contains("://") || has_secret(&text[..start]) {
+        return None;
+    }
+    let (file, options) = text.split_at(start + END.len());
 
     let mut redacted = Vec::new();
     let mut follows_secret = false;
@@ -112,7 +116,7 @@ fn redact_system_options(text: &str) -> Option<String> {
         follows_secret = shown != option;
         redacted.push(shown);
     }
-    Some(format!("{file}.toml:{}", redacted.join(",")))
+    Some(format!("{file}{}", redacted.join(",")))
 }
 
 fn is_secret_option(name: &str, value: &str) -> bool {
@@ -191,6 +195,7 @@ mod tests {
             "postgres://app;QQ@host/db",
             "app:QQ@tcp(host:1)/db",
             "a.toml:url=postgres://app:QQ@host/db",
+            "a.TOML:password=QQ",
             "s3://QQ:QQ@bucket",
             "s3://bucket?endpoint=http://app:QQ%40host",
         ] {

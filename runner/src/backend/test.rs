@@ -75,7 +75,7 @@ impl Test {
         }
 
         // `--nemesis` is either a list of faults or the path of one sequence file.
-        let is_sequence_file = |name: &&str| name.ends_with(".toml") && !name.contains(',');
+        let is_sequence_file = |name: &&str| name.to_ascii_lowercase().ends_with(".toml") && !name.contains(',');
         let sequence_file = config.nemesis.as_deref().map(str::trim).filter(is_sequence_file);
         let request = RunRequest {
             sequence_file: sequence_file

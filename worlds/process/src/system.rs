@@ -423,6 +423,7 @@ pub fn sha256_file(path: &Path) -> Result<String, WorldError> {
 
 /// Returns true if this value of `--system` is the path of a system file, with or without options.
 fn is_system_file_path(text: &str) -> bool {
+    let text = text.to_ascii_lowercase();
     text.ends_with(".toml") || text.contains(".toml:")
 }
 

@@ -316,6 +316,7 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     traits.replicas = details.quorum().and_then(|quorum| quorum.replicas());
     traits.has_declared_client = details.has_declared_client();
     traits.is_embedded = details.is_embedded();
+    let more_guarantees = details.more_guarantees().to_vec();
     traits.value_bytes = details.value_bytes();
     traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
     for (workload, functions) in file.functions_by_name() {
@@ -324,6 +325,7 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     for (workload, model) in &file.guarantees {
         traits.guarantees.insert(workload.to_string(), model.clone());
     }
+    traits.guarantees.extend(more_guarantees);
     traits.read_share = details.read_share;
     traits.leadership = match file.leader {
         Some(_) => Leadership::Named,

@@ -121,7 +121,7 @@ fn sequence_named<'a>(
     spec: &RunSpec,
 ) -> anyhow::Result<Option<&'a SequenceFile>> {
     let sequences = &request.extensions.nemesis.sequences;
-    let is_sequence = |name: &&str| name.ends_with(".toml") || sequences.contains_key(*name);
+    let is_sequence = |name: &&str| name.to_ascii_lowercase().ends_with(".toml") || sequences.contains_key(*name);
     let Some(name) = list.split(',').map(str::trim).find(is_sequence) else {
         return Ok(None);
     };

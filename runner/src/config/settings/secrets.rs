@@ -64,7 +64,7 @@ pub fn redacted_command_line() -> impl Iterator<Item = String> {
 
 /// Returns the value of a flag without its secrets. It may have a line for each use of the flag, and each may be a list.
 pub(crate) fn redact_value(value: &str) -> String {
-    let redact_line = |line: &str| match line.contains(".toml:") {
+    let redact_line = |line: &str| match line.to_ascii_lowercase().contains(".toml:") {
         true => redact_argument(line),
         false => line.split(',').map(redact_argument).join(","),
     };

@@ -37,6 +37,7 @@ pub struct Details {
     pub(crate) quorum: Option<super::quorum::DeclaredQuorum>,
     pub(crate) value_bytes: Option<u32>,
     pub(crate) is_embedded: bool,
+    pub(crate) more_guarantees: Vec<(String, String)>,
     /// The share of the operations that read, if the file sets one.
     pub read_share: Option<f64>,
     /// The built-in client, unless it is that of etcd.
@@ -59,6 +60,11 @@ pub struct Details {
 }
 
 impl Details {
+    /// Returns the guarantees of the workloads that [`SystemFile::guarantees`] cannot name.
+    pub fn more_guarantees(&self) -> &[(String, String)] {
+        &self.more_guarantees
+    }
+
     /// Returns the value of `PATH` for the nodes and their commands, unless it is that of Tribunal.
     pub(crate) fn search_path(&self) -> Option<OsString> {
         let own = std::env::var_os("PATH").unwrap_or_default();

@@ -105,7 +105,9 @@ impl OptionEntry {
 pub(crate) fn split_path_and_options(path: &Path) -> (&Path, &str) {
     const END: &[u8] = b".toml:";
     let bytes = path.as_os_str().as_bytes();
-    let end = bytes.windows(END.len()).position(|window| window == END);
+    let end = bytes
+        .windows(END.len())
+        .position(|window| window.eq_ignore_ascii_case(END));
     let parts = end.and_then(|start| {
         let settings = str::from_utf8(&bytes[start + END.len()..]).ok()?;
         Some((Path::new(OsStr::from_bytes(&bytes[..start + END.len() - 1])), settings))
