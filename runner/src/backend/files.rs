@@ -8,13 +8,14 @@ use std::time::Duration;
 use tribunal_history::file::replace;
 use tribunal_history::jsonl::{self, ReadError};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_history::{CheckSettings, Manifest, Phase, Record as _, Report, Schedule};
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
 use crate::checks::history::CheckedHistory;
 use crate::checks::observations::Observations;
 use crate::checks::run::FinishedRun;
+use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
 use crate::output::run_dir::RunDir;
@@ -53,9 +54,15 @@ pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDi
 
     let path = dir.path().join("schedule.json");
     schedule.save(&path).map_err(RunError::write(path))?;
+    save_check_settings(spec, &dir)?;
 
     test.backend.driver().prepare(spec, dir.path(), &schedule)?;
     Ok((dir, schedule, digests))
+}
+
+fn save_check_settings(spec: &RunSpec, dir: &RunDir) -> Result<(), RunError> {
+    let path = dir.path().join(CheckSettings::FILE);
+    spec.checks.settings().save(&path).map_err(RunError::write(path))
 }
 
 /// Records the wall-clock time at which the run's clock started, for lining the run up with logs from elsewhere.
@@ -111,6 +118,10 @@ pub(crate) fn check_and_report(
     let FinishedRun { spec, seen, .. } = finished;
     progress.stage(Stage::Check);
     recorder.phase(Phase::End);
+    // A server may have revealed its model since the run began.
+    if spec.checks.model() != test.spec.checks.model() {
+        save_check_settings(spec, dir)?;
+    }
 
     let history = dir.path().join("history.jsonl");
     let closed = recorder.close().map_err(RunError::write(&history))?;

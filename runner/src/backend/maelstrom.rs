@@ -10,7 +10,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
-use tribunal_checker::{Consistency, Options};
+use tribunal_checker::Consistency;
 use tribunal_history::{CauseCode, Ending, Operation, Property, Report};
 use tribunal_nemesis::walk;
 use tribunal_reports::{function_counts, plural, shell_word};
@@ -22,6 +22,7 @@ use super::{BackendDriver, command_for_run_dir, directory_name};
 use crate::backend::{Backend, Test};
 use crate::checks::observations::{Measurements, Observations, troubles};
 use crate::config::capabilities::{Capabilities, DiskModel, Leadership, ReplicaComparison, SystemTraits};
+use crate::config::check::SpecificationUnderModel;
 use crate::config::nemesis::walk::time_before_walk;
 use crate::config::resolve::CallerOptions;
 use crate::config::settings::draw_seed;
@@ -53,7 +54,7 @@ impl MaelstromSettings {
         ensure!(cluster.nodes.iter().all_unique(), "--nodes names a node twice");
         let nodes = u16::try_from(cluster.nodes.len()).context("--nodes names too many nodes")?;
         let mut models = self.consistency_models.iter().copied().unique().collect_vec();
-        if let Some(model) = models.iter().find(|model| !model.is_of_transactions()) {
+        if let Some(model) = models.iter().find(|model| !model.nearest().is_of_transactions()) {
             let hint = format!("see `{} list consistency`", program());
             bail!("--consistency-models: {model} is not a transactional model; {hint}");
         }
@@ -80,7 +81,11 @@ impl MaelstromSettings {
         }
 
         let mut workload = MaelstromWorkload::new(kind, self.key_count, self.max_writes_per_key, self.max_txn_length);
-        if kind.is_eventually_consistent() || models.iter().any(|model| *model != Consistency::StrictSerializable) {
+        if kind.is_eventually_consistent()
+            || models
+                .iter()
+                .any(|model| *model != Consistency::StrictSerializable.into())
+        {
             workload.set_recovery_time(self.recovery_time);
         }
         let mut registry = Registry::default();
@@ -115,7 +120,14 @@ impl MaelstromSettings {
 
         let mut selection = CallerOptions::default();
         for model in models.iter().skip(1) {
-            register_and_select_check(ModelCheck(specification, *model), &mut registry, &mut selection);
+            register_and_select_check(
+                SpecificationUnderModel {
+                    specification: specification.to_owned(),
+                    model: *model,
+                },
+                &mut registry,
+                &mut selection,
+            );
         }
         register_and_select_check(FunctionSuccessCheck, &mut registry, &mut selection);
         if let Some(wanted) = self.availability {
@@ -266,23 +278,6 @@ fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property>
     properties
 }
 
-/// The check of a specification under another model than the test's first one.
-struct ModelCheck(&'static str, Consistency);
-
-impl Check for ModelCheck {
-    fn name(&self) -> &str {
-        self.1.name()
-    }
-
-    fn check(&self, history: &History<'_>) -> CheckResult {
-        let options = Options {
-            consistency: Some(self.1),
-            ..history.options().clone()
-        };
-        CheckResult::from_checker_result(self.1, tribunal_checker::judge(self.0, history.events(), &options))
-    }
-}
-
 /// The check that each function succeeded at least once. It also reports latencies.
 struct FunctionSuccessCheck;
 
@@ -370,7 +365,7 @@ mod tests {
     fn maelstrom_properties_pass_only_if_exercised() {
         let checked = |check: &dyn Check, steps| {
             check
-                .check(&History::new(&history(steps), &Options::default()))
+                .check(&History::new(&history(steps), &tribunal_checker::Options::default()))
                 .property
         };
         BuiltInProperty::SuccessRate.assert_expected_outcomes(

@@ -1,7 +1,7 @@
 //! The properties that need the phases and the fault schedule of a live run.
 
 use itertools::Itertools as _;
-use tribunal_checker::Consistency;
+use tribunal_checker::ConsistencyModel;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::{FaultKind, Outcome, Phase, Property, Schedule};
 use tribunal_nemesis::Coverage;
@@ -233,7 +233,7 @@ impl FinishedRun<'_> {
     fn describe_operations(self, checked: &CheckedHistory<'_>, ok: u64) -> String {
         let clients = &self.spec.clients;
         let shown = checked.results.first().map(|main| {
-            let model = main.model.map(Consistency::adjective).unwrap_or_default();
+            let model = main.model.map(ConsistencyModel::adjective).unwrap_or_default();
             let own = clients.workload.summary(&model, clients.keys);
             own.unwrap_or_else(|| main.summary.clone())
         });

@@ -162,6 +162,7 @@ impl From<&Plan> for Test {
                 history: vec![check.expect("every built-in workload has a specification")],
                 extensions: Extensions::default(),
                 options: plan.check.clone(),
+                extended_model: None,
                 liveness_bound: plan.liveness_bound,
                 stops_at_crash: plan.fail_fast,
                 ok_min: plan.ok_min,

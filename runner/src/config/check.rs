@@ -4,7 +4,9 @@ use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use tribunal_checker::{Consistency, JudgeError, Judgement, Options, Specification, convergence, explain};
+use tribunal_checker::{
+    Consistency, ConsistencyModel, JudgeError, Judgement, Options, Specification, convergence, explain,
+};
 use tribunal_history::operation::pair;
 use tribunal_history::{
     AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value,
@@ -89,7 +91,7 @@ pub struct CheckResult {
     /// How many injected errors the check would have detected.
     pub(crate) sensitivity: Option<Property>,
     /// The consistency model that was checked.
-    pub(crate) model: Option<Consistency>,
+    pub(crate) model: Option<ConsistencyModel>,
     /// The words after "1,234 operations" in the headline of a pass.
     pub(crate) summary: String,
 }
@@ -196,7 +198,7 @@ impl CheckResult {
             property: consistent(model, judgement, &mut findings),
             findings,
             sensitivity: None,
-            model: Some(model),
+            model: Some(checked.basic().map_or(checked, |_| model.into())),
             summary,
         }
     }
@@ -250,6 +252,27 @@ impl Check for Specification {
 
     fn specification(&self) -> Option<&str> {
         Some(self.name)
+    }
+}
+
+/// The check of a specification under a model that the options of the run do not name.
+pub(crate) struct SpecificationUnderModel {
+    pub specification: String,
+    pub model: ConsistencyModel,
+}
+
+impl Check for SpecificationUnderModel {
+    fn name(&self) -> &str {
+        self.model.name()
+    }
+
+    fn check(&self, history: &History<'_>) -> CheckResult {
+        let judgement = tribunal_checker::check_under(&self.specification, self.model, history.events, history.options);
+        CheckResult::from_checker_result(self.model.nearest(), judgement)
+    }
+
+    fn specification(&self) -> Option<&str> {
+        Some(&self.specification)
     }
 }
 

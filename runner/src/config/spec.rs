@@ -5,8 +5,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_checker::{Consistency, Options, convergence};
-use tribunal_history::{FaultKind, Schedule};
+use tribunal_checker::{Consistency, ConsistencyModel, Options, convergence};
+use tribunal_history::{CheckSettings, FaultKind, Schedule};
 use tribunal_nemesis::Exclusion;
 use tribunal_nemesis::sequence::DrawnSequence;
 use tribunal_workload::definition::{GeneratorContext, Protocol, Workload};
@@ -126,6 +126,8 @@ pub(crate) struct CheckSpec {
     /// The system file's checks of logs and assertions.
     pub extensions: Extensions,
     pub options: Options,
+    /// The requested model if it is not basic. `options` then has the nearest basic one.
+    pub extended_model: Option<ConsistencyModel>,
     /// Time after the heal within which every node must serve again.
     pub liveness_bound: Duration,
     /// True if the run ends when a node crashes.
@@ -367,6 +369,31 @@ impl NemesisSpec {
 }
 
 impl CheckSpec {
+    /// Returns the model of the workload's own check; `None` for the default of its specification.
+    pub fn model(&self) -> Option<ConsistencyModel> {
+        self.extended_model
+            .or(self.options.consistency.map(ConsistencyModel::from))
+    }
+
+    /// Returns the settings with which `tribunal check` repeats the check of the history.
+    pub fn settings(&self) -> CheckSettings {
+        let further = self
+            .history
+            .iter()
+            .skip(1)
+            .filter(|check| check.specification().is_some());
+        let models = self
+            .model()
+            .into_iter()
+            .chain(further.filter_map(|check| ConsistencyModel::named(check.name())));
+
+        let mut settings = CheckSettings::default();
+        settings.specification = self.specification().map(str::to_owned);
+        settings.has_own_model = settings.specification.is_none();
+        settings.consistency = models.map(|model| model.name().to_owned()).collect();
+        settings
+    }
+
     /// Returns the specification of the workload's own check, which can follow operations while they arrive.
     pub fn specification(&self) -> Option<&str> {
         self.history.first()?.specification()

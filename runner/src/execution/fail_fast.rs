@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use tribunal_checker::{Consistency, Options};
+use tribunal_checker::{ConsistencyModel, Options, initial};
 use tribunal_history::{Event, Outcome, Phase, jsonl};
 
 use crate::config::{Check, History};
@@ -50,7 +50,7 @@ impl PeriodicCheck {
     pub(crate) fn poll(
         &mut self,
         elapsed: Duration,
-        consistency: Option<Consistency>,
+        model: Option<ConsistencyModel>,
         checks: Vec<Arc<dyn Check>>,
     ) -> Option<String> {
         let interval = INTERVAL_MIN.max(elapsed / INTERVAL_DIVISOR);
@@ -63,11 +63,11 @@ impl PeriodicCheck {
             let specification = self.specification.clone();
             let options = Options {
                 time: Some(interval),
-                consistency,
+                consistency: model.map(ConsistencyModel::nearest),
                 ..self.options.clone()
             };
             // The check at the end reports a history that cannot be read.
-            let check = move || find_violation(&specification, &checks, &jsonl::read(&history).ok()?, &options);
+            let check = move || find_violation(&specification, model, &checks, &jsonl::read(&history).ok()?, &options);
             self.running = tribunal_world_process::Harness::current()
                 .spawn_thread("the periodic check", check)
                 .ok();
@@ -78,6 +78,7 @@ impl PeriodicCheck {
 
 fn find_violation(
     specification: &str,
+    model: Option<ConsistencyModel>,
     checks: &[Arc<dyn Check>],
     events: &[Event],
     options: &Options,
@@ -87,7 +88,7 @@ fn find_violation(
     if events.iter().any(is_heal) {
         return None;
     }
-    let judgement = tribunal_checker::judge(specification, events, options).ok()?;
+    let judgement = initial::check_from(specification, model, None, events, options).ok()?;
     if judgement.outcome == Outcome::Fail {
         return Some(judgement.detail);
     }

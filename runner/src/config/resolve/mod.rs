@@ -20,7 +20,7 @@ use std::time::Duration;
 
 use anyhow::{anyhow, bail, ensure};
 use itertools::Itertools as _;
-use tribunal_checker::{Consistency, Options, convergence};
+use tribunal_checker::{ConsistencyModel, Options, convergence};
 use tribunal_history::FaultKind;
 use tribunal_workload::definition::{Profile, Protocol, Workload};
 use tribunal_world_process::{DiskMode, Snapshots};
@@ -30,10 +30,11 @@ pub(crate) use self::nemesis::SequenceTooLong;
 #[cfg(feature = "bundled")]
 pub(crate) use self::nemesis::needs_volatile_disk;
 use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, SystemTraits};
+use crate::config::check::SpecificationUnderModel;
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::tables::SequenceFile;
-use crate::config::settings::values::{LoadShape, consistency};
+use crate::config::settings::values::{LoadShape, consistency_model};
 use crate::config::spec::{
     CheckSpec, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, OptionalFeature, PileUpSpec, RunRecord,
     RunSpec, UnavailableFeature,
@@ -146,14 +147,22 @@ pub(crate) fn resolve(
     let default_ok_min = time_limit.as_secs_f64() * 10.0_f64.min(clients.rate / 4.0) / slowdown;
 
     let (specification, consistency) = resolve_guarantee(config, &capabilities.system, &*clients.workload)?;
+    let extended_model = consistency.filter(|model| model.basic().is_none());
     let checks = CheckSpec {
-        history: history_checks(&request, clients.workload.name(), specification, registry)?,
+        extended_model,
+        history: history_checks(
+            &request,
+            clients.workload.name(),
+            specification,
+            extended_model,
+            registry,
+        )?,
         extensions: request.extensions.clone(),
         options: Options {
             time: Some(config.check_time),
             memory_bytes: config.check_memory,
             steps: config.check_steps,
-            consistency,
+            consistency: consistency.map(ConsistencyModel::nearest),
             ..Options::default()
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
@@ -419,6 +428,7 @@ fn history_checks(
     request: &RunRequest<'_>,
     name: &str,
     specification: Option<&str>,
+    extended_model: Option<ConsistencyModel>,
     registry: &Registry,
 ) -> anyhow::Result<Vec<Arc<dyn Check>>> {
     let mut checks = Vec::from_iter(request.extensions.model(name));
@@ -430,7 +440,13 @@ fn history_checks(
     let own = specification.filter(|_| checks.is_empty());
     let selected = request.selection.checks.iter().map(String::as_str);
     for check in own.into_iter().chain(selected).unique() {
-        checks.push(registry.checks().get(check)?);
+        checks.push(match extended_model.filter(|_| Some(check) == own) {
+            Some(model) => Arc::new(SpecificationUnderModel {
+                specification: check.to_owned(),
+                model,
+            }),
+            None => registry.checks().get(check)?,
+        });
     }
     checks.extend(request.extensions.checks(name));
 
@@ -446,7 +462,7 @@ fn resolve_guarantee<'a>(
     config: &RunConfig,
     system: &SystemTraits,
     workload: &'a dyn Workload,
-) -> anyhow::Result<(Option<&'a str>, Option<Consistency>)> {
+) -> anyhow::Result<(Option<&'a str>, Option<ConsistencyModel>)> {
     let own = workload.specification();
     let workload = workload.name();
     let (source, name) = match (&config.consistency, system.guarantees.get(workload)) {
@@ -464,7 +480,11 @@ fn resolve_guarantee<'a>(
         return Ok((eventual, None));
     }
 
-    let model = consistency(name).map_err(|error| anyhow!("{source}: {error}"))?;
+    let model = consistency_model(name).map_err(|error| anyhow!("{source}: {error}"))?;
+    if let Some(own) = own.filter(|_| model.basic().is_none()) {
+        tribunal_checker::check_under(own, model, &[], &Options::default())
+            .map_err(|error| anyhow!("{source}: {error}"))?;
+    }
     Ok((own, Some(model)))
 }
 

@@ -182,3 +182,17 @@ fn sequence_that_conflicts_with_exclusion_gets_warning() {
         assert_eq!(usage.ignored_settings().len(), expected, "{exclusion}");
     }
 }
+
+#[test]
+fn run_accepts_and_stores_every_model_of_transactions() {
+    for model in tribunal_checker::ConsistencyModel::all().filter(|model| model.nearest().is_of_transactions()) {
+        let spec = resolved(&["--workload=append", "--consistency", model.name()], |_| {}).unwrap();
+        assert_eq!(spec.checks.settings().consistency, [model.name()]);
+
+        let result = spec.checks.history[0].check(&crate::config::History::new(&[], &spec.checks.options));
+        assert_eq!(result.property.id, model.name());
+    }
+
+    let error = resolved(&["--consistency=causal"], |_| {}).err().unwrap();
+    assert!(error.contains("register cannot be checked against causal"), "{error}");
+}

@@ -8,13 +8,13 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use tribunal_checker::Consistency;
+use tribunal_checker::ConsistencyModel;
 use tribunal_history::NodeId;
 use tribunal_reports::shell_word;
 use tribunal_workload::maelstrom::Kind;
 use tribunal_world_maelstrom::{Config, Distribution, Printer, Topology};
 
-use super::values::{PerNode, consistency, duration as seconds, per_node, positive_duration as positive_seconds};
+use super::values::{PerNode, consistency_model, duration as seconds, per_node, positive_duration as positive_seconds};
 
 /// The settings of a test of nodes that were written for Maelstrom.
 #[derive(Clone, Debug, Args)]
@@ -60,10 +60,10 @@ pub struct MaelstromSettings {
     pub(crate) availability: Option<f64>,
     /// Consistency models that transactions must satisfy; see `tribunal list consistency`
     #[arg(
-        long, value_delimiter = ',', default_value = "strict-serializable", value_parser = consistency,
+        long, value_delimiter = ',', default_value = "strict-serializable", value_parser = consistency_model,
         value_name = "MODELS"
     )]
-    pub(crate) consistency_models: Vec<Consistency>,
+    pub(crate) consistency_models: Vec<ConsistencyModel>,
     /// Number of keys in use at a time [default: depends on the workload]
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100_000), value_name = "COUNT")]
     pub(crate) key_count: Option<u32>,

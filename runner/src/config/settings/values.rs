@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use clap::ValueEnum;
-use tribunal_checker::Consistency;
+use tribunal_checker::{Consistency, ConsistencyModel, convergence};
 use tribunal_clients::{Isolation, Url, UrlError};
 use tribunal_history::Value;
 use tribunal_history::names::UnknownName;
@@ -53,11 +53,49 @@ pub fn duration_with_unit(text: &str) -> Result<Duration, String> {
     }
 }
 
+/// A name that selects no supported consistency model.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+pub enum ModelNameError {
+    /// Eventual consistency, which has specifications of its own.
+    #[error("use --spec eventual-set, eventual-counter or eventual-register instead")]
+    Eventual,
+    /// A model that only Elle checks.
+    #[error(
+        "Tribunal does not check this model of Elle. The closest ones are {weaker}, which is weaker, and {stronger}, \
+             which is stronger"
+    )]
+    Unsupported {
+        /// The closest weaker model.
+        weaker: ConsistencyModel,
+        /// The closest stronger model.
+        stronger: ConsistencyModel,
+    },
+    /// Any other name.
+    #[error(transparent)]
+    Unknown(UnknownName),
+}
+
 /// Parses the name of a consistency model.
+pub fn consistency_model(text: &str) -> Result<ConsistencyModel, ModelNameError> {
+    if text == convergence::EVENTUAL {
+        return Err(ModelNameError::Eventual);
+    }
+    if let Some([weaker, stronger]) = ConsistencyModel::closest_to(text) {
+        return Err(ModelNameError::Unsupported { weaker, stronger });
+    }
+    let known = ConsistencyModel::all()
+        .map(ConsistencyModel::name)
+        .chain([convergence::EVENTUAL]);
+    let unknown = || UnknownName::new("consistency model", text, known).listed_as("consistency");
+    ConsistencyModel::named(text).ok_or_else(|| ModelNameError::Unknown(unknown()))
+}
+
+/// Parses the name of a basic consistency model.
 pub fn consistency(text: &str) -> Result<Consistency, String> {
     Consistency::named(text).ok_or_else(|| {
         let known = Consistency::ALL.iter().map(|model| model.name());
-        let known = known.chain([tribunal_checker::convergence::EVENTUAL]);
+        let known = known.chain([convergence::EVENTUAL]);
         UnknownName::new("consistency model", text, known)
             .listed_as("consistency")
             .to_string()
