@@ -310,6 +310,7 @@ fn run_directory_can_be_rechecked_and_rerun() {
     for file in [
         "run.json",
         "schedule.json",
+        "check.json",
         "report.json",
         "report.html",
         "junit.xml",
@@ -332,6 +333,13 @@ fn run_directory_can_be_rechecked_and_rerun() {
     assert_eq!(verdict(&again, "linearizable"), Outcome::Pass);
     assert_eq!(again.operations, judged.operations);
     assert_eq!(code(&tribunal(&["report", &run.display().to_string()])), 0);
+
+    // A built-in specification does not silently replace a run's own model.
+    let own_model = r#"{"format":"tribunal-check","version":1,"has_own_model":true}"#;
+    std::fs::write(run.join("check.json"), own_model).expect("writes");
+    let asked = tribunal(&["check", &run.display().to_string(), "--runs-dir", &runs]);
+    assert_eq!(code(&asked), 64);
+    assert!(text(&asked.stderr).contains("pass --model"), "{}", text(&asked.stderr));
 
     // The schedule depends only on the seed and the settings, so it is the same, byte for byte.
     let repeated = tribunal(&[
@@ -631,10 +639,12 @@ fn exceeding_memory_limit_is_inconclusive() {
         &path.display().to_string(),
         "--check-memory",
         "8MiB",
+        "--json",
         "--runs-dir",
         &runs,
     ]);
     assert_eq!(code(&output), 2, "{}", text(&output.stderr));
+    assert_eq!(report(&output).verdict.exit_code, 2);
     assert!(
         text(&output.stderr).contains("raise --check-memory"),
         "{}",

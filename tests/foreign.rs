@@ -129,7 +129,7 @@ fn rejected_operation_has_line_and_column() {
     assert!(said.contains("expected read, write or cas, found peek"), "{said}");
 }
 
-/// Like Knossos' own model, this assumes that the registers are 0 at first.
+/// Knossos' tests start the registers at 0, but their histories do not say so.
 #[test]
 fn infers_multi_register_specification() {
     let folder = tempfile::tempdir().expect("a folder");
@@ -141,7 +141,8 @@ fn infers_multi_register_specification() {
               {{:process 1, :type :ok, :f :txn, :value [[:read :x 0] [:read :y {seen}]]}}]"
         )
     };
-    assert_eq!(check(folder.path(), &[], &history(2)).0, 0);
+    assert_eq!(check(folder.path(), &[], &history(2)).0, 64);
+    assert_eq!(check(folder.path(), &["--initial", "0"], &history(2)).0, 0);
     assert_eq!(check(folder.path(), &[], &history(0)).0, 1);
 }
 

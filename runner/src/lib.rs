@@ -42,7 +42,7 @@ pub use self::{
     backend::process::{bisect_divergence as narrow, reproduce},
     backend::run,
     checks::{agreement, evidence, replica_dumps as holdings, streamed},
-    commands::{bench, control, demo, doctor, isolation, quorum, reseed},
+    commands::{bench, check, control, demo, doctor, isolation, quorum, reseed},
     config::resolve::ignored,
     config::settings::{self, Settings},
     execution::recorder,

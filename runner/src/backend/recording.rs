@@ -9,7 +9,7 @@ use tribunal_reports::FaultSuccesses;
 
 use crate::checks::activity::ClientActivity;
 use crate::checks::history::{CheckedHistory, sole_specification};
-use crate::checks::streamed::{self, EVENTS_HELD_MAX, StreamingResult};
+use crate::checks::streamed::{EVENTS_HELD_MAX, OnlineCheck, supersedes_stream};
 use crate::config::CheckResult;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::ClosedRecording;
@@ -36,14 +36,14 @@ pub(super) fn evaluate(
     Ok((report, events))
 }
 
-/// Returns `None` unless a single pass over the file proves that the history is valid.
+/// Returns `None` unless a single pass over the file decides the history.
 fn evaluate_as_stream(
     spec: &RunSpec,
     path: &Path,
     build_report: impl Fn(CheckedHistory<'_>) -> Report,
 ) -> Result<Option<(Report, Vec<Event>)>, ReadError> {
     let checks = &spec.checks;
-    let Some(specification) = sole_specification(spec) else {
+    let Some(online) = sole_specification(spec).and_then(|name| OnlineCheck::new(name, checks.model())) else {
         return Ok(None);
     };
 
@@ -53,9 +53,22 @@ fn evaluate_as_stream(
     let events = std::iter::from_fn(|| reader.next_event().transpose());
     let events = events.inspect(|event| event.iter().for_each(|event| activity.add(event)));
     let events = fault_successes.observe(events);
-    let StreamingResult::Holds(streamed) = streamed::check(specification, checks.options.consistency, events)? else {
+    let Some(streamed) = online.check_all(events)? else {
         return Ok(None);
     };
+
+    if !streamed.judgement.findings.is_empty() {
+        let events = jsonl::read(path)?;
+        let mut checked = CheckedHistory::check_in_memory(spec, &events);
+        let loaded = &mut checked.results[0];
+        if !loaded
+            .model
+            .is_some_and(|model| supersedes_stream(loaded.outcome(), model))
+        {
+            *loaded = streamed.judgement.into();
+        }
+        return Ok(Some((build_report(checked), events)));
+    }
 
     let counts = streamed.counted.functions;
     let results = vec![CheckResult::from(streamed.judgement)];

@@ -21,3 +21,4 @@ pub(crate) mod servers;
 pub mod streamed;
 #[cfg(test)]
 pub(crate) mod tests;
+pub(crate) mod ties;

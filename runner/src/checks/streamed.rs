@@ -5,15 +5,18 @@
 //! history is held after all, and checked like any other.
 
 use std::borrow::Cow;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_checker::online::{Follow, Violation};
 use tribunal_checker::revisions::LongHistory;
-use tribunal_checker::{Consistency, Judgement, Options, online, transactions};
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, Judgement, Options, online, transactions};
 use tribunal_history::report::FunctionCounts;
-use tribunal_history::{Event, Outcome, Phase, ProcessId, Value};
+use tribunal_history::time::moment;
+use tribunal_history::{AnomalyClass, Ending, Event, EventView, Finding, Outcome, Phase, ProcessId, Value};
 use tribunal_reports::Counting;
 
 use super::activity::ClientActivity;
+use super::ties::TieDetector;
 use crate::support::{counted, grouped};
 
 /// Largest number of events of a history that is held.
@@ -56,6 +59,7 @@ pub struct StreamedHistory {
 pub use StreamedHistory as Streamed;
 
 /// Counts of a history.
+#[derive(Clone)]
 pub struct HistoryCounts {
     /// The counts of operations by function.
     pub functions: Vec<FunctionCounts>,
@@ -102,11 +106,22 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
     let mut counting = Counting::default();
     let mut end_ns = 0;
     let mut open: BTreeSet<ProcessId> = BTreeSet::new();
+    // The key of a request for a unique ID is the ID that it returns.
+    let mut generating = BTreeMap::new();
     for event in events {
         let event = event?;
         counting.event(&event);
         end_ns = event.time_ns();
         let is_kept = match &event {
+            Event::Invoke(invocation) if invocation.function == "generate" => {
+                generating.insert(invocation.process, event);
+                continue;
+            }
+            Event::Ok(end) if generating.contains_key(&end.process) => {
+                let is_on_key = end.output.as_text() == Some(key) || end.output.to_string() == key;
+                kept.extend(generating.remove(&end.process).filter(|_| is_on_key));
+                is_on_key
+            }
             Event::Invoke(invocation) => {
                 invocation.input.get("key").and_then(Value::as_text) == Some(key) && open.insert(invocation.process)
             }
@@ -117,6 +132,9 @@ pub fn on_key<E>(events: impl Iterator<Item = Result<Event, E>>, key: &str) -> R
             kept.push(event);
         }
     }
+    if !kept.is_sorted_by_key(Event::seq) {
+        kept.sort_by_key(Event::seq);
+    }
     Ok((kept, HistoryCounts::from_counter(counting, end_ns)))
 }
 
@@ -126,80 +144,210 @@ pub fn check<E>(
     requested: Option<Consistency>,
     events: impl Iterator<Item = Result<Event, E>>,
 ) -> Result<StreamingResult, E> {
-    let is_followed = requested.is_none_or(|model| model == Consistency::Linearizable);
-    let Some(mut follow) = online::follow(specification).filter(|_| is_followed) else {
+    let Some(online) = OnlineCheck::new(specification, requested.map(ConsistencyModel::from)) else {
         return Ok(StreamingResult::Open);
     };
-    let mut marks = Vec::new();
-    let mut counting = Counting::default();
-    let mut end_ns = 0;
-    let mut until_first_write = ClientActivity::default();
-    let mut has_phases = false;
-    for event in events {
-        let event = event?;
-        end_ns = event.time_ns();
-        counting.event(&event);
+    Ok(match online.check_all(events)? {
+        Some(mut streamed) => match streamed.judgement.findings.pop() {
+            Some(finding) => StreamingResult::Violated(finding.key),
+            None => StreamingResult::Holds(Box::new(streamed)),
+        },
+        None => StreamingResult::Open,
+    })
+}
 
-        // A linearizable history has lost no write. But if no write came before the heal, durability was not tested,
-        // and only the check of the whole history reports that.
-        has_phases |= matches!(event, Event::Phase(_));
-        if has_phases && until_first_write.writes == 0 {
-            until_first_write.add(&event);
-            if matches!(&event, Event::Phase(event) if event.phase >= Phase::Heal) {
-                return Ok(StreamingResult::Open);
+/// Returns true if this result for a loaded history may replace the violation that a stream has found in it. A check
+/// that ran into a limit, or fell back to a weaker model, may not.
+pub(crate) fn supersedes_stream(outcome: Outcome, model: ConsistencyModel) -> bool {
+    outcome == Outcome::Fail || outcome == Outcome::Pass && model != ConsistencyModel::CounterBounds
+}
+
+/// A check of linearizability that takes one event at a time, and knows when its pass would prove too little.
+pub(crate) struct OnlineCheck {
+    specification: String,
+    follow: Box<dyn Follow>,
+    ties: TieDetector,
+    /// All functions together. Open operations count as indeterminate.
+    totals: FunctionCounts,
+    first_violation: Option<Violation>,
+}
+
+impl OnlineCheck {
+    /// Returns `None` if this specification or model needs the complete history.
+    pub fn new(specification: &str, model: Option<ConsistencyModel>) -> Option<Self> {
+        let is_followed = model.is_none_or(|model| model == Consistency::Linearizable.into());
+        Some(Self {
+            specification: specification.to_owned(),
+            follow: online::follow(specification).filter(|_| is_followed)?,
+            ties: TieDetector::default(),
+            totals: FunctionCounts {
+                function: String::new(),
+                ok: 0,
+                fail: 0,
+                info: 0,
+                latency_us: None,
+            },
+            first_violation: None,
+        })
+    }
+
+    /// Checks a whole history. Returns `None` unless it is valid, or has a violation, which is then its only finding.
+    pub fn check_all<E>(
+        mut self,
+        events: impl Iterator<Item = Result<Event, E>>,
+    ) -> Result<Option<StreamedHistory>, E> {
+        let mut marks = Vec::new();
+        let mut counting = Counting::default();
+        let mut end_ns = 0;
+        let mut previous = None;
+        let mut until_first_write = ClientActivity::default();
+        let mut has_phases = false;
+        for event in events {
+            let event = event?;
+            end_ns = event.time_ns();
+            counting.event(&event);
+
+            // A linearizable history has lost no write. But if no write came before the heal, durability was not tested,
+            // and only the check of the whole history reports that.
+            has_phases |= matches!(event, Event::Phase(_));
+            if has_phases && until_first_write.writes == 0 && self.first_violation.is_none() {
+                until_first_write.add(&event);
+                if matches!(&event, Event::Phase(event) if event.phase >= Phase::Heal) {
+                    return Ok(None);
+                }
+            }
+
+            // The events after a violation are still read, since one that is out of order could explain it.
+            let is_in_order = previous.replace(event.seq()) < Some(event.seq());
+            if !is_in_order || self.first_violation.is_none() && self.look((&event).into()).is_err() {
+                return Ok(None);
+            }
+            match event {
+                Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {}
+                _ => marks.push(event),
             }
         }
+        self.finish();
 
-        match follow.event(&event) {
-            Ok(None) => {}
-            Ok(Some(violation)) => return Ok(StreamingResult::Violated(violation.key)),
-            Err(_) => return Ok(StreamingResult::Open),
+        let (mut judgement, _) = self.verdict();
+        if judgement.outcome == Outcome::Pass {
+            judgement.detail += &format!(
+                "; checked as a stream because the history has more than {} events, so no linearization was verified \
+                 by replay",
+                grouped(EVENTS_HELD_MAX)
+            );
         }
+        Ok(
+            matches!(judgement.outcome, Outcome::Pass | Outcome::Fail).then(|| StreamedHistory {
+                marks,
+                counted: HistoryCounts::from_counter(counting, end_ns),
+                judgement,
+            }),
+        )
+    }
+
+    /// Takes the next event, and returns the violation that it makes certain.
+    pub fn look(&mut self, event: EventView<'_>) -> Result<Option<Violation>, CheckError> {
+        let violation = self.follow.look(event)?;
+        self.ties.add(&event);
         match event {
-            Event::Invoke(_) | Event::Ok(_) | Event::Fail(_) | Event::Info(_) => {}
-            _ => marks.push(event),
+            EventView::Invoke(_) => self.totals.info += 1,
+            EventView::End(end) if end.ending != Ending::Info => {
+                self.totals.info -= 1;
+                self.totals.ok += u64::from(end.ending == Ending::Ok);
+                self.totals.fail += u64::from(end.ending == Ending::Fail);
+            }
+            EventView::End(_) | EventView::Other(_) => {}
+        }
+        if let Some(violation) = &violation {
+            self.first_violation.get_or_insert_with(|| violation.clone());
+        }
+        Ok(violation)
+    }
+
+    /// Ends the history, and returns the violations that waited for open operations.
+    pub fn finish(&mut self) -> Vec<Violation> {
+        let violations = self.follow.finish();
+        self.first_violation = self.first_violation.take().or_else(|| violations.first().cloned());
+        violations
+    }
+
+    /// Returns the counts of all functions together.
+    pub fn totals(&self) -> HistoryCounts {
+        HistoryCounts {
+            functions: vec![self.totals.clone()],
+            ..HistoryCounts::of(&[])
         }
     }
-    let followed = follow.followed();
-    if followed.given_up > 0 || followed.reads == 0 {
-        return Ok(StreamingResult::Open);
+
+    /// Returns the verdict on the finished history, and the engine's statistics.
+    pub fn verdict(&self) -> (Judgement, online::Followed) {
+        let followed = self.follow.followed();
+        let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
+        let operations = whole(self.totals.total());
+        let finding = self.first_violation.as_ref().map(|violation| {
+            let sentence = format!(
+                "The operation {} ended at {}, and {}.",
+                violation.operation,
+                moment(violation.time_ns),
+                violation.reason.sentence()
+            );
+            Finding {
+                key: violation.key.clone(),
+                time_ns: violation.time_ns,
+                ..Finding::new(
+                    Consistency::Linearizable.name(),
+                    AnomalyClass::NotLinearizable,
+                    sentence,
+                )
+            }
+        });
+
+        let (outcome, detail) = if let Some(finding) = &finding {
+            (Outcome::Fail, finding.sentence.clone())
+        } else if followed.given_up > 0 {
+            (
+                Outcome::Unknown,
+                format!(
+                    "skipped {} with too many possible orders",
+                    counted(followed.given_up, "key")
+                ),
+            )
+        } else if followed.reads == 0 {
+            (Outcome::Vacuous, "no operation observed a value".to_owned())
+        } else if self.ties.has_tie {
+            (
+                Outcome::Unknown,
+                "skipped the order of a client's operations with equal times".to_owned(),
+            )
+        } else {
+            let counts = format!(
+                "{} on {} ({} observed a value, {} indeterminate, {} failed)",
+                counted(operations, "operation"),
+                counted(followed.keys, "key"),
+                grouped(followed.reads),
+                grouped(self.totals.info),
+                grouped(self.totals.fail)
+            );
+            (Outcome::Pass, counts)
+        };
+        let judgement = Judgement {
+            outcome,
+            consistency: Consistency::Linearizable,
+            specification: self.specification.clone(),
+            partitions: followed.keys,
+            operations,
+            reads: whole(followed.reads),
+            indeterminate: whole(self.totals.info),
+            failed: whole(self.totals.fail),
+            certificates_verified: 0,
+            steps: 0,
+            engine: ENGINE.to_owned(),
+            detail,
+            findings: Vec::from_iter(finding),
+        };
+        (judgement, followed)
     }
-    let counted_all = HistoryCounts::from_counter(counting, end_ns);
-    let sum = |of: fn(&FunctionCounts) -> u64| counted_all.functions.iter().map(of).sum::<u64>();
-    let operations = sum(FunctionCounts::total);
-    let failed = sum(|count| count.fail);
-    let indeterminate = sum(|count| count.info);
-    let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
-    let detail = format!(
-        "{} on {} ({} observed a value, {} indeterminate, {} failed); checked as a stream because the history \
-         has more than {} events, so no linearization was verified by replay",
-        counted(whole(operations), "operation"),
-        counted(followed.keys, "key"),
-        grouped(followed.reads),
-        grouped(indeterminate),
-        grouped(failed),
-        grouped(EVENTS_HELD_MAX),
-    );
-    let judgement = Judgement {
-        outcome: Outcome::Pass,
-        consistency: Consistency::Linearizable,
-        specification: specification.to_owned(),
-        partitions: followed.keys,
-        operations: whole(operations),
-        reads: whole(followed.reads),
-        indeterminate: whole(indeterminate),
-        failed: whole(failed),
-        certificates_verified: 0,
-        steps: 0,
-        engine: ENGINE.to_owned(),
-        detail,
-        findings: Vec::new(),
-    };
-    Ok(StreamingResult::Holds(Box::new(StreamedHistory {
-        marks,
-        counted: counted_all,
-        judgement,
-    })))
 }
 
 /// Checks a history of etcd while it is read. Its operations are held in a fifth of the memory that its events take.

@@ -3,6 +3,7 @@
 pub mod bench;
 #[cfg(feature = "bundled")]
 pub mod campaigns;
+pub mod check;
 pub mod control;
 mod crash;
 pub mod demo;

@@ -105,13 +105,15 @@ pub struct ReportExtras<'a> {
     /// The argument of `--mapping`, for the command that repeats the check.
     pub mapping: Option<&'a str>,
     /// The other files of `--merge`, for the same command.
-    merged_files: &'a [PathBuf],
+    pub(crate) merged_files: &'a [PathBuf],
+    /// True if that command has `--initial unknown`.
+    pub(crate) is_stated_excerpt: bool,
     /// True if a property that was not exercised counts as insufficient coverage, whatever the specification.
-    must_be_exercised: bool,
+    pub(crate) must_be_exercised: bool,
     /// The gaps that a pass may have.
-    coverage: Option<&'a CoverageFlags>,
+    pub(crate) coverage: Option<&'a CoverageFlags>,
     /// Empty unless the events of the report lack operations.
-    fault_successes: FaultSuccesses,
+    pub(crate) fault_successes: FaultSuccesses,
 }
 
 impl<'a> ReportExtras<'a> {
@@ -144,7 +146,6 @@ pub fn write_with(
     extras: ReportExtras<'_>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
-    let sample = extras.sample.unwrap_or(events);
     let mut judged = judged.into_iter();
     let judgement = judged.next().context("nothing was checked")?;
     let seed = source.manifest.map(|manifest| manifest.seed);
@@ -154,52 +155,19 @@ pub fn write_with(
     let is_requested = !tribunal_checker::specifications()
         .iter()
         .any(|known| known.name == source.specification && Some(known.consistency) == model.basic());
-    let seen = source
-        .sensitivity
-        .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
-    let ok = counts.functions.iter().map(|count| count.ok).sum();
     let unseen = unseen(Some(&judgement));
     let gap = judgement
         .gap()
         .map(|gap| format!("; not checked: {gap}"))
         .unwrap_or_default();
-    let result = CheckResult {
-        sensitivity: seen,
-        ..CheckResult::from_checker_result(model.nearest(), Ok(judgement))
-    };
-
-    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
-    // has no watch or lock that worked.
-    let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
-    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter", "kafka", "log"].contains(&source.specification);
-    let is_required =
-        source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
-    let is_required = is_required || extras.must_be_exercised || counts.operations() >= SHORT_HISTORY;
-    let allowed = match is_required {
-        true => extras.coverage.map_or(&[][..], |flags| &flags.allow_untested),
-        false => &[CoverageGap::Exercised],
-    };
-
-    let mut other_results = Vec::from_iter(judged.map(CheckResult::from));
-    // Warn about few successful operations only if there were none.
-    other_results.extend((ok == 0).then(|| tested(ok, 1).into()));
-
-    // A run that was killed has no report, and its history can still be checked.
-    let directory = source.manifest.and(source.history.parent());
-    let original = directory.and_then(|directory| Report::load_within(directory, "report.json").ok());
-    let stored = StoredHistory {
-        events,
-        specification: source.specification,
-        result: &result,
-        other_results: &other_results,
-        original: original.as_ref(),
-    };
-    let Evaluation {
-        mut properties,
-        findings,
-        ..
-    } = ObservedTest::of_stored_history(stored, allowed).evaluate();
-
+    let (
+        Evaluation {
+            mut properties,
+            findings,
+            ..
+        },
+        original,
+    ) = evaluate(source, (events, &counts), (judgement, judged.collect()), &extras);
     let failed_otherwise = original.as_ref().and_then(original_run_failure_note);
     let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
     let caveat = match failed_otherwise {
@@ -210,15 +178,17 @@ pub fn write_with(
     let operations = counts.operations();
     let config = |name: &str| source.manifest.and_then(|manifest| manifest.config.get(name).cloned());
     let mut command = format!("{} check --spec {}", program(), source.specification);
-    if let Some(value) = source.initial {
-        command += &format!(" --initial {}", shell_word(&value.to_string()));
-    }
     if is_requested {
         command += &format!(" --consistency {model}");
     }
     if let Some(result) = extras.model {
         command = format!("{} check --model {}", program(), shell_word(source.specification));
         properties.extend(result.sensitivity);
+    }
+    if extras.is_stated_excerpt {
+        command += " --initial unknown";
+    } else if let Some(value) = source.initial {
+        command += &format!(" --initial {}", shell_word(&value.to_string()));
     }
     if let Some(mapping) = extras.mapping {
         command += &format!(" --mapping {}", shell_word(mapping));
@@ -265,6 +235,59 @@ pub fn write_with(
     super::write_report(&mut report, &dir, events, &[])
         .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
     Ok((report, dir.path().to_owned()))
+}
+
+/// Decides the properties of a stored history, given its main verdict and further ones. Also returns the report of the run
+/// that recorded it.
+pub(crate) fn evaluate(
+    source: &Source<'_>,
+    (events, counts): (&[Event], &HistoryCounts),
+    (judgement, others): (Judgement, Vec<Judgement>),
+    extras: &ReportExtras<'_>,
+) -> (Evaluation, Option<Report>) {
+    let sample = extras.sample.unwrap_or(events);
+    let model = judgement.model();
+    let seen = source
+        .sensitivity
+        .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
+    let ok = counts.functions.iter().map(|count| count.ok).sum();
+    let result = CheckResult {
+        sensitivity: seen,
+        ..CheckResult::from_checker_result(model.nearest(), Ok(judgement))
+    };
+
+    // A run must exercise its property. Any other history may just be short, unless it leaves lost writes open or
+    // has no watch or lock that worked.
+    let is_service = [watches::SPECIFICATION, locks::SPECIFICATION].contains(&source.specification);
+    let is_eventual = ["broadcast", "g-set", "g-counter", "pn-counter", "kafka", "log"].contains(&source.specification);
+    let is_required =
+        source.manifest.is_some() || is_service || is_eventual || durability::is_part_of(source.specification);
+    let is_required = is_required || extras.must_be_exercised || counts.operations() >= SHORT_HISTORY;
+    let allowed = match is_required {
+        true => extras.coverage.map_or(&[][..], |flags| &flags.allow_untested),
+        false => &[CoverageGap::Exercised],
+    };
+
+    let mut other_results = Vec::from_iter(others.into_iter().map(CheckResult::from));
+    // Warn about few successful operations only if there were none.
+    other_results.extend((ok == 0).then(|| tested(ok, 1).into()));
+
+    // A run that was killed has no report, and its history can still be checked.
+    let directory = source.manifest.and(source.history.parent());
+    let original = directory.and_then(|directory| Report::load_within(directory, "report.json").ok());
+    let stored = StoredHistory {
+        // With an initial value, the sample is the whole history after writes of that value.
+        events: if source.initial.is_some_and(|value| !value.is_null()) {
+            sample
+        } else {
+            events
+        },
+        specification: source.specification,
+        result: &result,
+        other_results: &other_results,
+        original: original.as_ref(),
+    };
+    (ObservedTest::of_stored_history(stored, allowed).evaluate(), original)
 }
 
 /// Returns a note if a run has failed. Its history may pass another model, which must not suggest that the run was fine.

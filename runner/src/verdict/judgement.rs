@@ -64,8 +64,14 @@ pub fn consistent(
 
 /// Returns what the headline adds for a valid history in which no operation observed anything.
 pub fn unseen(judgement: Option<&Judgement>) -> &'static str {
-    match judgement.map(|judgement| judgement.outcome) {
-        Some(Outcome::Vacuous) => ", none of which observed a value",
+    match judgement.map(|judgement| {
+        (
+            judgement.outcome,
+            judgement.reads > 0 && judgement.consistency.is_weaker(),
+        )
+    }) {
+        Some((Outcome::Vacuous, true)) => ", which could not have violated it",
+        Some((Outcome::Vacuous, false)) => ", none of which observed a value",
         _ => "",
     }
 }

@@ -75,19 +75,19 @@ const CAMPAIGN: &[CommandRule] = &[IgnoreRule {
 
 const CHECK: &[CommandRule] = &[
     IgnoreRule {
-        settings: "spec consistency check-time check-memory check-steps expect-fail fail-on open json",
+        settings: "check-time check-memory check-steps expect-fail fail-on open json",
         when: |flags| flags.has_flag("export"),
         reason: "--export converts the history without checking it",
     },
     IgnoreRule {
         settings: "consistency",
-        when: |flags| flags.has_flag("follow") && flags.value("consistency") != "linearizable",
-        reason: "--follow always checks linearizability; remove it to check another model",
+        when: |flags| flags.has_flag("export") && flags.value("export") == "edn",
+        reason: "EDN cannot store a model",
     },
     IgnoreRule {
-        settings: "check-time check-memory check-steps open",
+        settings: "check-steps open",
         when: |flags| flags.has_flag("follow"),
-        reason: "--follow runs until the history ends",
+        reason: "--follow does not search, and writes no report",
     },
 ];
 

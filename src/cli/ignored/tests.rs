@@ -21,7 +21,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("merge", "out resume baseline only-new fail-on open json"),
     (
         "check",
-        "merge model mapping initial no-sensitivity follow export out key after",
+        "merge spec model mapping initial no-sensitivity follow export out key after",
     ),
     ("maelstrom node", "workload wrong"),
     (
@@ -92,9 +92,9 @@ const CASES: &str = "
     --name=x | search | run
     --keep-data | search | run
     --json | campaign c.toml --list | campaign c.toml
-    --spec=set | check h --export=edn --out=- | check h
-    --consistency=sequential | check h --follow | check h
-    --check-time=1s | check h --follow | check h
+    --json | check h --export=edn --out=- | check h
+    --consistency=sequential | check h --export=edn --out=- | check h
+    --check-steps=1 | check h --follow | check h
     --latency-dist=uniform | maelstrom test --bin=x | maelstrom test --bin=x --latency=5
     --nemesis-interval=1 | maelstrom test --bin=x | maelstrom test --bin=x --faults=kill
     --max-txn-length=2 | maelstrom test --bin=x | maelstrom test --bin=x -w txn-list-append

@@ -6,9 +6,10 @@ use anyhow::Context as _;
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Command, FromArgMatches as _};
 
+use tribunal_runner::check::mapping;
+
 use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes};
 use crate::cli::Cli;
-use crate::cli::check::mapping;
 use crate::cli::info::help;
 use crate::cli::store::node;
 

@@ -8,10 +8,10 @@ use toml::{Table, Value};
 use tribunal_runner::RunConfig;
 use tribunal_runner::campaigns::cases::{cases, combinations, split_command};
 use tribunal_runner::campaigns::file::CampaignFile;
+use tribunal_runner::check::mapping;
 use tribunal_runner::doctor::validate_system;
 
 use super::{ExampleError, Snippet, assert_error_reported, assert_manual_passes, repository_root};
-use crate::cli::check::mapping;
 
 /// The nodes with which a fragment of a system file may be completed: its own, or those of each kind of host.
 const NODES: [&str; 4] = [

@@ -53,6 +53,10 @@ impl Limits {
     pub fn start_watchdog(self, end: impl FnOnce(ExceededLimit) -> u8 + Send + 'static) -> LimitWatchdog {
         let (judged, is_judged) = mpsc::channel();
         let address_space = address_space_limit();
+        if lacks_address_space(address_space, virtual_and_resident_bytes()) {
+            // There may be no room for the thread below.
+            std::process::exit(i32::from(end(ExceededLimit::AddressSpace)));
+        }
         std::thread::spawn(move || {
             let mut time_max = Some(self.time + (self.time / 20).max(LAST_WORDS));
             loop {
@@ -62,10 +66,10 @@ impl Limits {
                     Err(RecvTimeoutError::Disconnected) => return,
                 }
                 let [size, resident] = virtual_and_resident_bytes();
-                // A growing collection is copied to a place twice as large.
-                let fits = address_space.is_none_or(|most| size.saturating_add(resident) < most || resident < most / 4);
-                let limit = if resident > self.memory_bytes || !fits {
+                let limit = if resident > self.memory_bytes {
                     ExceededLimit::Memory
+                } else if lacks_address_space(address_space, [size, resident]) {
+                    ExceededLimit::AddressSpace
                 } else if time_max.is_some_and(|time| self.elapsed() >= time) {
                     ExceededLimit::Time
                 } else {
@@ -78,11 +82,22 @@ impl Limits {
     }
 }
 
+/// Returns true if the next allocation may exceed the `limit` of the address space.
+fn lacks_address_space(limit: Option<u64>, [size, resident]: [u64; 2]) -> bool {
+    /// Room for a thread's stack, and for the first memory that the allocator maps for it.
+    const SPARE_BYTES_MIN: u64 = 8 << 20;
+
+    // A growing collection is copied to a place twice as large.
+    limit.is_some_and(|limit| size + SPARE_BYTES_MIN >= limit || size + resident >= limit && resident >= limit / 4)
+}
+
 /// The limit that was reached.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ExceededLimit {
     /// The memory.
     Memory,
+    /// The system's limit of the address space.
+    AddressSpace,
     /// The time.
     Time,
 }

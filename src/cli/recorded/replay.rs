@@ -9,10 +9,10 @@ use anyhow::Context as _;
 use clap::Args;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Event, Record as _, Report, TraceSummary, jsonl};
+use tribunal_runner::check::first_existing_file;
 
 use super::reseed;
 use crate::cli::EXIT_HARNESS;
-use crate::cli::check::first_existing_file;
 use crate::cli::console::{output, terminal};
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;

@@ -1,76 +1,15 @@
-//! What a history from another tool leaves open: its model, the meaning of its values, and the numbers of its clients
-//! and lines.
+//! The clients and lines of the file that events came from, and what they leave open.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
-use anyhow::{Context as _, anyhow, bail};
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options};
+use anyhow::anyhow;
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict};
 use tribunal_history::import::edn::Position;
 use tribunal_history::import::{self, EventPositions, ReadOptions, Stream};
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
-use tribunal_reports::shell_word;
-
-/// Returns the model to check against; `None` for the default of the specification.
-pub fn select_consistency_model(
-    requested: Option<ConsistencyModel>,
-    stream: &Stream,
-    history: &Path,
-) -> anyhow::Result<Option<ConsistencyModel>> {
-    const STRONGEST: Consistency = Consistency::StrongSessionSerializable;
-    match requested {
-        _ if stream.has_real_time() => Ok(requested),
-        Some(model) if STRONGEST.implies(model.nearest()) => {
-            if let Some(with_sessions) = ConsistencyModel::named(&format!("strong-session-{model}")) {
-                status!(
-                    "{}: {model} ignores the order within a session, unlike the level of that name in Plume and \
-                     dbcop; to include it, use --consistency {with_sessions}",
-                    history.display()
-                );
-            }
-            Ok(requested)
-        }
-        Some(model) => bail!(
-            "{}: the history has no timestamps, so it cannot be checked against {model}; use --consistency \
-             {STRONGEST} or a weaker model",
-            history.display()
-        ),
-        None => {
-            status!(
-                "{}: the history has no timestamps, so it is checked against {STRONGEST}",
-                history.display()
-            );
-            Ok(Some(STRONGEST.into()))
-        }
-    }
-}
-
-/// Returns an error if a history violates `mutex` only because its values were not taken for the names of locks.
-/// `value_field` is the field with those values, if a mapping could state its role.
-pub fn reject_conflated_locks(
-    judgement: &HistoryVerdict,
-    (events, options): (&[Event], &Options),
-    history: &Path,
-    value_field: Option<&str>,
-) -> anyhow::Result<()> {
-    let as_names = || tribunal_checker::check("named-mutex", events, options);
-    if judgement.specification == "mutex"
-        && judgement.outcome == Outcome::Fail
-        && as_names().is_ok_and(|named| named.outcome != Outcome::Fail)
-    {
-        let ignoring =
-            value_field.map(|field| format!(" --mapping {}", shell_word(&format!("fields.{field:?}=\"ignore\""))));
-        bail!(
-            "{}: the history is ambiguous. If the values in it are names of different locks, use --spec named-mutex. If \
-             there is only one lock, use --spec mutex{}, which reports a violation",
-            history.display(),
-            ignoring.unwrap_or_default()
-        );
-    }
-    Ok(())
-}
 
 /// Returns true if the clients of a history look like the IDs of requests. A short example may be meant that way.
 fn has_one_client_per_operation(events: &[Event]) -> bool {
@@ -95,26 +34,6 @@ pub(super) fn has_single_client(events: &[Event]) -> bool {
         .is_some_and(|first| clients.all(|client| client == first))
 }
 
-/// Returns an error unless the arguments of `--merge` are different files.
-pub fn require_distinct_files(files: &[PathBuf]) -> anyhow::Result<()> {
-    let mut seen = BTreeSet::new();
-    for file in files {
-        if file.is_dir() || file == Path::new("-") {
-            bail!(
-                "{}: --merge takes files, not directories or standard input",
-                file.display()
-            );
-        }
-        if !seen.insert(
-            file.canonicalize()
-                .with_context(|| format!("cannot read {}", file.display()))?,
-        ) {
-            bail!("{}: pass each file to --merge only once", file.display());
-        }
-    }
-    Ok(())
-}
-
 /// Returns true if a model constrains the order of each client's operations, but not real time.
 fn is_session_order_model(model: ConsistencyModel) -> bool {
     model.nearest().is_weaker() || model == ConsistencyModel::Causal || model.name().starts_with("strong-session-")
@@ -132,7 +51,7 @@ pub struct HistorySource<'a> {
     clients: BTreeMap<ProcessId, ProcessId>,
     options: ReadOptions,
     lacks_clients: bool,
-    has_ties: bool,
+
     overlaps: usize,
 }
 
@@ -140,20 +59,21 @@ impl<'a> HistorySource<'a> {
     pub fn from_stream(stream: &Stream, history: &'a Path, options: &ReadOptions) -> Self {
         let positions = stream.positions();
         let clients = stream.origins();
+        let settings = stream.settings();
         Self {
             history,
             positions,
             clients,
             options: options.clone(),
-            lacks_clients: stream.lacks_clients(),
-            has_ties: stream.has_ties(),
-            overlaps: stream.overlaps(),
+            lacks_clients: settings.lacks_clients,
+
+            overlaps: settings.overlaps,
         }
     }
 
-    /// Adds the file and the position to an error. `inserted` is the number of events that were put before the file's.
-    pub fn add_location_to_error(&self, error: CheckError, inserted: u64) -> anyhow::Error {
-        let seq = error.event().and_then(|seq| seq.0.checked_sub(inserted)).map(Seq);
+    /// Adds the file and the position to an error.
+    pub fn add_location_to_error(&self, error: CheckError) -> anyhow::Error {
+        let seq = error.event();
         anyhow!(error).context(format!("{}: cannot be checked", self.format_location(seq)))
     }
 
@@ -161,7 +81,10 @@ impl<'a> HistorySource<'a> {
     pub fn format_location(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
             let of_row = self.positions.iter().find(|(other, _)| *other == seq);
-            of_row.map(|(_, at)| at).or_else(|| import::position(self.history, seq))
+            // Opening a named pipe again would wait for a writer.
+            of_row
+                .map(|(_, at)| at)
+                .or_else(|| self.history.is_file().then(|| import::position(self.history, seq))?)
         });
         match position.map(|at| self.options.locate(self.history, at)) {
             Some((file, at)) => format!("{}:{at}", file.display()),
@@ -170,11 +93,11 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns the positions of the rows that complete a finding's operations.
-    pub fn completion_positions(&self, finding: &Finding, inserted: u64) -> Vec<Position> {
+    pub fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
         let ends: BTreeSet<u64> = finding
             .operations
             .iter()
-            .filter_map(|one| one.completed?.0.checked_sub(inserted))
+            .filter_map(|one| Some(one.completed?.0))
             .collect();
         self.positions
             .iter()
@@ -192,21 +115,14 @@ impl<'a> HistorySource<'a> {
 
     /// Limits a verdict to what the file says about the order of each client's operations. Returns true if that leaves
     /// its model untested.
-    pub fn limit_verdict_to_known_sessions(
-        &self,
-        verdict: &mut HistoryVerdict,
-        events: &[Event],
-        is_loaded: bool,
-    ) -> bool {
+    pub fn limit_verdict_to_known_sessions(&self, verdict: &mut HistoryVerdict, events: &[Event]) -> bool {
         let is_pass = verdict.outcome == Outcome::Pass;
         if !is_session_order_model(verdict.model()) {
-            if is_pass && self.has_ties && !is_loaded && verdict.consistency == Consistency::Linearizable {
-                verdict.add_gap("the order of a client's operations with equal times");
-            }
             return false;
         }
 
-        if is_pass && (self.lacks_clients || has_one_client_per_operation(events)) {
+        let is_untested = verdict.outcome == Outcome::Vacuous && verdict.reads > 0;
+        if (is_pass || is_untested) && (self.lacks_clients || has_one_client_per_operation(events)) {
             let cause = match self.lacks_clients {
                 true => "the file does not say which client ran each operation",
                 false => "no client ran more than one operation",
@@ -228,7 +144,7 @@ impl<'a> HistorySource<'a> {
                 plural(self.overlaps, "place")
             ));
         }
-        false
+        is_untested
     }
 
     /// Keeps a client the owner of its reentrant locks after it continued as another process.
@@ -246,13 +162,13 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Names the clients in the findings as the file does, and adds the lines of their operations.
-    pub fn annotate_findings(&self, judgement: &mut HistoryVerdict, inserted: u64) {
+    pub fn annotate_findings(&self, judgement: &mut HistoryVerdict) {
         for finding in &mut judgement.findings {
             for operation in &mut finding.operations {
                 operation.process = *self.clients.get(&operation.process).unwrap_or(&operation.process);
             }
             finding.sentence = restore_client_numbers(&finding.sentence, &self.clients);
-            if let Some(lines) = self.describe_source_lines(finding, inserted) {
+            if let Some(lines) = self.describe_source_lines(finding) {
                 finding.context = format!("{} {lines}", finding.context).trim_start().to_owned();
             }
         }
@@ -260,11 +176,9 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns a sentence with the lines on which a finding's operations start, unless it would add nothing.
-    fn describe_source_lines(&self, finding: &Finding, inserted: u64) -> Option<String> {
+    fn describe_source_lines(&self, finding: &Finding) -> Option<String> {
         let operations = finding.operations.iter();
-        let starts: BTreeSet<u64> = operations
-            .filter_map(|one| one.invoked.0.checked_sub(inserted))
-            .collect();
+        let starts: BTreeSet<u64> = operations.map(|one| one.invoked.0).collect();
         let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
         if !self.options.merged_files().is_empty() {
             let places = rows.map(|(_, at)| self.options.locate(self.history, at));

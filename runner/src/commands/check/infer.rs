@@ -6,9 +6,9 @@ use anyhow::bail;
 use tribunal_history::import::guess::{self, Guess};
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Invocation, Seq};
-use tribunal_runner::program::program;
 
-use super::foreign::HistorySource;
+use super::source::HistorySource;
+use crate::support::program::program;
 
 /// Most functions that are examined and named.
 const FUNCTIONS_MAX: usize = 12;

@@ -6,7 +6,8 @@ use tribunal_history::import::{ImportError, Stream};
 use tribunal_history::view::ValueView;
 use tribunal_history::{Event, Phase};
 use tribunal_reports::{Counting, FaultSuccesses};
-use tribunal_runner::streamed::{HistoryCounts, StreamedHistory};
+
+use crate::checks::streamed::{HistoryCounts, StreamedHistory};
 
 /// Checks the events `first`, and then the rest of `stream`. Returns `None` if the whole history must be loaded after
 /// all: it needs a search of its events, or one of them is malformed, which is then reported with its line.

@@ -1,0 +1,111 @@
+//! Converts a history to another format.
+
+use std::io::Write;
+use std::slice;
+
+use clap::ValueEnum;
+use itertools::Either;
+use tribunal_history::binary::{self, Compression};
+use tribunal_history::{Event, export, jsonl};
+
+use super::HistoryCheck;
+use super::resolve::ResolvedHistory;
+
+/// The formats in which a history can be written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum ExportFormat {
+    /// Tribunal's JSON Lines
+    Jsonl,
+    /// Tribunal's binary format, compressed
+    Binary,
+    /// Tribunal's binary format, uncompressed; the fastest to read
+    BinaryPlain,
+    /// EDN for Knossos, Elle and elle-cli
+    Edn,
+}
+
+/// A history that is ready to be written.
+pub struct Export<'a> {
+    check: HistoryCheck<'a>,
+    history: ResolvedHistory<'a>,
+    /// The events, if they are not those of the stream.
+    watches: Option<Vec<Event>>,
+    format: ExportFormat,
+}
+
+impl<'a> HistoryCheck<'a> {
+    /// Opens the history for an export. Returns an error if its verdict depends on a guess, which the export would hide.
+    pub fn export(&self, format: ExportFormat) -> anyhow::Result<Export<'a>> {
+        let mut options = self.request.read_options();
+        // An export keeps the times as numbers.
+        options.has_labels = false;
+        let mut history = self.resolve(&options)?;
+        if format != ExportFormat::Edn {
+            self.require_self_contained(&history, "--export")?;
+        }
+        history.settings.is_inferred &= history.settings.specification.is_some();
+
+        let watches = history.is_of_watches().then(|| self.input.read_watches()).transpose()?;
+        self.input.stop_copying();
+        Ok(Export {
+            check: *self,
+            history,
+            watches,
+            format,
+        })
+    }
+}
+
+impl Export<'_> {
+    /// Writes the history. Tribunal's own formats include its settings, and need little memory at any length. For EDN, `key`
+    /// selects one object.
+    pub fn write(self, key: Option<&str>, mut out: &mut dyn Write) -> anyhow::Result<()> {
+        let ResolvedHistory {
+            mut stream,
+            settings,
+            origin,
+            ..
+        } = self.history;
+        let events = match self.watches {
+            Some(events) => Either::Left(events.into_iter().map(Ok)),
+            None => Either::Right(&mut stream),
+        };
+        let events = Iterator::map(events, |event| {
+            event.map(|mut event| {
+                origin.assign_lock_owners(
+                    settings.specification.as_deref().unwrap_or_default(),
+                    slice::from_mut(&mut event),
+                );
+                event
+            })
+        });
+
+        match self.format {
+            ExportFormat::Jsonl => {
+                let mut writer = jsonl::Writer::with_settings(out, &settings)?;
+                for event in events {
+                    writer.write(&event?)?;
+                }
+                writer.into_inner()?;
+            }
+            ExportFormat::Binary | ExportFormat::BinaryPlain => {
+                let compression = match self.format {
+                    ExportFormat::Binary => Compression::Deflate,
+                    _ => Compression::None,
+                };
+                let mut writer = binary::Writer::with_settings(out, compression, &settings)?;
+                for event in events {
+                    writer.write(&event?)?;
+                }
+                writer.finish()?;
+            }
+            ExportFormat::Edn => {
+                export::edn::write(&events.collect::<Result<Vec<_>, _>>()?, key, &mut out)?;
+                out.flush()?;
+            }
+        }
+        self.check.warn_if_truncated(&stream);
+        Ok(())
+    }
+}
