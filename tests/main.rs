@@ -2,6 +2,7 @@
 //! since each binary would link the whole crate. A new file is a module here. Tests that take more than a few
 //! seconds belong in `tests/e2e/`.
 
+mod check_paths;
 mod ci_examples;
 mod cli;
 mod conformance;
