@@ -31,7 +31,7 @@ fn tables() -> Vec<(PathBuf, String)> {
         .chain([samples().join("verdicts.tsv")]);
     let mut tables: Vec<_> = paths.map(|path| (path.clone(), read(&path))).collect();
 
-    // Porcupine's histories take longer than all the others together.
+    // Porcupine's registers take longer than all other histories together. Its strings take minutes to follow.
     if std::env::var("TRIBUNAL_THOROUGH").is_ok_and(|value| value == "1") {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("checker/tests/data/porcupine/verdicts.tsv");
         let convert = |row: &str| match row.split('\t').collect::<Vec<_>>()[..] {
@@ -39,7 +39,7 @@ fn tables() -> Vec<(PathBuf, String)> {
             [file, _, "illegal"] => Some(format!("{file}\t-\t1\n")),
             _ => None,
         };
-        let rows = read(&path).lines().filter_map(convert).collect();
+        let rows = read(&path).lines().filter(|row| row.starts_with("jepsen/")).filter_map(convert).collect();
         tables.push((path, rows));
     }
     tables

@@ -47,13 +47,13 @@ pub struct CheckArgs {
     /// as 'functions.2="delete"'
     #[arg(long, value_name = "FILE")]
     mapping: Option<String>,
-    /// Initial value of each key, `nil`, or `unknown` for an excerpt; for etcd-kv, the initial revision
+    /// Initial value of each key, `nil`, or `unknown` for excerpts; for etcd-kv, a revision
     #[arg(long, value_name = "VALUE")]
     initial: Option<InitialState>,
     /// Consistency model to check; see `tribunal list consistency` [default: that of the run, or the strongest]
     #[arg(long, value_parser = consistency_model, value_name = "MODEL")]
     consistency: Option<ConsistencyModel>,
-    /// Time limit, including reading; exceeding it makes the check inconclusive [default: 60s, except with --follow]
+    /// Time limit, including reading; exceeding it is inconclusive [default: 60s without --follow]
     #[arg(long, alias = "budget", value_parser = positive_duration, value_name = "TIME")]
     check_time: Option<Duration>,
     /// Memory limit; exceeding it makes the check inconclusive

@@ -26,7 +26,7 @@ pub(super) enum ReadHistory {
 enum StreamEngine {
     Transactions(Box<LongHistory>),
     Revisions,
-    Online(OnlineCheck),
+    Online(Box<OnlineCheck>),
 }
 
 impl HistoryCheck<'_> {
@@ -78,7 +78,7 @@ impl HistoryCheck<'_> {
     /// Returns the specification and the engine for a history that begins with `first`, if a stream can check it.
     fn select_engine(&self, history: &ResolvedHistory<'_>, first: &[Event]) -> Option<(String, StreamEngine)> {
         let suggested = || guess_own(first).certain().filter(|_| history.stream.format().is_own());
-        let specification = history.settings.specification.as_deref().or_else(|| suggested())?;
+        let specification = history.settings.specification.as_deref().or_else(suggested)?;
         let model = history.model();
 
         // Only the whole history can confirm what its beginning suggests about the clients.
@@ -91,7 +91,7 @@ impl HistoryCheck<'_> {
         let engine = match LongHistory::new(specification, model) {
             Some(long) => StreamEngine::Transactions(Box::new(long)),
             None if specification == "etcd-kv" && model.is_none() => StreamEngine::Revisions,
-            None => StreamEngine::Online(OnlineCheck::new(specification, model)?),
+            None => StreamEngine::Online(Box::new(OnlineCheck::new(specification, model)?)),
         };
         Some((specification.to_owned(), engine))
     }
