@@ -158,6 +158,15 @@ const TOOLS: [&str; 8] = [
     "kafka-topics",
 ];
 
+/// The arguments with which a server's program only forwards to the cluster, each after the name of that server.
+const PROXY_ARGUMENTS: [(&str, &[&str]); 5] = [
+    ("etcd", &["grpc-proxy", "start"]),
+    ("etcd", &["gateway", "start"]),
+    ("etcd", &["--proxy", "on"]),
+    ("etcd", &["--proxy", "readonly"]),
+    ("minio", &["gateway"]),
+];
+
 /// Words in the name of a service that prepares or uses the cluster.
 const HELPER_WORDS: [&str; 14] = [
     "init",
@@ -209,6 +218,17 @@ impl KnownServer {
     }
 }
 
+fn is_proxy(service: &Service, product: &KnownServer) -> bool {
+    // The command may be one argument of a shell.
+    let words = service
+        .command
+        .iter()
+        .flat_map(|word| word.split(|c: char| c.is_whitespace() || "=\\".contains(c)));
+    let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
+    let mut modes = PROXY_ARGUMENTS.iter().filter(|(name, _)| *name == product.name);
+    modes.any(|(_, arguments)| words.windows(arguments.len()).any(|window| window == *arguments))
+}
+
 /// Returns true if a service only prepares or uses the cluster, although it may have the image of the nodes.
 pub(super) fn is_helper_service(service: &Service, product: Option<&KnownServer>) -> bool {
     let has_helper_name = service
@@ -221,6 +241,7 @@ pub(super) fn is_helper_service(service: &Service, product: Option<&KnownServer>
         programs.any(|program| product.programs.contains(&program))
     };
     match (product, service.program().or(service.dockerfile_script())) {
+        (Some(product), _) if is_proxy(service, product) => true,
         (Some(_), Some(program)) if TOOLS.contains(&program) => true,
         // The entry point of MinIO's image takes a subcommand.
         (Some(_), Some("server")) => false,

@@ -107,6 +107,15 @@ fn infers_nodes_roles_and_ports_from_compose_project() {
         ),
         (
             "
+  a: {image: etcd, command: etcd --name gateway --proxy=off}
+  b: {image: etcd, command: etcd grpc-proxy start}
+  c: {image: etcd, command: sh -c 'exec /bin/etcd gateway start'}
+  d: {image: etcd, command: --proxy=on}",
+            "etcd a:2379",
+            "api = \"etcd\"",
+        ),
+        (
+            "
   db1: {image: exposing}
   db2: {image: exposing}
   db-init: {image: exposing, command: join}",
