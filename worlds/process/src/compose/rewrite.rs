@@ -32,6 +32,24 @@ impl Subnet {
         Some(Self { first, prefix })
     }
 
+    /// Returns the smallest network, at least a /24, in which the services can have their fixed addresses on `network`.
+    fn around_fixed_addresses(services: &Value, network: &str) -> Option<Self> {
+        let fixed = |service: &Value| service["networks"][network]["ipv4_address"].as_str()?.parse().ok();
+        let addresses = services.as_object()?.values().filter_map(fixed).map(Ipv4Addr::to_bits);
+        let lowest = addresses.clone().min()?;
+        let highest = addresses.max()?;
+
+        // The first two addresses belong to the network and its gateway, and the last one is for broadcasts.
+        let prefix = (lowest.saturating_sub(2) ^ highest.saturating_add(1))
+            .leading_zeros()
+            .min(24);
+        Self::parse(&format!("{}/{prefix}", Ipv4Addr::from_bits(lowest)))
+    }
+
+    fn to_ipam(self) -> Value {
+        json!({"config": [{"subnet": format!("{}/{}", Ipv4Addr::from_bits(self.first), self.prefix)}]})
+    }
+
     /// Returns the addresses for hosts from the top down. Engines assign them from the bottom up.
     fn addresses_from_top(self) -> impl Iterator<Item = Ipv4Addr> {
         let last = self.first | (u32::MAX >> self.prefix);
@@ -94,6 +112,7 @@ pub(super) fn isolate_project(
     let project = config["name"].as_str().map(str::to_owned);
     let replica_names = split_replicas(&mut config, nodes);
     let network = single_node_network(&config, nodes)?;
+    replace_external_networks(&mut config);
     let pools = config["networks"][&network]["ipam"]["config"].as_array();
     let given = pools
         .into_iter()
@@ -115,11 +134,8 @@ pub(super) fn isolate_project(
         for name in child_keys(&mut config, section) {
             let resource = get_or_insert_object(get_or_insert_object(&mut config, section), &name);
             if resource.get("external").is_some_and(|external| *external != false) {
-                // A new network can stand in for the user's. A new volume would lack the contents that the services expect.
-                if section == "volumes" {
-                    return Err(ComposeError::ExternalVolume(name));
-                }
-                resource.clear();
+                // A new volume would lack the contents that the services expect.
+                return Err(ComposeError::ExternalVolume(name));
             }
             resource.remove("name");
             get_or_insert_object(resource, "labels").insert(LABEL.to_owned(), owner.into());
@@ -128,9 +144,8 @@ pub(super) fn isolate_project(
     let shared = get_or_insert_object(get_or_insert_object(&mut config, "networks"), &network);
     // The switch carries only IPv4.
     shared.insert("enable_ipv6".to_owned(), false.into());
-    let subnet = format!("{}/{}", Ipv4Addr::from_bits(spare.first), spare.prefix);
     if given.is_none() {
-        shared.insert("ipam".to_owned(), json!({"config": [{"subnet": subnet}]}));
+        shared.insert("ipam".to_owned(), spare.to_ipam());
     }
 
     let mut rewritten = IsolatedProject {
@@ -238,6 +253,16 @@ pub(super) fn isolate_project(
     }
     rewritten.config = config.into();
     Ok(rewritten)
+}
+
+/// Lets a new network stand in for each of the user's. The file does not have their subnets, which fixed addresses need.
+fn replace_external_networks(config: &mut Value) {
+    for (name, network) in config["networks"].as_object().cloned().unwrap_or_default() {
+        if network.get("external").is_some_and(|external| *external != false) {
+            let subnet = Subnet::around_fixed_addresses(&config["services"], &name);
+            config["networks"][&name] = subnet.map_or(json!({}), |subnet| json!({"ipam": subnet.to_ipam()}));
+        }
+    }
 }
 
 fn replica_count(service: &Value) -> u64 {
@@ -386,6 +411,28 @@ mod tests {
         let addresses = rewritten(config).expect("valid").addresses.sites;
         let addresses: Vec<String> = addresses.values().map(ToString::to_string).collect();
         assert_eq!(addresses, ["172.30.255.254", "172.30.255.252", "172.30.255.253"]);
+    }
+
+    #[test]
+    fn external_network_gets_subnet_around_fixed_addresses() {
+        for (first, second, subnet) in [
+            ("172.30.5.10", "172.30.5.11", "172.30.5.0/24"),
+            ("172.30.5.10", "172.30.6.10", "172.30.4.0/22"),
+            ("172.30.1.1", "172.30.1.2", "172.30.0.0/23"),
+        ] {
+            let mut config = config();
+            config["networks"]["default"] = json!({"name": "shop", "external": true});
+            config["services"]["a"]["networks"]["default"] = json!({"ipv4_address": first});
+            config["services"]["b"]["networks"]["default"] = json!({"ipv4_address": second});
+
+            let project = rewritten(config).expect("valid");
+            assert_eq!(
+                project.config["networks"]["default"]["ipam"]["config"][0]["subnet"],
+                subnet
+            );
+            let hosts = Vec::from_iter(Subnet::parse(subnet).expect("a subnet").addresses_from_top());
+            assert!(project.addresses.sites.values().all(|address| hosts.contains(address)));
+        }
     }
 
     #[test]
