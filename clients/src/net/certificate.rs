@@ -60,6 +60,10 @@ impl<'a> Certificate<'a> {
         self.tbs_certificate().version() != Version::V3 || is_authority
     }
 
+    pub fn is_own_issuer(&self) -> bool {
+        self.tbs_certificate().subject() == self.tbs_certificate().issuer()
+    }
+
     /// Checks that it is a self-signed one of the `roots`, or that a chain of `intermediates` leads to one.
     pub fn verify_chain(
         &self,
@@ -69,8 +73,7 @@ impl<'a> Certificate<'a> {
         algorithms: &[Algorithm],
     ) -> Result<(), CertificateError> {
         self.check_usable(now)?;
-        let is_own_issuer = self.tbs_certificate().subject() == self.tbs_certificate().issuer();
-        if is_own_issuer && roots.iter().any(|root| **root == *self.der) {
+        if self.is_own_issuer() && roots.iter().any(|root| **root == *self.der) {
             return Ok(());
         }
 

@@ -104,17 +104,31 @@ impl Tls {
     /// # Errors
     /// Returns an error if a file cannot be read, or is not in PEM format.
     pub fn with_options(options: &TlsOptions) -> Result<Self, ClientError> {
+        Self::with_root_filter(options, |_| true)
+    }
+
+    /// Like [`Tls::with_options`], but a chain must end at a self-signed certificate, as in libpq.
+    #[cfg(feature = "postgres")]
+    pub(crate) fn with_self_signed_roots(options: &TlsOptions) -> Result<Self, ClientError> {
+        Self::with_root_filter(options, |der| {
+            Certificate::parse(der).is_ok_and(|one| one.is_own_issuer())
+        })
+    }
+
+    fn with_root_filter(options: &TlsOptions, is_root: fn(&CertificateDer<'_>) -> bool) -> Result<Self, ClientError> {
         #[expect(deprecated, reason = "the other provider needs a C++ compiler")]
         let provider = Arc::new(rustls::crypto::ring::default_provider());
         let mut verifier = CertificateVerifier {
             verification: options.verification,
             checks_key: options.checks_key,
             roots: Vec::new(),
+            intermediates: Vec::new(),
             anchors: RootCertStore::empty(),
             algorithms: provider.signature_verification_algorithms,
         };
         if options.verification >= Verification::Authority {
-            verifier.roots = load_certificates(&options.roots.clone().unwrap_or_else(system_roots_path))?;
+            let trusted = load_certificates(&options.roots.clone().unwrap_or_else(system_roots_path))?;
+            (verifier.roots, verifier.intermediates) = trusted.into_iter().partition(is_root);
             verifier.anchors.add_parsable_certificates(verifier.roots.clone());
         }
 
@@ -172,7 +186,7 @@ fn explain_certificate_error(error: io::Error, host: &str) -> io::Error {
     };
     let problem = match cause {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
-            "is not signed by a trusted authority; name the file with the authority's certificate".to_owned()
+            "is not signed by a trusted authority; name the file with the root authority's certificate".to_owned()
         }
         CertificateError::NotValidForName => format!("does not name {host}; use the host that it was issued for"),
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "has expired".to_owned(),
@@ -219,6 +233,8 @@ struct CertificateVerifier {
     roots: Vec<CertificateDer<'static>>,
     /// The same certificates, in the form that rustls uses.
     anchors: RootCertStore,
+    /// The other certificates in the user's file, which complete the chain that the server sends.
+    intermediates: Vec<CertificateDer<'static>>,
     algorithms: WebPkiSupportedAlgorithms,
 }
 
@@ -258,6 +274,7 @@ impl ServerCertVerifier for CertificateVerifier {
         }
 
         let certificate = Certificate::parse(der)?;
+        let intermediates = &[intermediates, &self.intermediates].concat();
         let needs_name = self.verification == Verification::Full;
         if !certificate.is_rejected_by_web_rules() {
             let parsed = ParsedCertificate::try_from(der)?;

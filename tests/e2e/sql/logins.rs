@@ -24,6 +24,8 @@ const CERTIFICATES: &str = r#"
     signed middle middle root '-extfile ca.ext'
     signed leaf db.test root
     signed chained db.test middle
+    signed bare db.test middle; openssl x509 -in bare.crt -out alone; mv alone bare.crt
+    cat middle.crt root.crt >both.crt
     signed named db.test root '-extfile san.ext'
     signed forged db.test client
     signed expired db.test root '-days -1'
@@ -128,7 +130,11 @@ async fn postgresql_login_agrees_with_psql() {
     for (certificate, table) in [
         (
             "chained",
-            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed",
+            "sslrootcert=~/root.crt |\nsslrootcert=~/other.crt | not signed\nsslrootcert=~/middle.crt | not signed",
+        ),
+        (
+            "bare",
+            "sslrootcert=~/both.crt |\nsslrootcert=~/middle.crt | not signed",
         ),
         (
             "named",

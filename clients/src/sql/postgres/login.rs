@@ -357,7 +357,7 @@ fn parse_security_options(settings: &Settings, environment: EnvVarLookup<'_>) ->
     Ok(SecurityOptions {
         mode,
         tls: (mode != TlsMode::Disable)
-            .then(|| Tls::with_options(&options))
+            .then(|| Tls::with_self_signed_roots(&options))
             .transpose()?,
         #[cfg(test)]
         tls_options: options,
