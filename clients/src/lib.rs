@@ -215,6 +215,11 @@ pub trait Service: Send + Sync {
         None
     }
 
+    /// Returns the reason why the run cannot go on although the server is healthy, such as a quota that it has used up.
+    fn fatal_error(&self) -> Option<ClientError> {
+        None
+    }
+
     /// Connects a client of the workload to the endpoint with this index. Without a client number, the connection is
     /// for the requests `ready`, `leader` and `holds`.
     fn connect(&self, endpoint: usize, client: Option<u32>) -> BoxFuture<'_, Result<Box<dyn Connection>, ClientError>>;

@@ -150,6 +150,11 @@ impl BuiltInClient {
         self.service.get()?.overlapping_transactions()
     }
 
+    /// Calls [`Service::fatal_error`].
+    pub fn fatal_error(&self) -> Option<ClientError> {
+        self.service.get()?.fatal_error()
+    }
+
     /// Records the statements of a client's current operation.
     pub fn record(&self, client: u32, statements: Vec<String>) {
         if let Some(sink) = self.statements.as_ref().filter(|_| !statements.is_empty()) {

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use super::dialect::{Dialect, Feature};
 use super::statements::{Range, Row, ValueChange};
-use super::wire::{Login, SqlConnection, SqlError};
+use super::wire::{Login, SqlConnection, SqlError, try_query};
 use crate::{ClientError, Isolation};
 
 /// The number of queries of which the fastest gives the time of a round trip.
@@ -44,6 +44,13 @@ impl AdminConnection<'_> {
     /// Runs statements that the server may reject, and returns true if it accepts them all.
     pub async fn accepts_statements(&mut self, statements: &[String]) -> Result<bool, ClientError> {
         Ok(self.try_statements(statements).await?.is_none())
+    }
+
+    /// Returns the first value of a query. It is empty if there is no row, or if the server rejects the query.
+    pub async fn optional_value(&mut self, sql: &str) -> Result<String, ClientError> {
+        let rows = try_query(&mut *self.wire, sql).await;
+        let rows = rows.map_err(|error| to_client_error(self.login, "probe the server", &error))?;
+        Ok(rows.unwrap_or_default().first_value().to_owned())
     }
 
     pub async fn measure_round_trip(&mut self) -> Result<Duration, ClientError> {

@@ -31,6 +31,10 @@ pub(super) struct Dialect {
     pub permission_checks: &'static [&'static str],
     /// True if settings can make a server reject writes at some levels only, as MySQL's `binlog_format` does.
     pub has_level_dependent_writes: bool,
+    /// A query for the definition of the current account, if that can have quotas.
+    pub account: Option<&'static str>,
+    /// A query for the storage engine of the table `{table}` in the schema `{}`, if that engine has no transactions.
+    pub engine_without_transactions: Option<&'static str>,
     /// An expression for the schema of a table whose name has none.
     pub current_schema: &'static str,
     /// A statement that makes all commits durable.

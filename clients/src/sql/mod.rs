@@ -11,6 +11,7 @@ pub(crate) mod mysql;
 mod overlap;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
+mod quota;
 mod service;
 mod session;
 mod settings;

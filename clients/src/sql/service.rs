@@ -9,6 +9,7 @@ use tokio::time::sleep;
 use super::admin::{AdminConnection, FeatureProbe, to_client_error};
 use super::dialect::{DatabaseProduct, Dialect, Feature, PromisedConsistency};
 use super::overlap::OverlapCounter;
+use super::quota::{QuotaWatch, describe_small_quota};
 use super::session::{Session, SessionPlan};
 use super::settings::{self, OWN_PARAMETERS, PRIMARY, PUBLISH, SAVEPOINTS};
 use super::statements::ValueChange;
@@ -35,6 +36,7 @@ pub(super) struct SqlService {
     /// The database to create, on a server that belongs to the run.
     new_database: Option<&'static str>,
     tables: Tables,
+    quota: QuotaWatch,
     round_trip: OnceLock<Duration>,
     /// The rule for each server, unless the run started them.
     write_rules: OnceLock<Vec<WriteRule>>,
@@ -76,6 +78,7 @@ impl SqlService {
             logins,
             options: options.clone(),
             new_database,
+            quota: QuotaWatch::default(),
             round_trip: OnceLock::new(),
             write_rules: OnceLock::new(),
             prepared: OnceLock::new(),
@@ -84,9 +87,9 @@ impl SqlService {
 
     async fn log_in(&self, index: usize) -> Result<AdminConnection<'_>, ClientError> {
         let login = &*self.logins[index];
-        let wire = login
-            .connect()
-            .await
+        let wire = self
+            .quota
+            .watch(login.connect().await)
             .map_err(|error| to_client_error(login, "log in", &error))?;
         Ok(AdminConnection { index, login, wire })
     }
@@ -297,6 +300,36 @@ impl SqlService {
         })
     }
 
+    async fn reject_small_quota(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
+        let Some(sql) = self.dialect.account else { return Ok(()) };
+        match describe_small_quota(&admin.optional_value(sql).await?) {
+            Some(problem) => Err(ClientError::Setting(format!(
+                "{}: {problem}",
+                admin.login.endpoint().url
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// Returns an error if the new tables ignore transactions. The server promises nothing for those.
+    async fn require_transactions(&self, admin: &mut AdminConnection<'_>) -> Result<(), ClientError> {
+        let Some(sql) = self.dialect.engine_without_transactions else {
+            return Ok(());
+        };
+        let table = self.tables.probe.rsplit('.').next().unwrap_or_default();
+        let sql = sql
+            .replace("{table}", table)
+            .replace("{}", &self.tables.schema_expression(self.dialect));
+
+        match sanitize_server_text(&admin.optional_value(&sql).await?).as_str() {
+            "" => Ok(()),
+            engine => Err(ClientError::Setting(format!(
+                "{}: new tables use the engine {engine}, which has no transactions; set default_storage_engine to InnoDB",
+                admin.login.endpoint().url
+            ))),
+        }
+    }
+
     /// Removes `SAVEPOINT` from the features if it could harm the user's cluster. Returns a notice if it did.
     fn disable_unsafe_savepoints(
         &self,
@@ -338,12 +371,14 @@ impl SqlService {
 
     /// Creates the tables on the primary, and waits until they are safe to use. Returns true if they have indexes.
     async fn create_tables(&self, admin: &mut AdminConnection<'_>) -> Result<bool, ClientError> {
+        self.reject_small_quota(admin).await?;
         if let Some(name) = self.new_database {
             admin
                 .execute_statement("create a database", &format!("CREATE DATABASE IF NOT EXISTS {name}"))
                 .await?;
         }
         let has_index = self.tables.create_all(admin, self.has_transactions()).await?;
+        self.require_transactions(admin).await?;
         self.require_plain_write(admin).await?;
 
         if self.options.owns_servers {
@@ -498,6 +533,10 @@ impl SqlService {
 }
 
 impl Service for SqlService {
+    fn fatal_error(&self) -> Option<ClientError> {
+        self.quota.exhaustion().map(ClientError::Setting)
+    }
+
     fn overlapping_transactions(&self) -> Option<u64> {
         let plan = &self.prepared.get()?.plan;
         let tests_isolation = ["append", "rw-register", "bank"].contains(&plan.workload.as_str());

@@ -61,3 +61,32 @@ fn mariadb_that_rejects_plain_write_exits_64() {
     );
     assert_eq!(server.contents(), before);
 }
+
+#[test]
+fn mariadb_quotas_and_engines_without_transactions_exit_4() {
+    let Some(server) = Server::start(Product::Mariadb) else {
+        return;
+    };
+    let before = server.contents();
+    let directory = TempDir::new().unwrap();
+    let expect = |setting: &str, cause: &str| {
+        server.sql(setting);
+        let words = format!("run --url {} -w set --concurrency 20 --time-limit 5m", server.app_url());
+        let text = tribunal(directory.path(), &words, 4);
+        assert!(text.contains(cause), "{text}");
+    };
+
+    expect("SET GLOBAL default_storage_engine = MyISAM", "the engine MyISAM");
+    server.sql("SET GLOBAL default_storage_engine = InnoDB");
+    expect(
+        "ALTER USER app WITH MAX_QUERIES_PER_HOUR 600",
+        "MAX_QUERIES_PER_HOUR 600",
+    );
+    assert_eq!(server.contents(), before);
+
+    // This one runs out during the workload.
+    expect(
+        "ALTER USER app WITH MAX_QUERIES_PER_HOUR 0 MAX_CONNECTIONS_PER_HOUR 15",
+        "used up a quota",
+    );
+}

@@ -67,6 +67,11 @@ pub(super) static DIALECT: Dialect = Dialect {
         "UPDATE {} SET val = 1",
     ],
     has_level_dependent_writes: true,
+    account: Some("SHOW CREATE USER CURRENT_USER()"),
+    engine_without_transactions: Some(
+        "SELECT engine FROM information_schema.tables JOIN information_schema.engines USING (engine) \
+         WHERE table_schema = {} AND table_name = '{table}' AND transactions = 'NO'",
+    ),
     current_schema: "DATABASE()",
     flush: "FLUSH LOCAL ENGINE LOGS",
     identify: identify_product,

@@ -55,6 +55,8 @@ pub(super) static DIALECT: Dialect = Dialect {
     // The creator of a table has every permission on it.
     permission_checks: &["CREATE TABLE {} (twice INT, twice INT)"],
     has_level_dependent_writes: false,
+    account: None,
+    engine_without_transactions: None,
     current_schema: "current_schema()",
     flush: "CHECKPOINT",
     identify: identify_product,

@@ -10,6 +10,8 @@ use tribunal_clients::{BuiltInClient, ClientError, Connection};
 use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::Failure;
 
+use crate::harness::Harness;
+
 /// The connection of one client to one endpoint, which is opened again when necessary.
 pub(crate) struct BuiltInConnection {
     client: Arc<BuiltInClient>,
@@ -44,6 +46,10 @@ impl BuiltInConnection {
     }
 
     pub(super) async fn ensure_connected(&mut self, within: Duration) -> Result<(), Failure> {
+        if let Some(error) = self.client.fatal_error() {
+            Harness::current().report(error);
+        }
+
         let mut opening = match self.take_state() {
             State::Open(connection) if connection.is_open() => {
                 self.state = State::Open(connection).into();
