@@ -526,6 +526,7 @@ impl SearchSource<'_> {
         let (failures, symptoms) = ids.partition(|id| distinct.iter().any(|failure| failure.id == *id));
         let entry = TestEntry {
             crash_points: observed.crash_points,
+            cluster_names: observed.cluster_names,
             case: run.case,
             seed: run.seed,
             features: drawn.features.clone(),

@@ -10,6 +10,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
+use tribunal_world_process::disk::ClusterNames;
 
 use super::draw::TestFeature;
 use super::load::ReachedLoad;
@@ -51,6 +52,9 @@ pub(crate) struct TestEntry {
     /// The kinds of file operation that it was the first to see (false), or the first to crash a node at (true).
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub crash_points: BTreeMap<String, bool>,
+    /// The random parts of file names that the search has learned so far.
+    #[serde(default, skip_serializing_if = "ClusterNames::is_empty")]
+    pub cluster_names: ClusterNames,
     /// The reason why a crash test could not try any state.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub obstacle: Option<String>,

@@ -145,6 +145,7 @@ mod tests {
                 symptoms: Vec::new(),
                 elapsed_ms: 0,
                 crash_points: BTreeMap::new(),
+                cluster_names: Default::default(),
                 obstacle: None,
                 load: None,
             });

@@ -6,6 +6,7 @@ use std::path::Path;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
 use tribunal_nemesis::fault_name;
+use tribunal_world_process::disk::ClusterNames;
 
 use super::draw::{DrawnTest, TestFeature};
 use super::load::ReachedLoad;
@@ -24,6 +25,7 @@ pub(super) struct TestObservations {
     pub scenario: Vec<String>,
     /// The kinds of file operation that it saw, each with whether a fault started at it.
     pub crash_points: BTreeMap<String, bool>,
+    pub cluster_names: ClusterNames,
     /// The reason why a crash test could not try any state.
     pub obstacle: Option<String>,
     /// For each failure of a crash test, a finding with a saved state.
@@ -65,6 +67,7 @@ impl TestObservations {
                 ok: report.operations.iter().map(|count| count.ok).sum(),
             }),
             scenario: scenario.into_iter().map(str::to_owned).collect(),
+            cluster_names: record.cluster_names.clone(),
             crash_points: record
                 .file_points()
                 .map(|(name, is_tried)| (name.clone(), is_tried))

@@ -8,6 +8,7 @@ use tribunal_history::campaign::{CampaignRun, CampaignSummary, Failure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Property, PropertyClass};
 use tribunal_reports::campaign::Notes;
+use tribunal_world_process::disk::ClusterNames;
 
 use super::advice::{acceptance_note, describe_smallest_test};
 use super::causes::{FailureCauses, FailureOccurrence};
@@ -76,6 +77,8 @@ impl SearchSummary {
             grid: Notes::of_search(),
             ..Self::default()
         };
+        let mut names = ClusterNames::default();
+        let mut points = Vec::new();
         let mut examples = Vec::new();
         for entry in entries {
             match entry {
@@ -96,9 +99,8 @@ impl SearchSummary {
                             .or_default() += 1;
                     }
                     summary.obstacle = test.obstacle.or(summary.obstacle);
-                    for (name, is_tried) in test.crash_points {
-                        *summary.crash_points.entry(name).or_default() |= is_tried;
-                    }
+                    names.add(test.cluster_names);
+                    points.extend(test.crash_points);
                     for feature in test.exercised {
                         // There are too many drawn triggers to list them.
                         let feature = match feature {
@@ -113,6 +115,9 @@ impl SearchSummary {
                 JournalEntry::Smallest(test) => examples.push(test),
                 JournalEntry::CrashStates(_) => {}
             }
+        }
+        for (point, is_tried) in points {
+            *summary.crash_points.entry(names.generalize(&point)).or_default() |= is_tried;
         }
         summary.smallest = summary.causes.smallest_tests(examples);
         grid::add_empty_cells(&mut summary.grid, &summary.possible);

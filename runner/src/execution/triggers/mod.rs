@@ -105,6 +105,8 @@ impl RunningTriggers {
             ok_min: spec.checks.ok_min,
         };
 
+        share_cluster_names(&config.history, cluster);
+
         let has_tour = !set.of_kind(TriggerKind::Tour).is_empty();
         let stalling = set.of_kind(TriggerKind::Stall);
         let stalls = stalling.first().map(|first| {
@@ -216,5 +218,21 @@ impl RunningTriggers {
 
         let path = dir.join(record::FILE);
         record.save(&path).map_err(RunError::write(path))
+    }
+}
+
+/// Makes the disks name their points like those of earlier clusters.
+fn share_cluster_names(history: &CrashPointHistory, cluster: &Cluster) {
+    let names = history.cluster_names();
+    let disks = cluster
+        .hosts()
+        .into_iter()
+        .filter_map(|node| cluster.observer().disk(node));
+
+    // A spare node has no disk until it joins.
+    for disk in disks.filter(|disk| !names.is_empty() && disk.folder().exists()) {
+        if let Err(error) = disk.set_cluster_names(&names) {
+            Harness::current().report(format_args!("cannot write to {}: {error}", disk.folder().display()));
+        }
     }
 }

@@ -6,6 +6,7 @@ use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
 use tribunal_history::{NodeId, Property, Record, Report};
 use tribunal_reports::plural;
+use tribunal_world_process::disk::ClusterNames;
 
 use super::points::{CrashPointCounts, is_log_point};
 use crate::config::nemesis::trigger::TOUR;
@@ -26,6 +27,9 @@ pub(crate) struct TriggerRecord {
     /// True if file operations could be seen.
     pub sees_files: bool,
     pub points: CrashPointCounts,
+    /// The random parts of file names that the search has learned so far.
+    #[serde(default, skip_serializing_if = "ClusterNames::is_empty")]
+    pub cluster_names: ClusterNames,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize)]

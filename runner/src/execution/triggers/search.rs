@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use itertools::Itertools as _;
 use rand::Rng;
 use rand::seq::IteratorRandom as _;
+use tribunal_world_process::disk::ClusterNames;
 
 use super::points::{CrashPointCounts, is_destructive, is_log_point};
 use super::scenario::{Scenario, ScenarioLimits, ScenarioSetup, ScenarioStep};
@@ -15,6 +16,9 @@ const LOGS_ARMED: usize = 3;
 
 /// Number of points that the runs of a search remember together.
 const REMEMBERED_MAX: usize = 5_000;
+
+/// Number of recent clusters whose file names are compared.
+const COMPARED_CLUSTERS: usize = 8;
 
 /// The classes of points that successive recoveries from one setup wait for.
 const ROUND: [PointClass; 6] = {
@@ -59,6 +63,9 @@ struct CrashPointTries {
     turns: BTreeMap<(ScenarioSetup, RecoveryPoint), u64>,
     /// The number of stalls at each point.
     stalls: BTreeMap<String, u64>,
+    /// The file operations of the last clusters, and the random names that were found in them.
+    clusters: Vec<BTreeSet<String>>,
+    names: ClusterNames,
 }
 
 impl CrashPointHistory {
@@ -71,6 +78,10 @@ impl CrashPointHistory {
         self.lock().when_healthy.clone()
     }
 
+    pub(super) fn cluster_names(&self) -> ClusterNames {
+        self.lock().names.clone()
+    }
+
     pub(super) fn stall_counts(&self) -> BTreeMap<String, u64> {
         self.lock().stalls.clone()
     }
@@ -81,10 +92,28 @@ impl CrashPointHistory {
 
     /// Adds the points of a run that has ended.
     pub(super) fn add(&self, points: &CrashPointCounts) {
-        let known = &mut self.lock().when_healthy;
-        for (name, point) in &points.0 {
-            if known.len() < REMEMBERED_MAX || known.contains_key(name) {
-                *known.entry(name.clone()).or_default() += point.tried_when_healthy();
+        let CrashPointTries {
+            when_healthy: known,
+            clusters,
+            names,
+            ..
+        } = &mut *self.lock();
+        clusters.insert(0, points.0.keys().filter(|name| !is_log_point(name)).cloned().collect());
+        clusters.truncate(COMPARED_CLUSTERS);
+        names.learn(clusters);
+
+        let added = points
+            .0
+            .iter()
+            .map(|(name, point)| (name.clone(), point.tried_when_healthy()));
+        for (name, tries) in std::mem::take(known).into_iter().chain(added) {
+            let name = if is_log_point(&name) {
+                name
+            } else {
+                names.generalize(&name)
+            };
+            if known.len() < REMEMBERED_MAX || known.contains_key(&name) {
+                *known.entry(name).or_default() += tries;
             }
         }
     }
@@ -227,6 +256,18 @@ mod tests {
         assert_eq!(
             hits,
             ["after rename a", "before write a", "after rename b", "after sync a"]
+        );
+    }
+
+    #[test]
+    fn clusters_share_crash_points_despite_random_names() {
+        let history = CrashPointHistory::default();
+        for name in ["qzkwpa", "hxmtuv", "mnopqr"] {
+            history.add(&points(&[&format!("after sync group-{name}/wal")]));
+        }
+        assert_eq!(
+            Vec::from_iter(history.tries_when_healthy().keys()),
+            ["after sync group-*/wal"]
         );
     }
 

@@ -23,6 +23,7 @@
     reason = "a process of its own, with real time and threads: it serves other programs"
 )]
 
+mod cluster_names;
 mod contents;
 mod control;
 mod faults;
@@ -39,6 +40,8 @@ mod state;
 mod sync_gate;
 mod traps;
 
+#[doc(hidden)]
+pub use cluster_names::ClusterNames;
 pub use control::Control;
 pub use faults::{Counts, Faults};
 pub use host::{DiskError, Mounted, run};

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use glob::{MatchOptions, Pattern};
 use serde::{Deserialize, Serialize};
 
+use crate::cluster_names::{CLUSTER_NAMES, ClusterNames};
 use crate::control::{Control, HELD, KILLED, POINTS, POWER_FAILURE, TRAPS, WatchedFile};
 
 /// Longest time for which an operation is held.
@@ -87,6 +88,7 @@ pub(crate) struct TrapMatcher {
     matched: BTreeMap<u64, u32>,
     points: BTreeMap<String, u64>,
     points_file: &'static str,
+    names: WatchedFile<ClusterNames>,
     flushed: Instant,
 }
 
@@ -97,6 +99,7 @@ impl TrapMatcher {
             matched: BTreeMap::new(),
             points: control.read(points_file).unwrap_or_default(),
             points_file,
+            names: WatchedFile::new(&control, CLUSTER_NAMES),
             flushed: Instant::now(),
             control,
         }
@@ -119,6 +122,7 @@ impl TrapMatcher {
             paths[0]
         };
         let point = format!("{moment} {}", file_kind_glob(&path.to_string_lossy()));
+        let point = self.names.get().map(|names| names.generalize(&point)).unwrap_or(point);
         let is_new = !self.points.contains_key(&point);
         let is_counted = !is_new || self.points.len() < KINDS_MAX;
 

@@ -257,6 +257,7 @@ impl TriggerEngine {
         let mut state = self.lock();
         state.refresh_crash_points();
         state.config.history.add(&state.record.points);
+        state.record.cluster_names = state.config.history.cluster_names();
         state.record.clone()
     }
 }
