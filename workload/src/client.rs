@@ -150,6 +150,21 @@ pub enum Failure {
     },
 }
 
+/// A request and its response in the store's own protocol, for the error about a client that has never worked.
+#[derive(Clone, Debug, Default)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct Exchange {
+    pub request: String,
+    pub response: Option<String>,
+    /// The likely remedy, if the operation did not succeed.
+    pub advice: Option<String>,
+    /// A reason to doubt an operation that succeeded, with the remedy.
+    pub flaw: Option<String>,
+    /// True for a read without the version that the client expects.
+    pub lacks_version: bool,
+}
+
 /// A logical client, pinned to one node. It never retries.
 pub trait Client: Send + 'static {
     /// Returns the node that the client is connected to.
@@ -158,6 +173,12 @@ pub trait Client: Send + 'static {
     /// Returns the node that answered the last request, if the client followed a redirect to it.
     #[doc(hidden)]
     fn redirected_to(&self) -> Option<NodeId> {
+        None
+    }
+
+    /// Returns the last exchange with the store, if the client can show it.
+    #[doc(hidden)]
+    fn last_exchange(&self) -> Option<Exchange> {
         None
     }
 

@@ -108,6 +108,7 @@ pub(crate) struct ContentionGenerator<G> {
     /// True if some writes go to keys that are never written again. On the other keys, a lost write has been
     /// overwritten by the time of the final reads.
     has_write_once_keys: bool,
+    has_versions: bool,
     /// Number of sequences so far.
     sequences: u64,
     /// The key of the current sequence.
@@ -129,6 +130,7 @@ impl<G: RegisterOps> ContentionGenerator<G> {
             keys: context.settings.keys.get().into(),
             lane: context.lane,
             has_write_once_keys: context.allows_stale_reads,
+            has_versions: context.has_versions,
             sequences: 0,
             key: String::new(),
             pending: VecDeque::new(),
@@ -193,6 +195,8 @@ impl<G: RegisterOps> Generator for ContentionGenerator<G> {
                 self.registers.remove(&self.key)
             }
             Some(Action::Write) => self.registers.write(&self.key),
+            // Versions may start again after a delete, so an old one can match another value.
+            Some(Action::Update) if self.has_versions && self.key == TRANSIENT_KEY => self.registers.write(&self.key),
             Some(Action::Update) => self.registers.update(&self.key),
             Some(Action::Create) => self.registers.create(&self.key),
             Some(Action::Remove) => self.registers.remove(&self.key),
@@ -287,6 +291,33 @@ mod tests {
             *counts.entry(op.key.as_str()).or_default() += 1;
         }
         counts
+    }
+
+    #[test]
+    fn version_is_never_sent_for_a_key_that_is_removed() {
+        for has_versions in [false, true] {
+            let lane = ClientIndex { index: 0, count: 1 };
+            let mut context = GeneratorContext::new(Protocol::Messages, lane, RegisterSettings::default());
+            context.functions = Some(["read", "write", "cas", "create", "remove"].map(str::to_owned).into());
+            context.has_versions = has_versions;
+            let mut generator = crate::definition::Workload::generator(&crate::Workload::Register, &context);
+
+            let mut rng = ChaCha8Rng::seed_from_u64(1);
+            let mut swapped = Vec::new();
+            for _ in 0..500 {
+                let op = generator.next(&mut rng);
+                generator.observe(
+                    &op,
+                    &Completion::Ok(Reply {
+                        output: 1.into(),
+                        ..Default::default()
+                    }),
+                );
+                swapped.extend(op.input.get("expect").and_then(Value::as_int).map(|_| op.key));
+            }
+            assert!(swapped.contains(&key_name(0)));
+            assert_eq!(swapped.contains(&TRANSIENT_KEY.to_owned()), !has_versions);
+        }
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::Value;
-use tribunal_maelstrom::{Body, Value as Json, from_value};
+use tribunal_maelstrom::{Body, Value as Json};
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
@@ -122,7 +122,8 @@ impl Request {
 fn payload_fields(body: &Body) -> Result<Value, BadReply> {
     let mut fields = body.0.clone();
     fields.retain(|name, _| !["type", "msg_id", "in_reply_to"].contains(&name.as_str()));
-    from_value(Json::Object(fields)).map_err(|error| BadReply(format!("its fields cannot be recorded: {error}")))
+    rpc::recordable_value(Json::Object(fields))
+        .map_err(|error| BadReply(format!("its fields cannot be recorded: {error}")))
 }
 
 impl<W: MessageWorkload> Workload for W {

@@ -111,6 +111,9 @@ pub struct GeneratorContext {
     /// Receives the roles of the functions of a user's workload.
     #[doc(hidden)]
     pub roles: crate::FunctionRoles,
+    /// True if the client sends a compare-and-set with the version that it has read, in place of the value.
+    #[doc(hidden)]
+    pub has_versions: bool,
 }
 
 impl GeneratorContext {
@@ -126,6 +129,7 @@ impl GeneratorContext {
             allows_stale_reads: false,
             read_share: None,
             key_rotation: None,
+            has_versions: false,
             roles: crate::FunctionRoles::default(),
         }
     }

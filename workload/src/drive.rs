@@ -14,7 +14,7 @@ use tribunal_history::{NodeId, Outcome, Property, PropertyClass};
 
 use crate::client::Client;
 use crate::generator::{Generator, Op};
-use crate::recorder::Recorder;
+use crate::recorder::{Completion, Recorder};
 use crate::session::{Counts, Session, Worker};
 
 /// Minimum wait after an operation that did not succeed, so that a node that refuses at once does not fill the history
@@ -135,6 +135,17 @@ pub async fn perform_once<E: Env, C: Client, R: Recorder>(
 ) -> bool {
     let limit = worker.settings.operation_timeout;
     Session::new(worker, limit).perform(generator, op).await
+}
+
+/// Performs one operation with a client that is connected. Recording it and telling the generator are up to the caller.
+#[doc(hidden)]
+pub async fn perform_unrecorded<E: Env, C: Client, R: Recorder>(
+    worker: Worker<'_, E, C, R>,
+    generator: &mut dyn Generator,
+    op: &Op,
+) -> Completion {
+    let limit = worker.settings.operation_timeout;
+    Session::new(worker, limit).send_requests(generator, op, limit).await
 }
 
 /// Tries once to connect, and then performs one operation. All counts are zero if nothing was sent.

@@ -85,6 +85,8 @@ pub use rw_register::RwRegister;
 pub use session::{Counts, Settings, Worker};
 #[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+#[doc(hidden)]
+pub use {client::Exchange, rpc::recordable_value};
 
 /// The names and the functions of the built-in workloads that the released enum [`Workload`] has no variant for.
 #[doc(hidden)]

@@ -12,7 +12,7 @@ use tribunal_history::{NodeId, named_enum};
 use tribunal_maelstrom::Body;
 use tribunal_proto::etcdserverpb as pb;
 
-use crate::client::{Call, Client, Failure, Response, Service, ServiceResponse};
+use crate::client::{Call, Client, Exchange, Failure, Response, Service, ServiceResponse};
 
 /// One in this many possible wrong responses is injected: rare enough to look like a bug, frequent enough for a run of
 /// some seconds.
@@ -142,6 +142,10 @@ impl<C: Client> Client for FaultyClient<C> {
 
     fn redirected_to(&self) -> Option<NodeId> {
         self.client.redirected_to()
+    }
+
+    fn last_exchange(&self) -> Option<Exchange> {
+        self.client.last_exchange()
     }
 
     fn stay_at_node(&mut self) {

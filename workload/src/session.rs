@@ -212,7 +212,12 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
     }
 
     /// Sends the requests of an operation, one after the other, all within the given time.
-    async fn send_requests(&mut self, generator: &mut dyn Generator, op: &Op, within: Duration) -> Completion {
+    pub(crate) async fn send_requests(
+        &mut self,
+        generator: &mut dyn Generator,
+        op: &Op,
+        within: Duration,
+    ) -> Completion {
         if let Some(service) = generator.service(op) {
             let answer = E::Runtime::timeout(within + GRACE, self.worker.client.serve(service, within)).await;
             return match answer.unwrap_or(Err(Failure::Deadline)) {

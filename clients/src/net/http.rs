@@ -1,5 +1,6 @@
 //! One HTTP/1.1 connection, which never repeats a request or follows a redirect.
 
+use std::error::Error as _;
 use std::pin::pin;
 
 use bytes::Bytes;
@@ -30,6 +31,25 @@ pub enum HttpError {
     TooLarge,
 }
 
+/// The reason why an idle connection cannot take another request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum IdleEnd {
+    Closed,
+    UnrequestedData,
+}
+
+impl IdleEnd {
+    fn of(result: &hyper::Result<()>) -> Self {
+        match result {
+            // hyper has no predicate for this error. That of a broken socket has a source.
+            Err(error) if error.source().is_none() && !error.is_incomplete_message() => Self::UnrequestedData,
+            _ => Self::Closed,
+        }
+    }
+}
+
 /// An open connection. It has no task of its own, so that dropping it closes the socket at once.
 pub struct HttpConnection {
     sender: http1::SendRequest<Full<Bytes>>,
@@ -51,8 +71,17 @@ impl HttpConnection {
     }
 
     /// Returns the connection, unless the server has closed it.
-    pub fn if_open(mut self) -> Option<Self> {
-        (&mut self.driver).now_or_never().is_none().then_some(self)
+    pub fn if_open(self) -> Option<Self> {
+        self.check_idle().ok()
+    }
+
+    /// Like [`HttpConnection::if_open`], with the reason.
+    #[doc(hidden)]
+    pub fn check_idle(mut self) -> Result<Self, IdleEnd> {
+        match (&mut self.driver).now_or_never() {
+            None => Ok(self),
+            Some(result) => Err(IdleEnd::of(&result)),
+        }
     }
 
     /// Sends a request. Returns the response, and the connection if it can take another request.
@@ -60,18 +89,29 @@ impl HttpConnection {
     /// # Errors
     /// Returns an error if no complete response arrives. The server may still have received the request.
     pub async fn send(self, request: Request<Bytes>) -> Result<(Response<Bytes>, Option<Self>), HttpError> {
+        let (response, connection) = self.exchange(request).await?;
+        Ok((response, connection.ok()))
+    }
+
+    /// Like [`HttpConnection::send`], with the reason why the connection cannot take another request.
+    #[doc(hidden)]
+    pub async fn exchange(
+        self,
+        request: Request<Bytes>,
+    ) -> Result<(Response<Bytes>, Result<Self, IdleEnd>), HttpError> {
         let Self { mut sender, driver } = self;
         let has_body = !request.body().is_empty();
 
         let (response, driver) = match select(pin!(send_and_read_response(&mut sender, request)), driver).await {
-            Either::Left((response, driver)) => (response?, Some(driver)),
+            Either::Left((response, driver)) => (response?, Ok(driver)),
             // The response may be complete even though the server has closed the connection.
-            Either::Right((_, exchange)) => (exchange.await?, None),
+            Either::Right((ended, exchange)) => (exchange.await?, Err(IdleEnd::of(&ended))),
         };
 
         // A server that rejects a request without reading its body may close the connection unannounced, as MinIO does.
         let is_reusable = response.status().is_success() || !has_body;
-        let connection = driver.filter(|_| is_reusable).map(|driver| Self { sender, driver });
+        let connection =
+            driver.and_then(|driver| is_reusable.then_some(Self { sender, driver }).ok_or(IdleEnd::Closed));
         Ok((response, connection))
     }
 }

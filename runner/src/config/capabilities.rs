@@ -8,6 +8,7 @@ use std::time::Duration;
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_workload::Mix;
 use tribunal_workload::definition::Protocol;
+use tribunal_world_process::system::file::Timeouts;
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::client::ClientChoice;
@@ -173,6 +174,10 @@ pub(crate) struct SystemTraits {
     pub has_configured_client: bool,
     /// True if the system file declares that client, which then needs no process.
     pub has_declared_client: bool,
+    /// True if that client's compare-and-set needs the version from an earlier read.
+    pub has_versions: bool,
+    /// The time within which a started system must serve its first requests.
+    pub start_timeout: Duration,
     /// The client, if it is a built-in one that uses messages.
     pub built_in_client: Option<ClientChoice>,
     /// The names that n1, n2 and so on have outside of Tribunal, if any.
@@ -240,6 +245,8 @@ impl SystemTraits {
             protocol: Protocol::Etcd,
             has_configured_client: false,
             has_declared_client: false,
+            has_versions: false,
+            start_timeout: Timeouts::default().start,
             built_in_client: None,
             node_names: Vec::new(),
             functions: BTreeMap::new(),

@@ -8,7 +8,7 @@ use tribunal_clients::{Api, Options};
 use tribunal_history::NodeId;
 use tribunal_workload::classify::of_message;
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
+use tribunal_workload::{Call, Client, Exchange, Failure, Response, Service, ServiceResponse};
 use tribunal_world_process::{Cluster, ProcessWorld};
 
 use crate::config::spec::RunSpec;
@@ -129,6 +129,10 @@ impl Client for BoxClient {
         self.0.erased_redirected_to()
     }
 
+    fn last_exchange(&self) -> Option<Exchange> {
+        self.0.erased_last_exchange()
+    }
+
     fn stay_at_node(&mut self) {
         self.0.erased_stay_at_node();
     }
@@ -158,6 +162,7 @@ impl Client for BoxClient {
 trait ErasedClient: Send {
     fn erased_node(&self) -> NodeId;
     fn erased_redirected_to(&self) -> Option<NodeId>;
+    fn erased_last_exchange(&self) -> Option<Exchange>;
     fn erased_stay_at_node(&mut self);
     fn erased_connect(&mut self, within: Duration) -> BoxFuture<'_, Result<(), Failure>>;
     fn erased_call(&mut self, call: Call, within: Duration) -> BoxFuture<'_, Result<Response, Failure>>;
@@ -171,6 +176,10 @@ impl<C: Client> ErasedClient for C {
 
     fn erased_redirected_to(&self) -> Option<NodeId> {
         self.redirected_to()
+    }
+
+    fn erased_last_exchange(&self) -> Option<Exchange> {
+        self.last_exchange()
     }
 
     fn erased_stay_at_node(&mut self) {

@@ -286,6 +286,7 @@ impl RunSpec {
         let mut context = GeneratorContext::new(self.clients.factory.protocol(), client, settings);
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
+        context.has_versions = self.system.has_versions;
         context.roles = self.clients.roles.clone();
         context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;

@@ -47,6 +47,7 @@ mod slow_process;
 mod start_options;
 mod startup;
 mod status;
+mod stop_windows;
 mod supervisor;
 mod target;
 
@@ -79,6 +80,7 @@ pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
 pub use self::start_options::StartOptions;
 pub use self::status::NodeStatus;
+pub(crate) use self::stop_windows::StopWindows;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
 #[doc(hidden)]
@@ -344,6 +346,14 @@ impl Cluster {
     pub fn take_transcript(&self) -> Vec<String> {
         let declared = self.target.monitor.probes.clients.declared.as_ref();
         declared.map(|client| client.take_transcript()).unwrap_or_default()
+    }
+
+    /// Removes the passwords in the system's options from a text.
+    #[doc(hidden)]
+    pub fn hide_secrets(&self, text: &str) -> String {
+        self.layout
+            .system_file()
+            .map_or_else(|| text.to_owned(), |file| file.hide_secrets(text))
     }
 
     /// Runs the system file's `leader` on one node.

@@ -17,7 +17,7 @@ use routing::Router;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
-use tribunal_workload::{Call, Client, Failure, Response};
+use tribunal_workload::{Call, Client, Exchange, Failure, Response};
 
 use crate::declared::DeclaredClient;
 
@@ -156,6 +156,13 @@ impl Client for MessageClient {
     fn redirected_to(&self) -> Option<NodeId> {
         match &self.transports[&self.node] {
             Transport::Declared(client) => client.redirected_to,
+            Transport::Command(_) | Transport::BuiltIn(_) => None,
+        }
+    }
+
+    fn last_exchange(&self) -> Option<Exchange> {
+        match &self.transports[&self.node] {
+            Transport::Declared(client) => client.last_exchange(),
             Transport::Command(_) | Transport::BuiltIn(_) => None,
         }
     }

@@ -6,7 +6,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use tribunal_history::NodeId;
-use tribunal_workload::{Call, Client, Failure, FaultyClient, Lie, Response, Service, ServiceResponse};
+use tribunal_workload::{Call, Client, Exchange, Failure, FaultyClient, Lie, Response, Service, ServiceResponse};
 
 use super::client::TonicClient;
 use super::cluster::{Cluster, ClusterTarget};
@@ -46,6 +46,13 @@ impl Client for ProcessClient {
         match self {
             Self::Etcd(_) => None,
             Self::Messages(client) => client.redirected_to(),
+        }
+    }
+
+    fn last_exchange(&self) -> Option<Exchange> {
+        match self {
+            Self::Etcd(_) => None,
+            Self::Messages(client) => client.last_exchange(),
         }
     }
 

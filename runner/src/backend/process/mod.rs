@@ -315,6 +315,8 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     });
     traits.replicas = details.quorum().and_then(|quorum| quorum.replicas());
     traits.has_declared_client = details.has_declared_client();
+    traits.has_versions = details.has_versions();
+    traits.start_timeout = details.timeouts.start;
     traits.is_embedded = details.is_embedded();
     let more_guarantees = details.more_guarantees().to_vec();
     traits.value_bytes = details.value_bytes();

@@ -71,6 +71,7 @@ impl ClientFactory {
             Arc::clone(declaration),
             nodes,
             find_node,
+            Arc::clone(&self.launcher.stops),
         )));
     }
 

@@ -81,6 +81,7 @@ impl<'a> FaultCommands<'a> {
 
     /// Runs a command on all nodes concurrently. What it leaves running stays.
     async fn run(&self, runner: &CommandRunner, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
+        let _window = runner.launcher.stops.open_for_scope(nodes);
         let runs = nodes.iter().map(|node| async move {
             let mut call = runner.invocation_on_node(self.file, command, *node, COMMAND_TIMEOUT);
             call.leaves_others = true;

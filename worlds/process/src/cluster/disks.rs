@@ -111,6 +111,9 @@ impl DiskFaults {
         for &node in nodes {
             supervisor.lock().node(node).failing_disk_faults += u32::from(may_stop_node(fault));
         }
+        if may_stop_node(fault) {
+            supervisor.launcher.stops.open(nodes);
+        }
         set_disk_faults(supervisor, nodes, &faults)
     }
 
@@ -167,6 +170,7 @@ impl DiskFaults {
     fn remove(&self, supervisor: &Supervisor, which: Option<(&Fault, &[NodeId])>) -> Vec<ActiveFault<Vec<Counts>>> {
         let ended = self.0.remove_all(which);
         for active in ended.iter().filter(|active| may_stop_node(&active.fault)) {
+            supervisor.launcher.stops.close(&active.nodes);
             for &node in &active.nodes {
                 supervisor.lock().node(node).failing_disk_faults -= 1;
             }

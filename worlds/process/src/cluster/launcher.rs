@@ -9,6 +9,7 @@ use tribunal_history::{FaultKind, Incarnation, NodeId};
 
 use super::layout::Layout;
 use super::node::{Lifecycle, Node};
+use super::stop_windows::StopWindows;
 use crate::error::WorldError;
 use crate::host::{Host, Job, RunningProgram};
 use crate::network::{NodePorts, PortGuard};
@@ -22,6 +23,7 @@ pub(super) struct Launcher {
     pub(super) layout: Arc<Layout>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
     pub(super) ports: Arc<PortGuard>,
+    pub(super) stops: Arc<StopWindows>,
     etcd_flags: Vec<String>,
     workload: Option<String>,
 }
@@ -40,6 +42,7 @@ impl Launcher {
             .filter_map(|(&node, host)| Some((node, shared_ports(&layout, node, &**host)?)));
         Self {
             ports: Arc::new(PortGuard::new(ports.collect())),
+            stops: Arc::default(),
             layout,
             hosts,
             etcd_flags,

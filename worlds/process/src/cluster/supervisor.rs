@@ -44,6 +44,16 @@ const CAUSE_BYTES_MAX: u64 = 256 << 10;
 /// call keeps running.
 const REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
+const REUSE_ADDRESS: &str =
+    "the connections of a killed process block its TCP port for a minute, so set SO_REUSEADDR before binding it";
+
+/// Returns true if an error says that an address is in use. A stale Unix socket causes that too, but is the store's own file.
+fn is_port_in_use(error: &str) -> bool {
+    let error = error.to_lowercase();
+    let mentions = |words: &[&str]| words.iter().any(|word| error.contains(word));
+    mentions(&["address already in use", "address in use", "addrinuse"]) && !mentions(&["unix", ".sock"])
+}
+
 /// The owner of the nodes' processes.
 pub(super) struct Supervisor {
     pub(super) layout: Arc<Layout>,
@@ -217,7 +227,15 @@ impl Supervisor {
             let log = self.layout.log_path(id);
             // The lines of earlier incarnations say nothing about this exit.
             let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
-            let last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
+            let mut last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
+            if incarnation > Incarnation(0) && is_port_in_use(&last_line) {
+                last_line = format!("{last_line}; {REUSE_ADDRESS}");
+
+                // A real power failure leaves no connections behind, so only after a plain kill is this the store's fault.
+                if self.layout.config.own_disks {
+                    self.harness.report(format_args!("{id} cannot restart: {last_line}"));
+                }
+            }
             let separator = if last_line.is_empty() { "" } else { ": " };
             record(NodeState::Exited, format!("{status}{separator}{last_line}"));
             return Some(UnexpectedExit {
@@ -375,6 +393,7 @@ impl Supervisor {
 
     /// Kills those of `nodes` that are up, and returns them once they have been reaped.
     pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+        let _window = self.launcher.stops.open_for_scope(nodes);
         nodes.iter().for_each(|node| self.launcher.ports.mark_stopping(*node));
         super::disks::cut_power(self, nodes).await;
         let killed = self
@@ -406,6 +425,7 @@ impl Supervisor {
     /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
     pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
         let began = Instant::now();
+        let _window = self.launcher.stops.open_for_scope(&[node]);
         self.launcher.ports.mark_stopping(node);
         let image = self.layout.details.roles.role_of(node).image.as_ref();
         let signal = image.and_then(|image| image.stop_signal()).unwrap_or(Signal::SIGTERM);

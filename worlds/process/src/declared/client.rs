@@ -11,20 +11,27 @@ use sha2::{Digest as _, Sha256};
 use tokio::time::{Instant, timeout_at};
 use tribunal_clients::net::{Stream, Tls};
 use tribunal_clients::{ClientError, Dial};
-use tribunal_history::NodeId;
+use tribunal_history::{CauseCode, NodeId};
 use tribunal_maelstrom::{Body, ErrorCode, excerpt};
-use tribunal_workload::Failure;
+use tribunal_workload::{Exchange, Failure};
 
 use super::ClientDeclaration;
-use super::function::{DeclaredFunction, OutputKind, RuleKind, unquote_value};
+use super::advice::SentRequest;
+use super::function::{DeclaredFunction, OutputKind, RuleKind};
+use super::redirect::Hop;
 use super::request::Request;
-use super::rule::json_to_text;
 use super::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
-use super::wire::{Connection, Response, WireError};
+use super::value::{Selection, integer_or_text, json_to_text};
+use super::versions::{KnownVersions, VersionedRead};
+use super::wire::{Connection, Response, Status, SurplusReplies, WireError, exchange_resp};
+use crate::cluster::StopWindows;
 use crate::system::template::Values;
 
 /// Maximum number of exchanges that are kept for `tribunal doctor`.
 const TRANSCRIPT_MAX: usize = 1_000;
+
+/// Maximum number of requests for one operation. A cycle ends earlier, unless each redirect has a new path.
+const HOPS_MAX: usize = 20;
 
 /// A node that serves clients.
 pub(crate) struct NodeEndpoint {
@@ -34,7 +41,7 @@ pub(crate) struct NodeEndpoint {
 
 impl NodeEndpoint {
     pub(crate) fn new(values: &Values, dial: Dial) -> Self {
-        let placeholders = NODE_PLACEHOLDERS.map(|name| (name, unquote_value(values.get(name).into())));
+        let placeholders = NODE_PLACEHOLDERS.map(|name| (name, values.get(name).map_or(Value::Null, integer_or_text)));
         Self {
             placeholders: placeholders.into(),
             dial,
@@ -50,6 +57,8 @@ pub(crate) struct DeclaredCluster {
     declaration: Arc<ClientDeclaration>,
     nodes: BTreeMap<NodeId, NodeEndpoint>,
     find_node: FindNode,
+    stops: Arc<StopWindows>,
+    surplus: SurplusReplies,
     tls: OnceLock<Tls>,
     transcript: Mutex<Transcript>,
 }
@@ -66,11 +75,14 @@ impl DeclaredCluster {
         declaration: Arc<ClientDeclaration>,
         nodes: BTreeMap<NodeId, NodeEndpoint>,
         find_node: FindNode,
+        stops: Arc<StopWindows>,
     ) -> Self {
         Self {
             declaration,
             nodes,
             find_node,
+            stops,
+            surplus: SurplusReplies::default(),
             tls: OnceLock::new(),
             transcript: Mutex::default(),
         }
@@ -102,7 +114,22 @@ impl DeclaredCluster {
         }
     }
 
-    async fn connect(&self, node: NodeId) -> io::Result<Stream> {
+    /// Opens a connection, and sends the commands that must precede a request.
+    async fn connect(&self, hop: &Hop) -> io::Result<Stream> {
+        let mut stream = self.open_stream(hop.node).await?;
+        for command in &self.declaration.on_connect {
+            if let Ok(Request::Resp(words)) = command.render(&self.nodes[&hop.node].placeholders) {
+                let sent = send_opening_command(&mut stream, &words).await;
+                sent.map_err(|error| io::Error::other(format!("in `on_connect`, {error}")))?;
+            }
+        }
+        if hop.needs_asking {
+            send_opening_command(&mut stream, &["ASKING".to_owned()]).await?;
+        }
+        Ok(stream)
+    }
+
+    async fn open_stream(&self, node: NodeId) -> io::Result<Stream> {
         let endpoint = &self.nodes[&node];
         let socket = (endpoint.dial)().await?;
         socket.set_nodelay(true)?;
@@ -118,8 +145,8 @@ impl DeclaredCluster {
     }
 
     /// Returns the node that a response names. Clients connect only to its known address, never to one in a response.
-    fn node_named(&self, name: &Value) -> Option<NodeId> {
-        let name = json_to_text(&unquote_value(name.clone()));
+    fn node_named(&self, name: &Selection) -> Option<NodeId> {
+        let name = json_to_text(&name.clone().into_value());
         let by_id = self.declaration.node_id.as_ref().and_then(|id| {
             let mut nodes = self.nodes.iter();
             nodes.find_map(|(node, endpoint)| {
@@ -129,6 +156,15 @@ impl DeclaredCluster {
         by_id
             .or_else(|| (self.find_node)(&name))
             .filter(|node| self.nodes.contains_key(node))
+    }
+}
+
+/// The error leaves out the arguments, which may be a password.
+async fn send_opening_command(stream: &mut Stream, words: &[String]) -> io::Result<()> {
+    let (response, _) = exchange_resp(stream, words).await.map_err(io::Error::other)?;
+    match response.status {
+        Status::RespError => Err(io::Error::other(format!("{} returned {response}", words[0]))),
+        Status::Plain | Status::Http(_) => Ok(()),
     }
 }
 
@@ -148,6 +184,8 @@ pub(crate) struct DeclaredClient {
     /// The idle connections to `node` and to the targets of its redirects. The mutex is never contended, and keeps the
     /// released `MessageClient` `Sync`.
     idle: Mutex<BTreeMap<NodeId, Connection>>,
+    versions: KnownVersions,
+    last: Option<Box<SentRequest>>,
 }
 
 impl DeclaredClient {
@@ -159,14 +197,22 @@ impl DeclaredClient {
             workload: None,
             redirected_to: None,
             idle: Mutex::default(),
+            versions: KnownVersions::default(),
+            last: None,
         })
     }
 
     pub(crate) async fn ensure_connected(&mut self, within: Duration) -> Result<(), Failure> {
         let node = self.node;
-        let connection = self.take_connection(node, Instant::now() + within).await?;
+        let connection = self
+            .take_connection(&Hop::direct(node), Instant::now() + within)
+            .await?;
         self.idle_connections().insert(node, connection);
         Ok(())
+    }
+
+    pub(crate) fn last_exchange(&self) -> Option<Exchange> {
+        self.last.as_ref()?.explain(&self.cluster.declaration)
     }
 
     pub(crate) async fn send_request(&mut self, message: &Body, within: Duration) -> Result<Body, Failure> {
@@ -180,44 +226,103 @@ impl DeclaredClient {
             ));
         };
 
-        // Each node gets the request at most once, which also ends a cycle of redirects.
         self.redirected_to = None;
-        let mut node = self.node;
-        let mut visited = BTreeSet::from([node]);
+        self.last = None;
+        let mut hop = Hop::direct(self.node);
+        let mut visited = Vec::new();
         loop {
-            let (kind, mut value, response) = self.call(node, function, message, deadline).await?;
+            let Some(arguments) = self.arguments(function, message, hop.node) else {
+                return Ok(Body::error(
+                    ErrorCode::ABORT,
+                    "not sent, because no read has returned a version with this value",
+                ));
+            };
+            let request = function.request.render(&arguments);
+            let mut request = request.map_err(|error| Failure::NotSent(format!("the request is invalid: {error}")))?;
+            hop.adapt(&mut request);
+            let (kind, mut selected, response) = self.call(&hop, function, &request, &arguments, deadline).await?;
+
             if kind == RuleKind::Redirect
-                && let Some(target) = cluster.node_named(&value)
-                && visited.insert(target)
+                && let Some(next) = hop.follow(&request, &response, &selected.to_text(), cluster.node_named(&selected))
             {
-                node = target;
-                self.redirected_to = Some(target);
-                continue;
+                if next.fetches_result && !function.signature.returns_data() {
+                    return Err(Failure::Indefinite {
+                        code: CauseCode::Unknown,
+                        text: format!("the request may have taken effect: {response}"),
+                    });
+                }
+                visited.push(hop);
+                if visited.len() < HOPS_MAX && !visited.contains(&next) {
+                    self.redirected_to = Some(next.node);
+                    hop = next;
+                    continue;
+                }
             }
 
-            if function.signature.output == OutputKind::Leader
-                && let Some(leader) = cluster.node_named(&value)
-            {
-                value = leader.to_string().into();
+            if kind == RuleKind::Ok {
+                self.remember_version(function, &arguments, &selected, &response);
             }
-            return Ok(function.to_reply_body(kind, value, &response));
+            if function.signature.output == OutputKind::Leader
+                && let Some(leader) = cluster.node_named(&selected)
+            {
+                selected = Selection::Text(leader.to_string());
+            }
+            return Ok(function.to_reply_body(kind, selected, &response));
+        }
+    }
+
+    /// Returns the values of the placeholders, or `None` if the function needs a version that this client has not read.
+    fn arguments(&self, function: &DeclaredFunction, message: &Body, node: NodeId) -> Option<Arguments> {
+        let mut arguments = placeholder_arguments(message);
+        arguments.extend(self.cluster.nodes[&node].placeholders.clone());
+        if function.sends_version {
+            arguments.insert(
+                "version",
+                self.versions.find(message.get("key")?, message.get("from")?)?.clone(),
+            );
+        }
+        Some(arguments)
+    }
+
+    fn remember_version(
+        &mut self,
+        function: &DeclaredFunction,
+        arguments: &Arguments,
+        value: &Selection,
+        response: &Response,
+    ) {
+        let version = function.select_version(response, arguments);
+        if let Some(last) = &mut self.last {
+            last.lacks_version = version.is_none() && !function.version_rules.is_empty();
+        }
+        if let Some((key, version)) = arguments.get("key").zip(version) {
+            self.versions.remember(VersionedRead {
+                key: key.clone(),
+                value: value.clone().into_value(),
+                version,
+            });
         }
     }
 
     /// Sends a function's request to one node, and classifies the response.
     async fn call(
         &mut self,
-        node: NodeId,
+        hop: &Hop,
         function: &DeclaredFunction,
-        message: &Body,
+        request: &Request,
+        arguments: &Arguments,
         deadline: Instant,
-    ) -> Result<(RuleKind, Value, Response), Failure> {
-        let mut arguments = placeholder_arguments(message);
-        arguments.extend(self.cluster.nodes[&node].placeholders.clone());
-        let request = function.request.render(&arguments);
-        let request = request.map_err(|error| Failure::NotSent(format!("the request is invalid: {error}")))?;
+    ) -> Result<(RuleKind, Selection, Response), Failure> {
+        let node = hop.node;
+        let exchanged = self.exchange(hop, request, deadline).await;
+        let last = self.last.insert(Box::new(SentRequest {
+            signature: function.signature,
+            request: request.clone(),
+            response: exchanged.clone(),
+            rule: None,
+            lacks_version: false,
+        }));
 
-        let exchanged = self.exchange(node, &request, deadline).await;
         let record = |response: &dyn fmt::Display, result: &dyn fmt::Display| {
             // The response to a probe often has counters, so only its result tells it from the one before.
             let line = format_args!("{node}  {request}  ->  {response}  [{result}]");
@@ -234,13 +339,13 @@ impl DeclaredClient {
             _ => {}
         })?;
 
-        match function.classify(&response, &arguments) {
+        match function.classify(&response, arguments) {
             Ok((kind, value)) => {
+                last.rule = Some(kind);
                 match function.signature.output {
-                    OutputKind::Leader => record(
-                        &response,
-                        &format_args!("ok: {}", excerpt(value.to_string().as_bytes())),
-                    ),
+                    OutputKind::Leader => {
+                        record(&response, &format_args!("ok: {}", excerpt(value.to_text().as_bytes())))
+                    }
                     _ => record(&response, &kind.name()),
                 }
                 Ok((kind, value, response))
@@ -255,23 +360,28 @@ impl DeclaredClient {
         }
     }
 
-    async fn exchange(&mut self, node: NodeId, request: &Request, deadline: Instant) -> Result<Response, Failure> {
+    async fn exchange(&mut self, hop: &Hop, request: &Request, deadline: Instant) -> Result<Response, Failure> {
+        let began = std::time::Instant::now();
+
         // After a timeout or an error, the connection is gone, so a late response cannot answer a later request.
-        let connection = self.take_connection(node, deadline).await?;
-        let exchange = connection.exchange(request, self.cluster.declaration.ignore.as_ref());
+        let connection = self.take_connection(hop, deadline).await?;
+        let exchange = connection.exchange(request, self.cluster.declaration.ignore.as_ref(), &self.cluster.surplus);
         let exchanged = timeout_at(deadline, exchange).await.map_err(|_| Failure::Deadline)?;
 
-        let (response, connection) = exchanged.map_err(WireError::into_failure)?;
+        let (mut response, connection) = exchanged.map_err(WireError::into_failure)?;
+        response.may_be_cut = response.may_be_cut && self.cluster.stops.may_have_stopped(hop.node, began);
         self.idle_connections()
-            .extend(connection.map(|connection| (node, connection)));
+            .extend(connection.map(|connection| (hop.node, connection)));
         Ok(response)
     }
 
-    async fn take_connection(&mut self, node: NodeId, deadline: Instant) -> Result<Connection, Failure> {
-        if let Some(connection) = self.idle_connections().remove(&node).and_then(Connection::into_usable) {
+    async fn take_connection(&mut self, hop: &Hop, deadline: Instant) -> Result<Connection, Failure> {
+        let node = hop.node;
+        let idle = self.idle_connections().remove(&node).filter(|_| !hop.needs_asking);
+        if let Some(connection) = idle.and_then(|idle| idle.into_usable(&self.cluster.surplus)) {
             return Ok(connection);
         }
-        match timeout_at(deadline, self.cluster.connect(node)).await {
+        match timeout_at(deadline, self.cluster.connect(hop)).await {
             Ok(Ok(stream)) => Ok(Connection::New(stream)),
             Ok(Err(error)) => Err(Failure::NotSent(format!("cannot connect to {node}: {error}"))),
             Err(_) => Err(Failure::NotSent(format!(

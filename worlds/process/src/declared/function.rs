@@ -3,6 +3,7 @@
 use std::borrow::Cow;
 use std::sync::LazyLock;
 
+use hyper::header::LOCATION;
 use regex_lite::Regex;
 use serde_json::Value;
 use tribunal_history::CauseCode;
@@ -10,8 +11,9 @@ use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::errors::is_error;
 use super::request::RequestTemplate;
-use super::rule::{ResponseRule, json_to_text};
+use super::rule::ResponseRule;
 use super::template::Arguments;
+use super::value::{Selection, integer_or_text};
 use super::wire::{Response, Status};
 
 /// What a function returns if it succeeds.
@@ -81,6 +83,12 @@ pub(super) const SIGNATURES: &[Signature] = &[
 ];
 
 impl Signature {
+    /// Returns its key in `[client]`, such as `register.read`.
+    pub(super) fn key(&self) -> String {
+        self.workload
+            .map_or_else(|| self.name.to_owned(), |workload| format!("{workload}.{}", self.name))
+    }
+
     /// Returns true if the function returns stored data, of which there may be none.
     pub(super) fn returns_data(&self) -> bool {
         matches!(self.output, OutputKind::Value | OutputKind::Count | OutputKind::List)
@@ -135,9 +143,7 @@ pub(super) enum IndeterminateReason {
     NoRule,
     #[error("no rule matches (without a `status`, `{0}` applies only to 2xx)")]
     NeedsStatus(&'static str),
-    #[error(
-        "`{0}` needs the body, which may have been cut off (send Content-Length, or give the rule another `status`)"
-    )]
+    #[error("`{0}` needs the body, which has no Content-Length and may have been cut off by a fault")]
     BodyMayBeCut(&'static str),
 }
 
@@ -150,6 +156,10 @@ pub(super) struct DeclaredFunction {
     pub rules: Vec<(RuleKind, ResponseRule)>,
     /// True if values are sent as long text.
     pub has_padding: bool,
+    /// The alternatives that select the version in a successful read.
+    pub version_rules: Vec<ResponseRule>,
+    /// True for a compare-and-set that uses `{version}`.
+    pub sends_version: bool,
 }
 
 impl DeclaredFunction {
@@ -158,19 +168,19 @@ impl DeclaredFunction {
         &self,
         response: &Response,
         arguments: &Arguments,
-    ) -> Result<(RuleKind, Value), IndeterminateReason> {
+    ) -> Result<(RuleKind, Selection), IndeterminateReason> {
         let message = self.without_padding(&response.text);
         let mut unmatched = IndeterminateReason::NoRule;
 
         for &(kind, ref rule) in &self.rules {
-            let text = if kind == RuleKind::Ok {
+            let text = if kind == RuleKind::Ok || rule.compares_value() {
                 &response.text
             } else {
                 &*message
             };
             let status = rule.matches_status(response);
             if !status.unwrap_or(kind.applies_to(response.status)) {
-                if status.is_none() && kind != RuleKind::Ok && rule.extract_value(text, arguments).is_some() {
+                if status.is_none() && kind != RuleKind::Ok && rule.select(response, text, arguments).is_some() {
                     unmatched = IndeterminateReason::NeedsStatus(kind.name());
                 }
                 continue;
@@ -182,14 +192,14 @@ impl DeclaredFunction {
                 return Err(IndeterminateReason::BodyMayBeCut(kind.name()));
             }
 
-            let Some(selected) = rule.extract_value(text, arguments) else {
+            let Some(selected) = rule.select(response, text, arguments) else {
                 continue;
             };
             let value = match (kind, self.signature.output) {
                 _ if rule.extracts_value() => selected,
-                (RuleKind::Redirect, _) => response.location.as_deref().map_or(selected, Value::from),
+                (RuleKind::Redirect, _) => response.header(&LOCATION).map_or(selected, Selection::Text),
                 // A rule that selects no name recognizes the response of the leader itself.
-                (RuleKind::Ok, OutputKind::Leader) => true.into(),
+                (RuleKind::Ok, OutputKind::Leader) => Selection::Json(true.into()),
                 _ => selected,
             };
             return Ok((kind, value));
@@ -197,13 +207,27 @@ impl DeclaredFunction {
         Err(unmatched)
     }
 
+    /// Returns the version in the response to a read. It keeps its quotes, which are part of an entity tag.
+    pub(super) fn select_version(&self, response: &Response, arguments: &Arguments) -> Option<Value> {
+        let rules = self.version_rules.iter();
+        let mut rules = rules.filter(|rule| rule.matches_status(response) != Some(false));
+        match rules.find_map(|rule| rule.select(response, &response.text, arguments))? {
+            Selection::Text(text) => Some(integer_or_text(&text)),
+            Selection::Json(version) => Some(version).filter(|version| !version.is_null()),
+        }
+    }
+
     /// Returns the cause to record for a response that no rule has decided. A bad reply may hide a wrong value.
     pub(super) fn cause_of_unmatched(&self, response: &Response, reason: IndeterminateReason) -> CauseCode {
         let may_be_cut = matches!(reason, IndeterminateReason::BodyMayBeCut(_));
-        match may_be_cut || is_error(response.status, &self.without_padding(&response.text)) {
+        match may_be_cut || self.reports_error(response) {
             true => CauseCode::Unknown,
             false => CauseCode::BadReply,
         }
+    }
+
+    pub(super) fn reports_error(&self, response: &Response) -> bool {
+        is_error(response.status, &self.without_padding(&response.text))
     }
 
     /// Removes the random letters of padded values, in which a pattern could find any short word.
@@ -217,53 +241,30 @@ impl DeclaredFunction {
     }
 
     /// Translates a classified response into the client protocol.
-    pub(super) fn to_reply_body(&self, kind: RuleKind, value: Value, response: &Response) -> Body {
+    pub(super) fn to_reply_body(&self, kind: RuleKind, selected: Selection, response: &Response) -> Body {
         let error = |code| Body::error(code, response.to_string());
-        let value = match (kind, self.signature.name) {
+        let selected = match (kind, self.signature.name) {
             (RuleKind::Rejected | RuleKind::Redirect, _) => return error(ErrorCode::TEMPORARILY_UNAVAILABLE),
             (RuleKind::Mismatch, "create") => return error(ErrorCode::KEY_ALREADY_EXISTS),
+            // A store may change a version without changing the value, so a conflict says nothing about that.
+            (RuleKind::Mismatch, _) if self.sends_version => return error(ErrorCode::TXN_CONFLICT),
             (RuleKind::Mismatch, _) => return error(ErrorCode::PRECONDITION_FAILED),
             (RuleKind::Absent, "cas") => return error(ErrorCode::KEY_DOES_NOT_EXIST),
-            (RuleKind::Absent, _) => Value::Null,
-            (RuleKind::Ok, _) => unquote_value(value),
+            (RuleKind::Absent, _) => Selection::Json(Value::Null),
+            (RuleKind::Ok, _) => selected,
         };
 
         let success = Body::of_type(&format!("{}_ok", self.signature.name));
         match self.signature.output {
             OutputKind::Nothing => success,
-            OutputKind::Count if value.is_null() => success.with("value", 0),
-            OutputKind::Value | OutputKind::Count => success.with("value", value),
-            OutputKind::List => success.with("value", split_into_elements(value)),
-            OutputKind::Id => success.with("id", value),
-            OutputKind::Leader => success.with("leader", value),
-        }
-    }
-}
-
-/// Undoes a store's quoting, so that the texts `17` and `"17"` are both the number 17. Other text stays as it is, and
-/// the checker reports it as a value that nobody wrote.
-pub(super) fn unquote_value(value: Value) -> Value {
-    match value.as_str().map(serde_json::from_str::<Value>) {
-        // A long ID would lose digits as a float.
-        Some(Ok(Value::Number(number))) if !number.is_i64() => value,
-        Some(Ok(inner)) => unquote_value(inner),
-        _ => value,
-    }
-}
-
-/// Returns the elements of a JSON array, the keys of an object, or the words of a text.
-fn split_into_elements(list: Value) -> Vec<Value> {
-    match list {
-        Value::Null => Vec::new(),
-        Value::Array(items) => items.into_iter().map(unquote_value).collect(),
-        Value::Object(entries) => entries.into_iter().map(|(key, _)| unquote_value(key.into())).collect(),
-        other => {
-            let text = json_to_text(&other);
-            let words = text.split(|c: char| c == ',' || c.is_whitespace());
-            words
-                .filter(|word| !word.is_empty())
-                .map(|word| unquote_value(word.into()))
-                .collect()
+            OutputKind::Value => success.with("value", selected.into_value()),
+            OutputKind::Count => match selected.into_value() {
+                Value::Null => success.with("value", 0),
+                count => success.with("value", count),
+            },
+            OutputKind::List => success.with("value", selected.into_elements()),
+            OutputKind::Id => success.with("id", selected.into_identifier()),
+            OutputKind::Leader => success.with("leader", selected.into_value()),
         }
     }
 }

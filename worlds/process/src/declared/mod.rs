@@ -11,15 +11,21 @@
 //! failed only if a rule says so, or if its request was never sent. Everything else is indeterminate. A request is sent
 //! a second time only after a `redirect`, which the file declares to have no effect.
 
+mod advice;
 mod client;
 mod errors;
 mod function;
+mod http;
+mod redirect;
 mod request;
+mod resp;
 mod rule;
 mod table;
 mod template;
 #[cfg(test)]
 mod tests;
+mod value;
+mod versions;
 mod wire;
 
 use std::collections::BTreeSet;
@@ -30,6 +36,7 @@ use tribunal_clients::net::TlsOptions;
 pub(crate) use self::client::{DeclaredClient, DeclaredCluster, NodeEndpoint};
 use self::function::DeclaredFunction;
 pub(crate) use self::request::Headers;
+use self::request::RequestTemplate;
 pub(crate) use self::rule::RuleValue;
 pub(crate) use self::table::{RequestTable, RequestTables, TlsTable};
 use self::template::TextTemplate;
@@ -38,7 +45,7 @@ use self::template::TextTemplate;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Protocol {
     Http,
-    /// Version 2 of Redis' protocol.
+    /// Redis' protocol.
     Resp,
     /// One line of text in each direction.
     Line,
@@ -69,6 +76,8 @@ pub(crate) struct ClientDeclaration {
     node_id: Option<TextTemplate>,
     /// Matches the lines that are not responses.
     ignore: Option<Regex>,
+    /// The commands with which each connection begins.
+    on_connect: Vec<RequestTemplate>,
 }
 
 impl ClientDeclaration {
@@ -77,6 +86,11 @@ impl ClientDeclaration {
         let signatures = self.functions.iter().map(|function| function.signature);
         let own = signatures.filter(|signature| signature.workload == workload);
         own.map(|signature| signature.name.to_owned()).collect()
+    }
+
+    /// Returns true if a compare-and-set needs the version from an earlier read.
+    pub(crate) fn has_versions(&self) -> bool {
+        self.functions.iter().any(|function| function.sends_version)
     }
 
     /// Returns a function of a workload. Without a workload, returns the first one with this name.

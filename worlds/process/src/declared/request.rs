@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 
 use bytes::Bytes;
-use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING};
+use hyper::header::{ACCEPT_ENCODING, CONTENT_LENGTH, CONTENT_TYPE, HOST, HeaderName, HeaderValue, TRANSFER_ENCODING};
 use hyper::{Method, Uri};
 use serde_json::Value;
 use tribunal_maelstrom::excerpt;
@@ -62,7 +62,11 @@ impl RequestTemplate {
             return Err(malformed());
         }
 
-        let mut all = vec![(HOST, TextTemplate::parse("{client}", send.span(), known)?)];
+        let mut all = vec![
+            (HOST, TextTemplate::parse("{client}", send.span(), known)?),
+            // Without this header, a server may choose any compression (RFC 9110, 12.5.3).
+            (ACCEPT_ENCODING, TextTemplate::parse("identity", send.span(), known)?),
+        ];
         for (name, value) in headers {
             all.push(parse_header(name, value, known)?);
         }
@@ -91,6 +95,16 @@ impl RequestTemplate {
 
         let is_json = starts_like_json(&line) && parse_json(&line).is_ok();
         Ok(Self::Line(line, if is_json { Escaping::Json } else { Escaping::Plain }))
+    }
+
+    /// Returns the path of an HTTP request, with the same word for every placeholder.
+    pub(super) fn path(&self) -> Option<String> {
+        let Self::Http { target, .. } = self else { return None };
+        target
+            .render(&Arguments::new(), Escaping::Url)
+            .split('?')
+            .next()
+            .map(str::to_owned)
     }
 
     pub(super) fn render(&self, arguments: &Arguments) -> Result<Request, hyper::http::Error> {

@@ -2,16 +2,21 @@
 
 use std::ops::Range;
 
+use hyper::header::HeaderName;
 use regex_lite::Regex;
 use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
-use serde_json::Value;
 
 use super::Protocol;
 use super::template::{Arguments, Escaping, TextTemplate};
+use super::value::{Selection, json_to_text, parse_document};
 use super::wire::{Response, Status};
 use crate::system::file::Spanned;
 use crate::system::file::error::{SpannedError, unknown_name_message};
+
+const CONDITIONS: [&str; 8] = [
+    "status", "header", "pointer", "missing", "pattern", "base64", "equals", "differs",
+];
 
 /// A rule or a list of rules in a system file. It is checked by hand, since serde cannot say why no form fits.
 #[derive(Clone, Debug, Deserialize)]
@@ -32,14 +37,22 @@ impl JsonSchema for RuleValue {
 #[derive(Clone, Debug, Default)]
 pub(super) struct ResponseRule {
     status: Option<u16>,
+    /// Selects a header in place of the body.
+    header: Option<HeaderName>,
+    /// A pointer to a part that a JSON response must lack. Protobuf's JSON leaves out `false` and empty lists.
+    missing: Option<TextTemplate>,
     /// Selects a part of a JSON response.
     pointer: Option<TextTemplate>,
     /// Must occur in the response, or in its selected part. Its first group selects a part of that.
     pattern: Option<Regex>,
+    is_base64: bool,
+    /// What the selected value must be, and what it must not be.
+    equals: Option<TextTemplate>,
+    differs: Option<TextTemplate>,
 }
 
 impl ResponseRule {
-    /// Parses the alternatives under one key. A pointer may use the `known` placeholders.
+    /// Parses the alternatives under one key. Pointers and comparisons may use the `known` placeholders.
     pub(super) fn parse_all(
         value: &Spanned<RuleValue>,
         protocol: Protocol,
@@ -75,6 +88,7 @@ impl ResponseRule {
             }
         };
 
+        let template = |text: &str| TextTemplate::parse(text, span.clone(), known).map(Some);
         let mut rule = Self::default();
         for condition in conditions {
             match condition {
@@ -85,10 +99,9 @@ impl ResponseRule {
                 ("status", _) => {
                     return mistake("expected a status from 200 to 599; for several, write a list of rules");
                 }
-                ("pointer", toml::Value::String(text)) if text.starts_with('/') => {
-                    rule.pointer = Some(TextTemplate::parse(text, span.clone(), known)?);
-                }
-                ("pointer", _) => return mistake("expected a JSON pointer, such as \"/result/value\""),
+                ("pointer", toml::Value::String(text)) if text.starts_with('/') => rule.pointer = template(text)?,
+                ("missing", toml::Value::String(text)) if text.starts_with('/') => rule.missing = template(text)?,
+                ("pointer" | "missing", _) => return mistake("expected a JSON pointer, such as \"/result/value\""),
                 ("pattern", toml::Value::String(text))
                     if protocol == Protocol::Http && value.is_str() && is_status_pattern(text) =>
                 {
@@ -96,7 +109,15 @@ impl ResponseRule {
                 }
                 ("pattern", toml::Value::String(text)) => rule.pattern = Some(compile_pattern(text, span.clone())?),
                 ("pattern", _) => return mistake("expected a regular expression in quotes, such as '^true$'"),
-                (key, _) => return mistake(&unknown_name_message("key", key, ["status", "pointer", "pattern"])),
+                ("header", _) if protocol != Protocol::Http => return mistake("only HTTP has headers; use a pattern"),
+                ("header", toml::Value::String(text)) if let Ok(name) = text.parse() => rule.header = Some(name),
+                ("header", _) => return mistake("expected the name of a header, such as \"ETag\""),
+                ("base64", toml::Value::Boolean(is_base64)) => rule.is_base64 = *is_base64,
+                ("base64", _) => return mistake("expected base64 = true"),
+                ("equals", toml::Value::String(text)) => rule.equals = template(text)?,
+                ("differs", toml::Value::String(text)) => rule.differs = template(text)?,
+                ("equals" | "differs", _) => return mistake("expected a value in quotes, such as \"{from}\""),
+                (key, _) => return mistake(&unknown_name_message("key", key, CONDITIONS)),
             }
         }
         Ok(rule)
@@ -106,12 +127,17 @@ impl ResponseRule {
     pub(super) fn extracts_value(&self) -> bool {
         match &self.pattern {
             Some(pattern) => pattern.captures_len() > 1,
-            None => self.pointer.is_some(),
+            None => (self.pointer.is_some() || self.header.is_some()) && !self.compares_value(),
         }
     }
 
+    /// Returns true if the rule needs a value exactly as it was written.
+    pub(super) fn compares_value(&self) -> bool {
+        self.equals.is_some() || self.differs.is_some()
+    }
+
     pub(super) fn reads_text(&self) -> bool {
-        self.pointer.is_some() || self.pattern.is_some()
+        self.pointer.is_some() || self.missing.is_some() || self.pattern.is_some() || self.compares_value()
     }
 
     /// Returns whether the response has the rule's status, or `None` if the rule has none.
@@ -119,24 +145,36 @@ impl ResponseRule {
         self.status.map(|status| response.status == Status::Http(status))
     }
 
-    /// Returns the selected part of `text`, or all of it. Returns `None` if the pointer or the pattern does not match.
-    pub(super) fn extract_value(&self, text: &str, arguments: &Arguments) -> Option<Value> {
-        let selected = match &self.pointer {
-            Some(pointer) => {
-                let mut document: Value = serde_json::from_str(text).ok()?;
-                document
-                    .pointer_mut(&pointer.render(arguments, Escaping::JsonPointer))?
-                    .take()
-            }
-            None => text.into(),
-        };
-        let Some(pattern) = &self.pattern else {
-            return Some(selected);
-        };
+    /// Returns the selected part of a response whose body is `text`, or `None` if a condition other than the status fails.
+    pub(super) fn select(&self, response: &Response, text: &str, arguments: &Arguments) -> Option<Selection> {
+        let path = |pointer: &TextTemplate| pointer.render(arguments, Escaping::JsonPointer);
+        if let Some(missing) = &self.missing
+            && parse_document(text)?.pointer(&path(missing)).is_some()
+        {
+            return None;
+        }
 
-        let text = json_to_text(&selected);
-        let group = pattern.captures(&text)?.iter().skip(1).flatten().next();
-        Some(group.map_or(selected, |group| group.as_str().into()))
+        let text = match &self.header {
+            Some(name) => &response.header(name)?,
+            None => text,
+        };
+        let mut selected = match &self.pointer {
+            Some(pointer) => Selection::Json(parse_document(text)?.pointer_mut(&path(pointer))?.take()),
+            None => Selection::Text(text.to_owned()),
+        };
+        if let Some(pattern) = &self.pattern
+            && let Some(group) = pattern.captures(&selected.to_text())?.iter().skip(1).flatten().next()
+        {
+            selected = Selection::Text(group.as_str().to_owned());
+        }
+        if self.is_base64 {
+            selected = selected.decode_base64();
+        }
+
+        let is_value = |expected: &TextTemplate| {
+            json_to_text(&selected.clone().into_value()) == expected.render(arguments, Escaping::Plain)
+        };
+        (self.equals.iter().all(is_value) && !self.differs.iter().any(is_value)).then_some(selected)
     }
 }
 
@@ -147,12 +185,7 @@ fn is_status_pattern(pattern: &str) -> bool {
 
 pub(super) fn compile_pattern(text: &str, span: Range<usize>) -> Result<Regex, SpannedError> {
     Regex::new(text).map_err(|error| {
-        let remedy = "put a backslash before a literal bracket or brace, and use no placeholders";
+        let remedy = "put a backslash before a literal bracket or brace, and compare with a placeholder by `equals`";
         (span, format!("invalid regular expression: {error}; {remedy}"))
     })
-}
-
-/// Returns a string as it is, and anything else as JSON.
-pub(super) fn json_to_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

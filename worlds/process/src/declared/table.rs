@@ -11,7 +11,7 @@ use tribunal_clients::net::{TlsOptions, Verification};
 use super::function::{DeclaredFunction, OutputKind, RuleKind, SIGNATURES, Signature};
 use super::request::{Headers, RequestTemplate};
 use super::rule::{ResponseRule, RuleValue, compile_pattern};
-use super::template::{NODE_PLACEHOLDERS, TextTemplate};
+use super::template::{DERIVED_PLACEHOLDERS, NODE_PLACEHOLDERS, TextTemplate};
 use super::{ClientDeclaration, Protocol};
 use crate::system::file::Spanned;
 use crate::system::file::client::ClientTable;
@@ -35,11 +35,13 @@ pub(crate) struct RequestTable {
     ok: Option<Spanned<RuleValue>>,
     /// The key has no value, or the collection is empty.
     absent: Option<Spanned<RuleValue>>,
-    /// A `cas` found another value, or a `create` found the key. If the request can also fail spuriously with this
+    /// A `cas` found another value or version, or a `create` found the key. If the request can also fail spuriously with this
     /// response, use `rejected` instead.
     mismatch: Option<Spanned<RuleValue>>,
     /// The request had no effect, and never will.
     rejected: Option<Spanned<RuleValue>>,
+    /// In `register.read`, selects the version of the value, which `register.cas` sends as `{version}`.
+    version: Option<Spanned<RuleValue>>,
 }
 
 /// The TLS settings of a declared client.
@@ -86,11 +88,18 @@ impl ClientDeclaration {
             return Err((span, message.to_owned()));
         }
 
+        table.check_versions()?;
+
+        let on_connect = table
+            .on_connect
+            .iter()
+            .map(|command| RequestTemplate::parse_resp(command, &NODE_PLACEHOLDERS));
         let of_node = |text: &Spanned<String>| TextTemplate::parse(text.get_ref(), text.span(), &NODE_PLACEHOLDERS);
         let tls = table.tls.as_ref().map(Spanned::get_ref);
         Ok(Some(Self {
             protocol,
             functions,
+            on_connect: on_connect.collect::<Result<_, _>>()?,
             tls: tls.map(|tls| tls.to_tls_options(directory)).transpose()?,
             server_name: tls.and_then(|tls| tls.server_name.as_ref()).map(of_node).transpose()?,
             node_id: table.node_id.as_ref().map(of_node).transpose()?,
@@ -125,7 +134,11 @@ impl ClientTable {
             .requests()
             .map(|request| &request.send)
             .chain(self.headers.values());
-        let texts = texts.chain(&self.node_id).chain(&self.ignore).map(Spanned::span);
+        let texts = texts
+            .chain(&self.node_id)
+            .chain(&self.ignore)
+            .chain(&self.on_connect)
+            .map(Spanned::span);
         let rules = self.rejected.iter().chain(&self.redirect).map(Spanned::span);
         texts
             .chain(rules)
@@ -151,6 +164,12 @@ impl ClientTable {
         if protocol != Protocol::Line {
             reject_if_present(span_of(&self.ignore), "this key needs api = \"line\"; remove it")?;
         }
+        if protocol != Protocol::Resp {
+            reject_if_present(
+                self.on_connect.first().map(Spanned::span),
+                "this key needs api = \"resp\"; remove it",
+            )?;
+        }
         if protocol != Protocol::Http {
             let of_requests = self
                 .requests()
@@ -162,6 +181,23 @@ impl ClientTable {
             )?;
         }
         Ok(())
+    }
+
+    /// Checks that a version is selected if, and only if, one is sent.
+    fn check_versions(&self) -> Result<(), SpannedError> {
+        let selected = self.register.values().find_map(|request| span_of(&request.version));
+        let sender = self.register.values().find(|request| request.uses("version", self));
+        match (selected, sender) {
+            (selected, None) => reject_if_present(
+                selected,
+                "no request sends this version; use {version} in `register.cas`",
+            ),
+            (None, Some(cas)) => {
+                let message = "{version} comes from a read; add a rule to `register.read`, such as version = { header = \"ETag\" }";
+                Err((cas.send.span(), message.to_owned()))
+            }
+            (Some(_), Some(_)) => Ok(()),
+        }
     }
 
     /// Adds the defaults of `resp`, unless the file declares only other workloads.
@@ -180,6 +216,7 @@ impl ClientTable {
                     absent: None,
                     mismatch: None,
                     rejected: None,
+                    version: None,
                 });
         }
     }
@@ -239,30 +276,20 @@ impl RequestTable {
         client: &ClientTable,
         protocol: Protocol,
     ) -> Result<DeclaredFunction, SpannedError> {
-        let mut known = signature.parameters.to_vec();
-        if known.contains(&"key") {
-            known.push("key_number");
-        }
+        let mut known = Vec::from_iter(signature.parameters.iter().copied().flat_map(forms_of));
         known.push("unique");
         known.extend(NODE_PLACEHOLDERS);
 
-        let headers = || client.headers.iter().chain(&self.headers);
+        let headers = client.headers.iter().chain(&self.headers);
         let request = match protocol {
-            Protocol::Http => RequestTemplate::parse_http(&self.send, headers(), self.body.as_ref(), &known)?,
+            Protocol::Http => RequestTemplate::parse_http(&self.send, headers, self.body.as_ref(), &known)?,
             Protocol::Resp => RequestTemplate::parse_resp(&self.send, &known)?,
             Protocol::Line => RequestTemplate::parse_line(&self.send, &known)?,
         };
 
         // A request that ignored its key or its value would make a correct store look broken.
-        let texts = || headers().map(|(_, value)| value).chain([&self.send]).chain(&self.body);
-        let uses = |name: &str| {
-            texts().any(|text| {
-                text.get_ref()
-                    .replace("{key_number}", "{key}")
-                    .contains(&format!("{{{name}}}"))
-            })
-        };
-        if let Some(unused) = signature.parameters.iter().find(|name| !uses(name)) {
+        let is_sent = |parameter| forms_of(parameter).any(|name| self.uses(name, client));
+        if let Some(unused) = signature.parameters.iter().find(|name| !is_sent(**name)) {
             return Err((
                 self.send.span(),
                 format!("`{}` does not send {{{unused}}}; add it to the request", signature.name),
@@ -274,7 +301,36 @@ impl RequestTable {
             request,
             rules: self.parse_rules(signature, client, protocol, &known)?,
             has_padding: client.value_bytes.is_some(),
+            version_rules: self.parse_version_rules(signature, protocol, &known)?,
+            sends_version: self.uses("version", client),
         })
+    }
+
+    fn uses(&self, placeholder: &str, client: &ClientTable) -> bool {
+        let headers = client.headers.values().chain(self.headers.values());
+        let mut texts = headers.chain([&self.send]).chain(&self.body);
+        texts.any(|text| text.get_ref().contains(&format!("{{{placeholder}}}")))
+    }
+
+    fn parse_version_rules(
+        &self,
+        signature: &Signature,
+        protocol: Protocol,
+        known: &[&'static str],
+    ) -> Result<Vec<ResponseRule>, SpannedError> {
+        let Some(version) = &self.version else {
+            return Ok(Vec::new());
+        };
+        let rules = ResponseRule::parse_all(version, protocol, known)?;
+
+        let problem = if signature.key() != "register.read" {
+            "only `register.read` selects a version; remove this rule"
+        } else if !rules.iter().all(ResponseRule::extracts_value) {
+            "this rule selects nothing; use { header = \"ETag\" }, { pointer = \"/version\" } or a pattern with a group"
+        } else {
+            return Ok(rules);
+        };
+        Err((version.span(), problem.to_owned()))
     }
 
     /// Returns the rules in the order in which they are tried. `ok` is last, since it is often just a status that the
@@ -354,6 +410,14 @@ impl TlsTable {
             ..TlsOptions::default()
         })
     }
+}
+
+/// Returns the placeholders by which a request can send a parameter.
+fn forms_of(parameter: &'static str) -> impl Iterator<Item = &'static str> {
+    let derived = DERIVED_PLACEHOLDERS
+        .into_iter()
+        .filter(move |(source, _)| *source == parameter);
+    [parameter].into_iter().chain(derived.map(|(_, name)| name))
 }
 
 fn span_of<T>(value: &Option<Spanned<T>>) -> Option<Range<usize>> {

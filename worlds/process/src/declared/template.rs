@@ -3,19 +3,32 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 
+use super::value::json_to_text;
 use crate::system::file::error::{SpannedError, unknown_name_message};
 use crate::system::template::syntax::{TemplatePart, parse_template};
 
 /// The placeholders of a node that a request may use.
 pub(super) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
 
+/// The placeholders that send a parameter of a function in another form, each after that parameter.
+pub(super) const DERIVED_PLACEHOLDERS: [(&str, &str); 6] = [
+    ("key", "key_number"),
+    ("key", "key_base64"),
+    ("value", "value_base64"),
+    ("from", "from_base64"),
+    ("from", "version"),
+    ("to", "to_base64"),
+];
+
 /// Everything but the unreserved characters of RFC 3986.
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
-/// The values of the placeholders in one request. Each is a number or a string.
+/// The values of the placeholders in one request. Those in Base64 are encoded when they are used.
 pub(super) type Arguments = BTreeMap<&'static str, Value>;
 
 /// The syntax around a placeholder.
@@ -78,7 +91,12 @@ impl TextTemplate {
         let rendered = self.0.iter().map(|segment| match segment {
             TemplateSegment::Text(text) => text.clone(),
             TemplateSegment::Placeholder { name, is_in_quotes } => {
-                escape(arguments.get(name).unwrap_or(&Value::Null), escaping, *is_in_quotes)
+                let argument = |name| arguments.get(name).unwrap_or(&Value::Null);
+                let value = match name.strip_suffix("_base64") {
+                    Some(plain) => &STANDARD.encode(json_to_text(argument(plain))).into(),
+                    None => argument(*name),
+                };
+                escape(value, escaping, *is_in_quotes)
             }
         });
         rendered.collect()

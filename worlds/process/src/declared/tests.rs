@@ -1,3 +1,5 @@
+mod conversations;
+
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -16,8 +18,10 @@ use tribunal_workload::Failure;
 
 use super::function::RuleKind;
 use super::request::Request;
+use super::resp::parse_reply;
 use super::template::Arguments;
-use super::wire::{Response, Status, parse_resp};
+use super::value::Selection;
+use super::wire::{Response, Status};
 use super::{ClientDeclaration, DeclaredClient, DeclaredCluster, NodeEndpoint};
 use crate::system::file::{SystemFile, SystemFileError};
 use crate::system::template::Values;
@@ -87,23 +91,34 @@ async fn call(keys: &str, function: &str, responses: &[&str]) -> (String, usize)
     }
 
     let find_node = Box::new(|name: &str| name.strip_prefix('n')?.parse().ok().map(NodeId));
-    let cluster = Arc::new(DeclaredCluster::new(parse(keys).unwrap().unwrap(), nodes, find_node));
+    let cluster = Arc::new(DeclaredCluster::new(
+        parse(keys).unwrap().unwrap(),
+        nodes,
+        find_node,
+        Arc::default(),
+    ));
     let mut client = DeclaredClient::new(&cluster, NodeId(1)).unwrap();
+    let result = perform(&mut client, function).await;
+    (result, requests.load(Ordering::SeqCst))
+}
+
+/// Calls a function on the key k1. A write sets it to 7, and a compare-and-set expects 6.
+async fn perform(client: &mut DeclaredClient, function: &str) -> String {
     let request = Body::of_type(function)
         .with("key", "k1")
         .with("value", 7)
         .with("from", 6)
         .with("to", 7);
 
-    let result = match client.send_request(&request, Duration::from_secs(60)).await {
+    match client.send_request(&request, Duration::from_secs(60)).await {
         Ok(reply) => match (reply.as_error(), reply.get("value").or(reply.get("leader"))) {
             (Some((code, _)), _) => format!("error {}", code.0),
             (None, value) => value.map_or("ok".to_owned(), Value::to_string),
         },
         Err(Failure::Broken(_) | Failure::Indefinite { .. }) => "indeterminate".to_owned(),
+        Err(Failure::NotSent(reason)) => reason,
         Err(other) => panic!("{other:?}"),
-    };
-    (result, requests.load(Ordering::SeqCst))
+    }
 }
 
 #[tokio::test]
@@ -124,7 +139,7 @@ async fn response_rules_determine_operation_outcome() {
         (HTTP, "write", &http(200, "busy"), "error 11"),
         (&padded, "write", &http(200, "7-xbusyx"), "ok"),
         (HTTP, "write", &http(503, ""), "indeterminate"),
-        (HTTP, "write", "HTTP/1.0 200 OK\r\n\r\n", "indeterminate"),
+        (HTTP, "write", "HTTP/1.0 200 OK\r\n\r\n", "ok"),
         (HTTP, "write", "HTTP/1.0 200 OK\r\n\r\ndone", "ok"),
         (HTTP, "cas", &http(409, ""), "error 22"),
         (HTTP, "leader", &http(200, "leader is node0"), r#""n1""#),
@@ -218,6 +233,27 @@ fn declaration_errors_have_line_numbers() {
         (HTTP, "redirect = 307", "tls.key = 'key.pem'", 10, "add `cert`"),
         (HTTP, "redirect = 307", "workload = 'set'", 10, "unknown workload"),
         (RESP, "\"^READONLY\"", "503", 5, "only HTTP"),
+        (HTTP, "\"http\"", "\"gRPC\"", 3, "docs/guide/grpc.md"),
+        (HTTP, "{from}", "{version}", 6, "comes from a read"),
+        (HTTP, "{value}}", "{version}}", 5, "unknown placeholder"),
+        (
+            HTTP,
+            "absent =",
+            "version.header = 'ETag', absent =",
+            4,
+            "no request sends",
+        ),
+        (HTTP, "absent =", "version = '/index', absent =", 4, "selects nothing"),
+        (
+            HTTP,
+            "mismatch =",
+            "version.header = 'ETag', mismatch =",
+            6,
+            "only `register.read`",
+        ),
+        (HTTP, "409", "{ equals = '{value}' }", 6, "unknown placeholder"),
+        (HTTP, "redirect = 307", "on_connect = ['AUTH x']", 10, "needs api = "),
+        (LINE, "\"^ok\"", "{ header = 'ETag' }", 5, "only HTTP"),
         (RESP, "resp", "line", 3, "needs requests"),
         (LINE, "register.write", "#", 4, "also need `register.write`"),
     ] {
@@ -229,8 +265,8 @@ fn declaration_errors_have_line_numbers() {
     }
 }
 
-fn random_text(rng: &mut ChaCha8Rng) -> String {
-    let pieces = Vec::from_iter("a|1|é| |\"|'|\\|/|~|%|&|=|?|#|+|{|}|{key}|\r\n|\0|(|[|*|$|-|:".split('|'));
+pub(super) fn random_text(rng: &mut ChaCha8Rng) -> String {
+    let pieces = Vec::from_iter("a|1|é| |\"|'|\\|/|~|%|&|=|?|#|+|{|}|{key}|\r\n|\0|(|[|*|$|-|:|>|_".split('|'));
     (0..rng.random_range(1..8))
         .map(|_| *pieces.choose(rng).unwrap())
         .collect()
@@ -285,7 +321,7 @@ fn arbitrary_text_round_trips_through_templates_and_rules() {
             .find_function(None, "read")
             .unwrap()
             .classify(&response, &arguments);
-        assert_eq!(result, Ok((RuleKind::Ok, json!(value))), "seed {seed}");
+        assert_eq!(result, Ok((RuleKind::Ok, Selection::Json(json!(value)))), "seed {seed}");
     }
 }
 
@@ -320,15 +356,15 @@ fn mutated_declaration_is_rejected_or_renders() {
 fn resp_parser_consumes_only_whole_responses() {
     for seed in 0..2_000 {
         let text = random_text(&mut ChaCha8Rng::seed_from_u64(seed));
-        if let Ok(Some((_, length))) = parse_resp(text.as_bytes()) {
+        if let Ok(Some((_, length))) = parse_reply(text.as_bytes()) {
             assert!(
-                matches!(parse_resp(&text.as_bytes()[..length - 1]), Ok(None)),
+                matches!(parse_reply(&text.as_bytes()[..length - 1]), Ok(None)),
                 "seed {seed}"
             );
         }
 
         let bulk = format!("${}\r\n{text}\r\n", text.len());
-        let (response, length) = parse_resp(format!("{bulk}+OK").as_bytes()).unwrap().unwrap();
+        let (response, length) = parse_reply(format!("{bulk}+OK").as_bytes()).unwrap().unwrap();
         assert_eq!(
             (response.text.as_str(), length),
             (text.trim(), bulk.len()),

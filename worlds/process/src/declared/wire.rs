@@ -1,26 +1,23 @@
 //! Sends a request and reads its response, in bounded memory.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hyper::header::{CONTENT_LENGTH, LOCATION, TRANSFER_ENCODING};
-use redis_protocol::resp2::types::{OwnedFrame, Resp2Frame as _};
-use redis_protocol::resp2::{decode, encode};
+use hyper::HeaderMap;
+use hyper::header::{HeaderName, LOCATION};
 use regex_lite::Regex;
-use serde_json::Value;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tribunal_clients::net::Stream;
-use tribunal_clients::net::http::{HttpConnection, HttpError, RESPONSE_BYTES_MAX};
+use tribunal_clients::net::http::{HttpConnection, HttpError, IdleEnd, RESPONSE_BYTES_MAX};
 use tribunal_history::CauseCode;
 use tribunal_maelstrom::excerpt;
 use tribunal_workload::Failure;
 
+use super::http::decode_response;
 use super::request::Request;
-use super::rule::json_to_text;
-
-/// Maximum number of arrays in a response of Redis' protocol. Its parser recurses into them without a limit.
-const ARRAYS_MAX: usize = 64;
+use super::resp::{PUSH, encode_command, parse_reply};
 
 /// Maximum number of characters of a response in a message.
 const SHOWN_CHARS_MAX: usize = 300;
@@ -40,8 +37,8 @@ pub(super) struct Response {
     pub status: Status,
     /// The body or the line, without white space around it.
     pub text: String,
-    pub location: Option<String>,
-    /// True for an empty body without a length. A server that was killed after its headers sends the same.
+    pub headers: HeaderMap,
+    /// True if only the end of the connection has ended the body, and a kill could explain that.
     pub may_be_cut: bool,
 }
 
@@ -58,8 +55,12 @@ pub(super) enum WireError {
     Incomplete(String),
     #[error("the response is not in Redis' protocol: {0}")]
     NotResp(String),
-    #[error("the response has more than {ARRAYS_MAX} arrays")]
-    TooManyArrays,
+    #[error("the server sent several replies, and the first may belong to an earlier request: {0}")]
+    SeveralReplies(String),
+    #[error("the response has the encoding {0}; only gzip and deflate are supported")]
+    UnsupportedCoding(String),
+    #[error("cannot decompress the response: {0}")]
+    Decompression(#[source] io::Error),
     #[error("the response is larger than {} MiB", RESPONSE_BYTES_MAX >> 20)]
     TooLarge,
 }
@@ -68,7 +69,9 @@ impl WireError {
     /// Tells a response that cannot be used from one that never arrived, which any fault explains.
     pub(super) fn into_failure(self) -> Failure {
         let has_arrived = match &self {
-            Self::NotResp(_) | Self::TooManyArrays | Self::TooLarge | Self::Http(HttpError::TooLarge) => true,
+            Self::NotResp(_) | Self::SeveralReplies(_) | Self::UnsupportedCoding(_) => true,
+            Self::TooLarge | Self::Http(HttpError::TooLarge) => true,
+            Self::Decompression(error) => error.kind() != io::ErrorKind::UnexpectedEof,
             Self::Http(HttpError::Protocol(error)) => error.is_parse(),
             Self::Http(_) | Self::Io(_) | Self::Closed | Self::Incomplete(_) => false,
         };
@@ -85,19 +88,40 @@ impl WireError {
 
 /// A connection without an outstanding request.
 pub(super) enum Connection {
-    /// It has carried no request yet.
+    /// It has carried no operation yet.
     New(Stream),
     Http(Box<HttpConnection>),
     Resp(Stream),
 }
 
+/// Whether a store has ever sent a reply that nobody requested. Another one could arrive just after the next request, and
+/// be taken for its response, so each request then gets a new connection.
+#[derive(Default)]
+pub(super) struct SurplusReplies(AtomicBool);
+
+impl SurplusReplies {
+    fn keep_http(&self, connection: Result<HttpConnection, IdleEnd>) -> Option<Connection> {
+        self.note(matches!(connection, Err(IdleEnd::UnrequestedData)));
+        connection.ok().map(Box::new).map(Connection::Http)
+    }
+
+    fn note(&self, is_surplus: bool) {
+        self.0.fetch_or(is_surplus, Ordering::Relaxed);
+    }
+}
+
 impl Connection {
-    /// Returns the connection, unless the server has closed it or has sent something unrequested.
-    pub(super) fn into_usable(self) -> Option<Self> {
+    /// Returns the connection, unless the server has closed it or sends replies unrequested.
+    pub(super) fn into_usable(self, surplus: &SurplusReplies) -> Option<Self> {
         match self {
             Self::New(_) => Some(self),
-            Self::Http(connection) => connection.if_open().map(Box::new).map(Self::Http),
-            Self::Resp(mut stream) => stream.read_u8().now_or_never().is_none().then_some(Self::Resp(stream)),
+            _ if surplus.0.load(Ordering::Relaxed) => None,
+            Self::Http(connection) => surplus.keep_http(connection.check_idle()),
+            Self::Resp(mut stream) => {
+                let received = stream.read_u8().now_or_never();
+                surplus.note(matches!(received, Some(Ok(byte)) if byte != PUSH));
+                received.is_none().then_some(Self::Resp(stream))
+            }
         }
     }
 
@@ -106,13 +130,23 @@ impl Connection {
         self,
         request: &Request,
         ignore: Option<&Regex>,
+        surplus: &SurplusReplies,
     ) -> Result<(Response, Option<Self>), WireError> {
+        let is_new = matches!(self, Self::New(_));
         match (request, self) {
             (Request::Http(request), Self::New(stream)) => {
-                exchange_http(HttpConnection::new(stream).await?, request).await
+                exchange_http(HttpConnection::new(stream).await?, request, surplus).await
             }
-            (Request::Http(request), Self::Http(connection)) => exchange_http(*connection, request).await,
-            (Request::Resp(words), Self::New(stream) | Self::Resp(stream)) => exchange_resp(stream, words).await,
+            (Request::Http(request), Self::Http(connection)) => exchange_http(*connection, request, surplus).await,
+            (Request::Resp(words), Self::New(mut stream) | Self::Resp(mut stream)) => {
+                let (response, rest) = exchange_resp(&mut stream, words).await?;
+                let has_surplus = rest.trim_ascii_start().first().is_some_and(|byte| *byte != PUSH);
+                surplus.note(has_surplus);
+                if has_surplus && !is_new {
+                    return Err(WireError::SeveralReplies(format!("{response}, {}", excerpt(&rest))));
+                }
+                Ok((response, rest.is_empty().then_some(Self::Resp(stream))))
+            }
             // The connection is not used again, since a further line would be taken for the next response.
             (Request::Line(text), Self::New(stream)) => Ok((exchange_line(stream, text, ignore).await?, None)),
             _ => unreachable!("all requests of a client have the same protocol"),
@@ -123,32 +157,16 @@ impl Connection {
 async fn exchange_http(
     connection: HttpConnection,
     request: &hyper::Request<Bytes>,
+    surplus: &SurplusReplies,
 ) -> Result<(Response, Option<Connection>), WireError> {
-    let (received, connection) = connection.send(request.clone()).await?;
-    let status = received.status().as_u16();
-    let headers = received.headers();
-    let has_length = status == 204 || headers.contains_key(CONTENT_LENGTH) || headers.contains_key(TRANSFER_ENCODING);
-
-    let response = Response {
-        location: headers
-            .get(LOCATION)
-            .map(|value| String::from_utf8_lossy(value.as_bytes()).into_owned()),
-        may_be_cut: !has_length && received.body().is_empty(),
-        ..Response::new(Status::Http(status), &String::from_utf8_lossy(received.body()))
-    };
-    Ok((response, connection.map(Box::new).map(Connection::Http)))
+    let (received, connection) = connection.exchange(request.clone()).await?;
+    let response = decode_response(request.method(), received)?;
+    Ok((response, surplus.keep_http(connection)))
 }
 
-async fn exchange_resp(mut stream: Stream, words: &[String]) -> Result<(Response, Option<Connection>), WireError> {
-    let command = OwnedFrame::Array(
-        words
-            .iter()
-            .map(|word| OwnedFrame::BulkString(word.clone().into()))
-            .collect(),
-    );
-    let mut request = vec![0; command.encode_len(false)];
-    encode::encode(&mut request, &command, false).expect("the buffer has the length of the frame");
-    stream.write_all(&request).await?;
+/// Returns the reply to a command, and the bytes that have arrived behind it.
+pub(super) async fn exchange_resp(stream: &mut Stream, words: &[String]) -> Result<(Response, Vec<u8>), WireError> {
+    stream.write_all(encode_command(words).as_bytes()).await?;
     stream.flush().await?;
 
     let mut received = Vec::with_capacity(1 << 12);
@@ -156,39 +174,11 @@ async fn exchange_resp(mut stream: Stream, words: &[String]) -> Result<(Response
         if stream.read_buf(&mut received).await? == 0 {
             return Err(connection_closed_error(&received));
         }
-        if let Some((response, length)) = parse_resp(&received)? {
-            return Ok((response, (length == received.len()).then_some(Connection::Resp(stream))));
+        if let Some((response, end)) = parse_reply(&received)? {
+            return Ok((response, received.split_off(end)));
         }
     }
     Err(WireError::TooLarge)
-}
-
-/// Returns the first response in `bytes` with its length, or `None` if it is not complete yet.
-pub(super) fn parse_resp(bytes: &[u8]) -> Result<Option<(Response, usize)>, WireError> {
-    let starts_array = |pair: &&[u8]| pair[0] == b'*' && (pair[1].is_ascii_digit() || pair[1] == b'+');
-    if bytes.starts_with(b"*") && bytes.windows(2).filter(starts_array).count() > ARRAYS_MAX {
-        return Err(WireError::TooManyArrays);
-    }
-
-    let decoded = decode::decode(bytes).map_err(|_| WireError::NotResp(excerpt(bytes)))?;
-    Ok(decoded.map(|(frame, length)| {
-        let response = match frame {
-            OwnedFrame::Null => Response::new(Status::Plain, "(nil)"),
-            OwnedFrame::Error(message) => Response::new(Status::RespError, &message),
-            other => Response::new(Status::Plain, &json_to_text(&to_json(other))),
-        };
-        (response, length)
-    }))
-}
-
-fn to_json(frame: OwnedFrame) -> Value {
-    match frame {
-        OwnedFrame::SimpleString(bytes) | OwnedFrame::BulkString(bytes) => String::from_utf8_lossy(&bytes).into(),
-        OwnedFrame::Error(message) => message.into(),
-        OwnedFrame::Integer(number) => number.into(),
-        OwnedFrame::Array(frames) => frames.into_iter().map(to_json).collect(),
-        OwnedFrame::Null => Value::Null,
-    }
 }
 
 async fn exchange_line(mut stream: Stream, request: &str, ignore: Option<&Regex>) -> Result<Response, WireError> {
@@ -228,9 +218,13 @@ impl Response {
         Self {
             status,
             text: text.trim().to_owned(),
-            location: None,
+            headers: HeaderMap::new(),
             may_be_cut: false,
         }
+    }
+
+    pub(super) fn header(&self, name: &HeaderName) -> Option<String> {
+        Some(String::from_utf8_lossy(self.headers.get(name)?.as_bytes()).into_owned())
     }
 }
 
@@ -242,7 +236,7 @@ impl fmt::Display for Response {
             text.push('…');
         }
 
-        match (self.status, &self.location) {
+        match (self.status, self.header(&LOCATION)) {
             (Status::Http(status @ 300..=399), Some(location)) => {
                 write!(f, "{status} to {}", excerpt(location.as_bytes()))
             }

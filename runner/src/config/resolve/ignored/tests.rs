@@ -38,7 +38,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     (
         "client.",
         "command api url workload isolation route failover value_bytes read_share functions.* rejected redirect node_id \
-         headers.* ignore",
+         headers.* ignore on_connect",
     ),
     ("client.tls.", "ca cert key server_name verify"),
     ("client.register.*.", REQUEST_KEYS),
@@ -75,7 +75,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
 const NODE_KEYS: &str = "name count services command first_start bootstrap init ready user image data_path env.* \
     files.* disk damage read_only detached faults clients min_count cwd wait_for_leader";
 
-const REQUEST_KEYS: &str = "send body headers.* ok absent mismatch rejected";
+const REQUEST_KEYS: &str = "send body headers.* ok absent mismatch rejected version";
 
 /// The same for a campaign file, apart from the flags of a run.
 const ALWAYS_APPLIED_CAMPAIGN_KEYS: &[(&str, &str)] = &[

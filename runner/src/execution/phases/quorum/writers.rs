@@ -109,7 +109,18 @@ impl<'a, W: World> Writer<'a, W> {
 
     /// Returns `None` if nothing could be sent, or if the run was stopped.
     pub async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
-        self.write_as(WriteKind::Fresh, timeout).await
+        let attempt = self.write_as(WriteKind::Fresh, timeout).await;
+
+        // A conditional write may follow under a fault that blocks reads, so its version is read now.
+        if let Some(key) = self.written_key.as_ref().filter(|_| self.run.spec.system.has_versions) {
+            self.state.process = self.state.recorder.new_process();
+            let (worker, generator) = self.state.worker_and_generator();
+            let read = generator.read(key);
+            if !perform_once(worker, generator, &read).await {
+                self.written_key = None;
+            }
+        }
+        attempt
     }
 
     async fn write_as(&mut self, kind: WriteKind, timeout: Duration) -> Option<Attempt> {

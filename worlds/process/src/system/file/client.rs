@@ -84,6 +84,9 @@ pub(crate) struct ClientTable {
     pub headers: Headers,
     /// For `"line"`, a pattern for the lines that are not responses, such as a greeting.
     pub ignore: Option<Spanned<String>>,
+    /// For `"resp"`, the commands with which each connection begins, such as `["AUTH secret", "SELECT 2"]`.
+    #[serde(default)]
+    pub on_connect: Vec<Spanned<String>>,
     /// Makes a declared client use TLS.
     pub tls: Option<Spanned<TlsTable>>,
 }
@@ -167,6 +170,10 @@ impl ClientTable {
                 .chain(Protocol::ALL.map(Protocol::name))
         };
         match &self.api {
+            Some(name) if name.get_ref().eq_ignore_ascii_case("grpc") => {
+                let message = "gRPC needs a client program; replace `api` with a `command`, such as the example in docs/guide/grpc.md";
+                Err((name.span(), message.to_owned()))
+            }
             Some(name) if !known().any(|known| known == name.get_ref()) => {
                 Err((name.span(), unknown_name_message("api", name.get_ref(), known())))
             }

@@ -85,6 +85,11 @@ impl Details {
         self.declared.is_some()
     }
 
+    /// Returns true if the declared compare-and-set sends the version from an earlier read.
+    pub fn has_versions(&self) -> bool {
+        self.declared.as_ref().is_some_and(|declared| declared.has_versions())
+    }
+
     /// Returns `quorum`.
     pub fn quorum(&self) -> Option<&super::quorum::DeclaredQuorum> {
         self.quorum.as_ref()

@@ -18,7 +18,7 @@ pub(crate) struct TimeoutsTable {
     /// Time limit for `build`. Default: 15 minutes.
     build: Option<Spanned<String>>,
     /// Time limit for each stage of the start: a command of `init` or `setup`, a role becoming ready, the first
-    /// election. Default: 90 seconds.
+    /// election, the first requests. Default: 90 seconds.
     start: Option<Spanned<String>>,
     /// Time limit for one run of `ready`, or of a fault's `check`. Default: 5 seconds.
     probe: Option<Spanned<String>>,
