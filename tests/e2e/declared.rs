@@ -94,15 +94,6 @@ fn line_client_passes_correct_store_and_fails_broken_one() {
 }
 
 #[test]
-fn wrong_success_rule_is_not_blamed_on_the_store() {
-    let Some(toy) = Toy::new("http") else { return };
-    toy.edit("store.toml", "ok = 200 }", "ok = 204 }");
-
-    let headline = toy.run(2, " --liveness-bound 2s").verdict.headline;
-    assert!(headline.contains("matches no rule"), "{headline}");
-}
-
-#[test]
 fn damaged_values_that_match_no_rule_do_not_pass() {
     let Some(toy) = Toy::new("line") else { return };
     toy.edit("server.py", "import sys", "import sys, random; random.seed(1)");
@@ -128,7 +119,7 @@ fn tls_verifies_the_name_of_the_server() {
     }
 
     let build = "build = 'openssl req -x509 -newkey ed25519 -nodes -keyout key.pem -out cert.pem -subj /CN=toy \
-                 -addext subjectAltName=DNS:n1.toy -addext basicConstraints=CA:FALSE'\ntimeouts.recovery = '2s'\n[node]";
+                 -addext subjectAltName=DNS:n1.toy -addext basicConstraints=CA:FALSE'\n[node]";
     toy.edit("store.toml", "[node]", build);
     toy.edit(
         "store.toml",
@@ -143,6 +134,7 @@ fn tls_verifies_the_name_of_the_server() {
     toy.run(0, " --liveness-bound 20s");
 
     toy.edit("store.toml", "{name}.toy", "other");
+    toy.edit("store.toml", "[node]", "timeouts.start = '15s'\n[node]");
     let text = toy.tribunal(1, DOCTOR);
     assert!(text.contains("certificate"), "{text}");
 }
@@ -153,7 +145,7 @@ fn doctor_shows_requests_and_detects_state_outside_data_directory() {
     toy.edit("store.toml", "count = 3", "count = 1");
     toy.edit("store.toml", " {data}", " .");
 
-    let first = toy.tribunal(1, DOCTOR);
+    let first = toy.tribunal(1, &format!("{DOCTOR} -v"));
     assert!(
         first.contains(r#"GET /keys/doctor-n1  ->  404 {"result": "NONE"}  [absent]"#),
         "{first}"
@@ -164,7 +156,8 @@ fn doctor_shows_requests_and_detects_state_outside_data_directory() {
     assert!(second.contains("did not start empty"), "{second}");
 
     toy.edit("store.toml", "[node]", "[node]\ncwd = '{data}'");
-    toy.tribunal(0, DOCTOR);
+    let third = toy.tribunal(0, DOCTOR);
+    assert!(!third.contains("GET /keys"), "{third}");
 }
 
 #[test]

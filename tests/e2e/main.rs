@@ -42,6 +42,7 @@ mod requests;
 mod s3;
 mod search;
 mod secret_options;
+mod setup;
 mod simulation_world;
 mod sql;
 mod ssh;

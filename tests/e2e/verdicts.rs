@@ -173,8 +173,9 @@ fn doctor_waits_for_a_node_that_is_ready_but_does_not_serve_yet() {
     let Some(store) = Store::new("correct", 1, "", "") else {
         return;
     };
-    let election = "    if body[\"type\"] == \"read\" and not os.path.exists(\"elected\"):\n        \
-                    os.mkdir(\"elected\")\n        return {\"type\": \"error\", \"code\": 11, \"text\": \"no leader\"}\n";
+    // The pauses between so many attempts add up to several seconds.
+    let election = "    if body[\"type\"] == \"read\" and len(os.listdir()) < 80:\n        \
+                    os.mkdir(str(len(os.listdir())))\n        return {\"type\": \"error\", \"code\": 11, \"text\": \"no leader\"}\n";
     store.add_to_client(election);
     let (code, text) = store.tribunal("doctor store.toml --op-timeout 2s");
     assert!(code == 0 && text.contains("waiting for n1 to serve"), "{text}");

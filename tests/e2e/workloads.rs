@@ -188,12 +188,12 @@ fn a_client_may_block_for_as_long_as_a_partition_lasts() {
 }
 
 #[test]
-fn store_rejecting_all_writes_fails_coverage() {
-    let Some(toy) = Toy::new("bank", "read-only", None) else {
+fn store_that_stops_accepting_writes_fails_recovery_and_coverage() {
+    let Some(toy) = Toy::new("bank", "one-write", None) else {
         return;
     };
     // The run also sees that the store makes no progress, and a check of its directory keeps that.
-    let flags = "-w bank --nemesis none --time-limit 2s --liveness-bound 5s";
+    let flags = "-w bank --nodes 1 --nemesis none --time-limit 2s --liveness-bound 5s";
     let run = toy.tribunal(1, &format!("run --system store.toml {flags}"));
     assert_eq!(verdict(&run, "progress-after-heal"), Some(Outcome::Fail));
     for report in [run, toy.tribunal(1, "check runs/run/latest")] {

@@ -24,12 +24,12 @@ pub(crate) struct ClientActivity {
     pub overlapping: u64,
     /// The nodes that served an operation in each phase.
     served: BTreeMap<Phase, BTreeSet<NodeId>>,
-    /// The functions with which the nodes were asked to show that they have recovered.
-    pub liveness_functions: BTreeSet<String>,
     /// The nodes whose clients were served while the node was down, and so talk to another one.
     pub bypassed: BTreeSet<NodeId>,
     /// For each node that is down: since when, and the time of the first operation that it seems to have served.
     down: BTreeMap<NodeId, (u64, Option<u64>)>,
+    /// The nodes whose pause has been requested.
+    pausing: BTreeSet<NodeId>,
     /// Acknowledged writes.
     pub writes: u64,
     /// The number of acknowledged writes at the start of each kill, by its step.
@@ -75,9 +75,6 @@ impl ClientActivity {
         match event {
             Event::Phase(event) => self.phase = Some(event.phase),
             Event::Invoke(invocation) => {
-                if self.phase == Some(Phase::Liveness) {
-                    self.liveness_functions.insert(invocation.function.clone());
-                }
                 let operation = OpenOperation {
                     invoked: invocation.seq,
                     invoked_ns: invocation.time_ns,
@@ -123,10 +120,18 @@ impl ClientActivity {
                 }
                 NemesisAction::NoEffect | NemesisAction::Stop | NemesisAction::Error => {}
             },
-            Event::Node(event) if matches!(event.state, NodeState::Killed | NodeState::Paused) => {
+            // A pause is recorded when it is requested, and a container engine may take seconds to carry it out.
+            Event::Nemesis(event) if event.kind == FaultKind::Pause && event.action == NemesisAction::Effective => {
+                for node in event.nodes.iter().filter(|node| self.pausing.contains(node)) {
+                    self.down.entry(*node).or_insert((event.time_ns, None));
+                }
+            }
+            Event::Node(event) if event.state == NodeState::Paused => _ = self.pausing.insert(event.node),
+            Event::Node(event) if event.state == NodeState::Killed => {
                 self.down.entry(event.node).or_insert((event.time_ns, None));
             }
             Event::Node(event) => {
+                self.pausing.remove(&event.node);
                 if let Some((_, Some(served_ns))) = self.down.remove(&event.node)
                     && served_ns + MARGIN_NS < event.time_ns
                 {

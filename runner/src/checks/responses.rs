@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::{CauseCode, Completion, Event, Outcome, ProcessId, Property, Value};
+use tribunal_history::{CauseCode, Completion, Event, Phase, ProcessId, Property, Value};
 use tribunal_reports::plural;
 use tribunal_workload::{FunctionRoles, Role};
 
@@ -36,6 +36,8 @@ struct ResponseCounts {
     unusable: u64,
     /// The description of the first unusable response.
     example: Option<String>,
+    /// The cause of the first operation that did not succeed.
+    first_error: Option<String>,
 }
 
 impl ResponseCounts {
@@ -51,6 +53,7 @@ impl ResponseCounts {
         self.succeeded += other.succeeded;
         self.unusable += other.unusable;
         self.example = self.example.take().or(other.example);
+        self.first_error = self.first_error.take().or(other.first_error);
     }
 }
 
@@ -88,6 +91,13 @@ impl ResponseCounter {
             }
             Event::Ok(end) => self.complete(end, true),
             Event::Fail(end) | Event::Info(end) => self.complete(end, false),
+            // The first requests may meet a store that is still starting, and say nothing about the workload's functions.
+            Event::Phase(event) if event.phase == Phase::Safety => {
+                self.counts = Responses {
+                    absent_reads: self.counts.absent_reads,
+                    ..Responses::default()
+                };
+            }
             Event::Phase(_) | Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
         }
     }
@@ -102,6 +112,9 @@ impl ResponseCounter {
         let counts = &mut self.counts;
         let function = counts.functions.entry(request.function).or_default();
         function.count(is_ok, unusable);
+        if let Some(cause) = &end.cause {
+            function.first_error.get_or_insert_with(|| cause.text.clone());
+        }
 
         if !request.role.is_write() {
             counts.reads.count(is_ok, unusable);
@@ -139,8 +152,12 @@ impl Responses {
     fn describe_unsuccessful(&self, claimed: &BTreeSet<String>, attempts_min: u64) -> Option<String> {
         let mut used = self.functions.iter().filter(|(name, _)| claimed.contains(*name));
         let (name, counts) = used.find(|(_, counts)| counts.succeeded == 0 && counts.attempts >= attempts_min)?;
+        let error = counts
+            .first_error
+            .as_ref()
+            .map_or_else(String::new, |error| format!(" ({error})"));
         Some(format!(
-            "{name} never succeeded in {}",
+            "{name} never succeeded in {}{error}",
             plural(counts.attempts, "attempt")
         ))
     }
@@ -169,26 +186,12 @@ impl Responses {
         let are_many = unusable * DISREGARDED_ONE_IN >= unusable + succeeded;
         Some(BuiltInProperty::ResponseRules.property(gap.fail_if_required_and_untested(are_many || may_hide_loss)))
     }
-
-    /// Makes a failed recovery inconclusive if the store responds, but one of the functions that it `needed` has never
-    /// matched its rule for success. The rule is then more likely wrong than the store.
-    pub(super) fn excuse_wrong_rule(&self, recovery: &mut Property, needed: &BTreeSet<String>) {
-        let counts = needed.iter().filter_map(|function| self.functions.get(function));
-        let mut unsuccessful = counts.filter(|counts| counts.succeeded == 0);
-
-        // A slow machine may have made it inconclusive already, but the rule is the likelier cause.
-        if matches!(recovery.verdict, Outcome::Fail | Outcome::Unknown)
-            && let Some(example) = unsuccessful.find_map(|counts| counts.example.as_ref())
-        {
-            recovery.verdict = Outcome::Unknown;
-            recovery.detail +=
-                &format!(", but its response matches no rule ({example}); check `ok` in the system file");
-        }
-    }
 }
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Outcome;
+
     use super::*;
     use crate::checks::activity::ClientActivity;
     use crate::checks::tests::history;
@@ -201,20 +204,6 @@ mod tests {
     fn after_reads(first: &str, reads: usize) -> Property {
         let steps = format!("{first}{}", ", read 1".repeat(reads));
         responses(&steps).rules_property(true).expect("reads")
-    }
-
-    #[test]
-    fn wrong_rule_excuses_only_a_recovery_that_needed_its_function() {
-        for (assessment, needed, is_excused) in [
-            (Assessment::violated("late"), "read", true),
-            (Assessment::undecided("late"), "read", true),
-            (Assessment::violated("late"), "write", false),
-        ] {
-            let mut recovery = BuiltInProperty::Recovery.property(assessment);
-            responses("timeout 1, garbage").excuse_wrong_rule(&mut recovery, &[needed.to_owned()].into());
-            assert_eq!(recovery.verdict == Outcome::Unknown, is_excused);
-            assert_eq!(recovery.detail.contains("x7"), is_excused, "{recovery:?}");
-        }
     }
 
     #[test]

@@ -300,6 +300,25 @@ fn file_outside_data_directory_is_reported_without_failing_run() {
 }
 
 #[test]
+fn paused_node_is_down_only_once_the_pause_is_verified() {
+    for (steps, is_bypassed) in [("down, read 0, kill, up", false), ("down, kill, read 0, up", true)] {
+        let mut events = history(steps);
+        for event in &mut events {
+            match event {
+                Event::Node(event) if event.state == NodeState::Killed => event.state = NodeState::Paused,
+                Event::Nemesis(event) => {
+                    event.kind = tribunal_history::FaultKind::Pause;
+                    event.nodes = vec![NodeId(1)];
+                }
+                _ => {}
+            }
+        }
+        let activity = super::activity::ClientActivity::from_events(&events, &Default::default());
+        assert_eq!(activity.bypassed.contains(&NodeId(1)), is_bypassed, "{steps}");
+    }
+}
+
+#[test]
 fn response_from_down_node_marks_it_as_bypassed() {
     let bypassed = |steps| {
         super::activity::ClientActivity::from_events(&history(steps), &Default::default())

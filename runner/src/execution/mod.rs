@@ -4,6 +4,7 @@ pub(crate) mod built_in_client;
 pub(crate) mod bursts;
 pub(crate) mod fail_fast;
 pub(crate) mod fault_target;
+pub(crate) mod first_requests;
 pub(crate) mod phases;
 mod progress;
 pub mod recorder;

@@ -1,6 +1,7 @@
 //! The phases of a run on a started cluster, in any world: safety under faults, heal, liveness, final reads.
 //!
 //! ```text
+//! start        a write and two reads through each node show that the client works
 //! safety       clients issue operations while the nemesis injects faults
 //! heal         every fault has been undone
 //! liveness     each node must serve a write and a read within the liveness bound; the quorum is probed
@@ -44,6 +45,7 @@ use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::config::spec::RunSpec;
 use crate::execution::bursts::LoadControl;
+use crate::execution::first_requests::{FirstRequests, SetupError};
 use crate::execution::recorder::Recorder;
 use crate::execution::timing::RunObserver;
 use crate::execution::{ActiveRun, Progress, Stage};
@@ -90,7 +92,23 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Measurements {
-        let (keys, walk) = self.run_safety_phase(schedule, seen).await;
+        let nodes = self.world.homes();
+        let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
+        let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
+
+        let first_keys = match self.send_first_requests(&mut clients).await {
+            Ok(keys) => keys,
+            Err(error) => {
+                seen.started = false;
+                seen.harness_errors.push(error.to_string());
+                self.stop.store(true, Ordering::SeqCst);
+                return Measurements::default();
+            }
+        };
+        self.start_clients(&mut clients).await;
+
+        let (mut keys, walk) = self.run_safety_phase(clients, schedule, seen).await;
+        keys.extend(first_keys);
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
         let followers = if self.has_workload_ended() {
@@ -116,6 +134,26 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             properties: Vec::from_iter(self.recall_majorities(seen).await),
             ..Measurements::default()
         }
+    }
+
+    /// Shows that the workload's clients work, and returns the keys that this has written.
+    async fn send_first_requests(
+        &self,
+        clients: &mut [ClientState<W::Env, W::Client>],
+    ) -> Result<Vec<String>, SetupError> {
+        let notice = |line: &str| self.progress.notice(line);
+        let Some(requests) = FirstRequests::of_run(self.spec, self.cluster, &notice) else {
+            return Ok(Vec::new());
+        };
+
+        // Clients go to the nodes in turn. A node that is left without one must still serve after the faults.
+        let nodes = self.world.nodes();
+        let count = requests.client_count(nodes.len());
+        let uncovered = (0..).zip(nodes).take(count).skip(clients.len());
+        let mut extra = Vec::from_iter(uncovered.map(|(number, node)| self.new_client_state(node, number)));
+
+        let states = clients.iter_mut().take(count).chain(&mut extra);
+        requests.send(states.map(ClientState::worker_and_generator)).await
     }
 
     /// Writes and reads through each node.
@@ -343,12 +381,12 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Clients work while the nemesis follows its schedule; then every fault is undone. Returns the keys in use.
-    async fn run_safety_phase(&self, schedule: &Schedule, seen: &mut Observations) -> (BTreeSet<String>, WalkResult) {
-        let nodes = self.world.homes();
-        let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
-        let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
-        self.start_clients(&mut clients).await;
-
+    async fn run_safety_phase(
+        &self,
+        mut clients: Vec<ClientState<W::Env, W::Client>>,
+        schedule: &Schedule,
+        seen: &mut Observations,
+    ) -> (BTreeSet<String>, WalkResult) {
         self.progress.stage(Stage::Safety);
         self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {

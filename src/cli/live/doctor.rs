@@ -15,6 +15,7 @@ use tribunal_world_process::compose::{EngineKind, remove_leftovers};
 use tribunal_world_process::helper;
 use tribunal_world_process::system::Shipped;
 
+use crate::cli::console::output;
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::ignored;
 use crate::cli::process::interrupt;
@@ -58,6 +59,7 @@ pub fn run(args: &DoctorArgs) -> CommandResult {
         Status::Ok => answer!("ok     {text}"),
         Status::Wrong => answer!("wrong  {text}"),
         Status::Unavailable => answer!("no     {text}"),
+        Status::Detail if output::verbose_count() == 0 => {}
         _ => answer!("       {text}"),
     };
     let interrupted = interrupt::install_flag()?;

@@ -81,7 +81,7 @@ def apply(state: Body, body: Body) -> Body:
 def execute(body: Body) -> str:
     with lock:
         if not is_read(body):
-            if bug == "read-only":
+            if bug == "one-write" and os.fstat(log).st_size > 0:
                 return json.dumps(error(14))
             os.write(log, json.dumps(body).encode() + b"\n")
             if bug != "no-fsync":

@@ -4,18 +4,26 @@ import os
 import runpy
 import sys
 import time
+from pathlib import Path
 
 mode, name, data = sys.argv[1:4]
 marker = f"started-{name}"
 is_restart = os.path.exists(marker)
 open(marker, "w").close()
 
+
+def record_count() -> int:
+    return Path(data, "log").read_text().count("\n")
+
+
 if mode == "slow-restart" and is_restart:
     time.sleep(16)
 elif mode == "cannot-reopen" and is_restart:
     raise ValueError("torn record")
 elif mode == "hangs-at-first" and not is_restart:
-    os.fsync = lambda _: time.sleep(3600)  # type: ignore[assignment]
+    # Only the write of the first requests is acknowledged.
+    sync = os.fsync
+    os.fsync = lambda file: time.sleep(3600) if record_count() > 1 else sync(file)  # type: ignore[assignment]
 elif mode == "starved":
     # Four processes share one CPU, so each waits for at least three quarters of the time on any machine.
     os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
@@ -25,5 +33,5 @@ elif mode == "starved":
             while True:
                 pass
 
-sys.argv = ["server.py", "register", "read-only" if mode == "starved" else "none", name, *sys.argv[4:], data]
+sys.argv = ["server.py", "register", "one-write" if mode == "starved" else "none", name, *sys.argv[4:], data]
 runpy.run_path("server.py")

@@ -207,14 +207,7 @@ fn recovery(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     }
 
     let served = activity.serving_nodes(Phase::Liveness);
-    let mut property = recovery_property(spec.checks.liveness_bound, test.nodes?.seen, &served, events, load);
-    if property.verdict == Outcome::Fail && activity.writes == 0 && test.live_run.is_ok() {
-        property.detail += "; no write ever succeeded, so the faults are probably not the cause; try `tribunal doctor`";
-    }
-    if spec.system.has_declared_client {
-        let responses = &activity.responses.counts;
-        responses.excuse_wrong_rule(&mut property, &activity.liveness_functions);
-    }
+    let property = recovery_property(spec.checks.liveness_bound, test.nodes?.seen, &served, events, load);
     found.properties.push(property);
     Ok(())
 }

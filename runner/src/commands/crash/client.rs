@@ -139,8 +139,7 @@ impl<'a> CrashClient<'a> {
         // The start of a client process must not count against the node. The check itself retries after a failure.
         let _ = self.connection.connect(bound).await;
 
-        // Recording disks are slow, so one request may take a good part of the time.
-        let (worker, generator) = self.worker_and_generator(self.timeout().max(bound / 4));
+        let (worker, generator) = self.patient_worker();
         tribunal_workload::liveness(worker, generator, bound).await
     }
 
@@ -154,7 +153,7 @@ impl<'a> CrashClient<'a> {
         keys.extend((!self.generator.is_read_out(&first)).then_some(first));
 
         let session = self.session;
-        let (worker, generator) = self.worker_and_generator(self.timeout().max(session.patience / 4));
+        let (worker, generator) = self.patient_worker();
         let reads = tribunal_workload::final_reads(worker, generator, &keys, session.patience).await;
         if reads.unread.is_empty() {
             return Ok(());
@@ -169,6 +168,12 @@ impl<'a> CrashClient<'a> {
         };
         let reason = session.nodes.prefix_with_node_name(reads.node, &reason);
         Err(Symptom::timeout(kind, session.patience, &reason))
+    }
+
+    /// Returns the worker for requests that are repeated until they succeed. Recording disks are slow, so one of them may take a
+    /// good part of the time.
+    pub fn patient_worker(&mut self) -> (Worker<'_, ToolEnv, BoxClient, StepRecorder>, &mut dyn Generator) {
+        self.worker_and_generator(self.timeout().max(self.session.patience / 4))
     }
 
     fn worker_and_generator(
@@ -222,7 +227,7 @@ pub(super) enum OperationError {
 
 /// Adds the operations of one client to those of all. A process ID is the number of a client.
 #[derive(Clone)]
-struct StepRecorder {
+pub(super) struct StepRecorder {
     steps: Arc<Mutex<Vec<ClientOperation>>>,
     /// The client's identity in the history.
     client: u32,

@@ -28,6 +28,7 @@ use crate::config::nemesis::trigger_set::KILL;
 use crate::config::spec::RunSpec;
 use crate::config::variation::SettingsVariation;
 use crate::config::{BoxClient, ClientContext, Node};
+use crate::execution::first_requests::SetupError;
 use crate::support::nanos;
 use crate::support::threads::lock;
 
@@ -49,6 +50,7 @@ pub(super) struct ExecutionRecord {
     pub end_ns: u64,
     /// True for a workload whose nodes have started.
     pub was_ready: bool,
+    pub setup_error: Option<SetupError>,
     /// The time from the start of the nodes to the first operation that succeeded.
     pub first_success_after: Option<Duration>,
     /// For a recovery that began with a bare quorum: whether that has served.

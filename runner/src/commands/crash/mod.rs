@@ -86,6 +86,10 @@ struct SharedSearchState {
     deadline: OnceLock<Instant>,
     /// Ends all work at once when set.
     stop: AtomicBool,
+    /// True once the first requests of a recording have succeeded.
+    has_client_worked: AtomicBool,
+    /// The reason why they take long.
+    start_notice: OnceLock<String>,
     /// Takes the errors of the workers.
     harness: Harness,
     /// The number of workers that may run, and of those that are trying crash states.
@@ -200,6 +204,8 @@ pub(crate) async fn run(
         began: Instant::now(),
         deadline: OnceLock::new(),
         stop: AtomicBool::new(obstacle.is_some()),
+        has_client_worked: AtomicBool::new(false),
+        start_notice: OnceLock::new(),
         harness: Harness::default(),
         // A worker waits for its nodes for at least a third of the time.
         admitted_workers: AtomicUsize::new(jobs.unwrap_or((cores() * 3).div_ceil(2))),
@@ -219,6 +225,7 @@ pub(crate) async fn run(
 
     let mut limit = JobLimit::new();
     let mut is_interrupted = false;
+    let mut has_notified = false;
     let ended = loop {
         tokio::select! {
             ended = &mut workers => break ended,
@@ -227,6 +234,10 @@ pub(crate) async fn run(
         }
         shared.stop.fetch_or(is_interrupted, Ordering::SeqCst);
         shared.add_worker_if_idle(&mut limit);
+        if let Some(notice) = shared.start_notice.get().filter(|_| !has_notified) {
+            progress.notice(notice);
+            has_notified = true;
+        }
 
         let mut results = lock(&shared.results);
         for headline in results.news.drain(..) {

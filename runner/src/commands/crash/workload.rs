@@ -1,5 +1,6 @@
 //! The run that a crash test records: one client that works without pauses, or several during a tour.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use futures_util::future::join_all;
@@ -17,6 +18,7 @@ use super::nodes::ClusterFiles;
 use super::tour;
 use crate::checks::exercised::ATTEMPTS_MIN;
 use crate::checks::load::MachineLoad;
+use crate::execution::first_requests::{FirstRequests, SetupError};
 use crate::support::threads::lock;
 
 /// Number of failed operations in a row that end a sequence.
@@ -76,6 +78,10 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
 
     let node = nodes.client_facing_nodes(&all).first().copied().unwrap_or(NodeId(1));
     let mut client = CrashClient::for_workload(session, 0, node);
+    if let Err(error) = send_first_requests(session, &mut client).await {
+        session.execution.borrow_mut().setup_error = Some(error);
+        return Ok(());
+    }
     for op in client.generator.setup() {
         client.retry("the workload's setup fails", |_| op.clone()).await?;
         session.execution.borrow_mut().setup_end_ns = monotonic_ns();
@@ -98,6 +104,36 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
             check_liveness(session, serving.map(|node| CrashClient::for_recovery(session, 1, node))).await;
         }
     }
+    Ok(())
+}
+
+/// Shows that the client works, unless an earlier recording has.
+async fn send_first_requests<'a>(
+    session: &'a ClusterSession<'a>,
+    first: &mut CrashClient<'a>,
+) -> Result<(), SetupError> {
+    let executor = session.executor;
+    let has_worked = &executor.shared.has_client_worked;
+    let notice = |line: &str| _ = executor.shared.start_notice.get_or_init(|| line.to_owned());
+    let requests = FirstRequests::of_run(&executor.spec, Some(executor.cluster.cluster()), &notice);
+    let Some(mut requests) = requests.filter(|_| !has_worked.load(Ordering::SeqCst)) else {
+        return Ok(());
+    };
+
+    // A crash test has its own check for state outside the data directories, which its workers would share.
+    requests.starts_empty = false;
+
+    let nodes = session.nodes.client_facing_nodes(&session.nodes.all());
+    let others = (0..).zip(&nodes).take(requests.client_count(nodes.len())).skip(1);
+    let mut others = others
+        .map(|(number, node)| CrashClient::for_workload(session, number, *node))
+        .collect_vec();
+    let keys = requests
+        .send([first].into_iter().chain(&mut others).map(CrashClient::patient_worker))
+        .await?;
+
+    session.execution.borrow_mut().keys.extend(keys);
+    has_worked.store(true, Ordering::SeqCst);
     Ok(())
 }
 

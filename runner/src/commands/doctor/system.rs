@@ -12,15 +12,18 @@ use std::time::{Duration, Instant, SystemTime};
 
 use anyhow::{Context as _, anyhow, bail};
 use tribunal_clients::BuiltInClient;
+use tribunal_env::Env as _;
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, NodeId, Select, Value};
+use tribunal_history::{Fault, NodeId, ProcessId, Select, Value};
 use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
+use tribunal_workload::definition::Protocol;
 use tribunal_workload::{
-    Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Workload,
+    Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Settings, Worker,
+    Workload,
 };
 use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::network::try_private_network;
-use tribunal_world_process::system::file::{ClientKind, Nodes, SystemFile, SystemFileError, Timeouts};
+use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
 use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
 
 use super::leaders::{LeaderProblem, agreed_leader};
@@ -28,6 +31,8 @@ use crate::backend::process::start_notices::with_notices;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::KILL;
 use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
+use crate::execution::first_requests::FirstRequests;
+use crate::execution::recorder::Recorder;
 use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
@@ -37,6 +42,9 @@ const TRIES: u32 = 3;
 
 /// Time in which a restarted node that has kept a write is expected to show it.
 const REPLAY_TIME: Duration = Duration::from_secs(5);
+
+/// The key that must survive a restart. The first requests expect it to be missing, so they notice if it outlives the nodes.
+const RESTARTED_KEY: &str = "k0";
 
 /// The result of one step of [`check_system`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,6 +60,8 @@ pub enum Status {
     Waiting,
     /// The system file asks for something that this machine cannot provide.
     Unavailable,
+    /// A request of a declared client and its response, which need no attention.
+    Detail,
 }
 
 /// The result of [`check_system`].
@@ -302,10 +312,18 @@ struct SystemCheck<'a> {
 impl SystemCheck<'_> {
     /// Reports a step, after the exchanges of a declared client that led to it.
     fn report_step(&self, status: Status, text: &str) {
-        for exchange in self.cluster.take_transcript() {
-            (self.on_step)(Status::Waiting, &exchange);
-        }
+        self.report_exchanges(if status == Status::Wrong {
+            Status::Waiting
+        } else {
+            Status::Detail
+        });
         (self.on_step)(status, text);
+    }
+
+    fn report_exchanges(&self, status: Status) {
+        for exchange in self.cluster.take_transcript() {
+            (self.on_step)(status, &exchange);
+        }
     }
 
     fn report_problem(&mut self, text: &str) {
@@ -323,12 +341,17 @@ impl SystemCheck<'_> {
     }
 
     fn new_test_client(&mut self, workload: Workload, node: NodeId) -> TestClient {
+        self.new_client_with_prefix(workload, node, "")
+    }
+
+    fn new_client_with_prefix(&mut self, workload: Workload, node: NodeId, prefix: &str) -> TestClient {
         let lane = Lane {
             index: self.clients,
             count: 1_000,
         };
         self.clients += 1;
         let settings = MessageSettings {
+            prefix: prefix.to_owned(),
             functions: self.file.functions().get(&workload).cloned(),
             ..MessageSettings::default()
         };
@@ -385,27 +408,64 @@ impl SystemCheck<'_> {
         nodes
     }
 
-    /// Checks that new nodes have no data of an earlier run.
-    async fn check_starts_empty(&self, probe: &mut TestClient, workload: Workload) -> anyhow::Result<()> {
-        let keys: &[&str] = match (workload, &self.file.nodes) {
-            (Workload::Register, Nodes::Started(_)) => &["k0", "restarted"],
-            (Workload::Set | Workload::Counter, Nodes::Started(_)) => &["k0"],
-            _ => &[],
+    /// Sends the requests with which every test begins.
+    async fn check_first_requests(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
+        let details = self.file.details()?;
+        let on_step = self.on_step;
+        let requests = FirstRequests {
+            workload: workload.name(),
+            protocol: Protocol::Messages,
+            is_declared: details.has_declared_client(),
+            is_routed: details.route == Route::Leader,
+            starts_empty: matches!(self.file.nodes, Nodes::Started(_)),
+            timeout: self.timeouts.start,
+            cluster: Some(self.cluster),
+            notice: &|line| on_step(Status::Waiting, line),
         };
-        for key in keys {
-            let read = probe.messages.read(key);
-            let OpResult::Done(found) = probe.perform(&read).await else {
-                continue;
+
+        // Nodes that were already running may have the user's own keys, and two workloads may share their keys.
+        let prefix = match workload {
+            Workload::Register if requests.starts_empty => String::new(),
+            _ => format!("doctor-{workload}-"),
+        };
+        let nodes = &nodes[..requests.client_count(nodes.len())];
+        let mut probes = Vec::from_iter(
+            nodes
+                .iter()
+                .map(|node| self.new_client_with_prefix(workload, *node, &prefix)),
+        );
+
+        let env = ToolEnv::new(0);
+        let recorder = Recorder::in_memory(Box::new(*env.clock()), 0);
+        let stop = AtomicBool::new(false);
+        let workers = probes.iter_mut().map(|probe| {
+            let worker = Worker {
+                env: &env,
+                client: &mut probe.client,
+                recorder: &recorder,
+                process: ProcessId(0),
+                lane: Lane { index: 0, count: 1 },
+                settings: Settings {
+                    operation_timeout: probe.within,
+                    ..Settings::at_rate(0.0, 1)
+                },
+                stop: &stop,
+                kept: None,
             };
-            if found.as_int().is_some_and(|number| number > 0) || found.as_elements().is_some_and(|all| !all.is_empty())
-            {
-                bail!(
-                    "the store did not start empty: the first read returned {}; delete the files of earlier runs, and make \
-                     the nodes keep theirs in {{data}}",
-                    tribunal_reports::brief(&found)
-                );
+            (worker, &mut probe.messages as &mut dyn Generator)
+        });
+
+        // Waiting does not repair a client program that breaks the protocol.
+        let broken = async {
+            while self.cluster.troubles().all().is_empty() {
+                tokio::time::sleep(Duration::from_millis(100)).await;
             }
-        }
+        };
+        tokio::select! {
+            sent = requests.send(workers) => sent.map_err(|error| anyhow!(error.detail))?,
+            () = broken => bail!("the client does not follow the protocol"),
+        };
+        anyhow::ensure!(self.cluster.unexpected_exits().is_empty(), "a node has crashed");
         Ok(())
     }
 
@@ -418,16 +478,17 @@ impl SystemCheck<'_> {
             );
             return;
         }
+        let result = self.check_first_requests(workload, &nodes).await;
+
+        // A problem quotes the request that matters, which may have been repeated a hundred times.
+        self.report_exchanges(Status::Detail);
+        if let Err(problem) = result {
+            return self.report_problem(&format!("{workload}: {problem}"));
+        }
+
         for node in &nodes {
             let mut probe = self.new_test_client(workload, *node);
-            let steps = async {
-                self.wait_until_serving(&mut probe, *node).await?;
-                if *node == nodes[0] {
-                    self.check_starts_empty(&mut probe, workload).await?;
-                }
-                check_functions(&mut probe, workload, self.file, *node).await
-            };
-            let result = steps.await;
+            let result = check_functions(&mut probe, workload, self.file, *node).await;
 
             let step = match probe.client.node() {
                 leader if leader != *node => {
@@ -460,24 +521,6 @@ impl SystemCheck<'_> {
             self.has_kept_data |=
                 self.report_result(result, &format!("{workload} after all nodes were killed and restarted"));
         }
-    }
-
-    /// Waits until a node serves a read, since a node that is ready may still be electing a leader.
-    async fn wait_until_serving(&self, probe: &mut TestClient, node: NodeId) -> anyhow::Result<()> {
-        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
-        let read = probe.messages.read(&format!("doctor-{node}"));
-        let mut is_first = true;
-        while let OpResult::Refused(why) | OpResult::Unknown(why) = probe.perform(&read).await {
-            let is_broken = !self.cluster.troubles().all().is_empty() || !self.cluster.unexpected_exits().is_empty();
-            if is_broken || Instant::now() > deadline {
-                bail!("{} failed: {why}", read.function);
-            }
-            if std::mem::take(&mut is_first) {
-                self.report_step(Status::Waiting, &format!("waiting for {node} to serve: {why}"));
-            }
-            tokio::time::sleep(Duration::from_millis(100)).await;
-        }
-        Ok(())
     }
 
     /// Returns true, and says so, if the system file excludes a fault on these nodes.
@@ -542,7 +585,7 @@ impl SystemCheck<'_> {
 
     async fn check_restart(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let mut probe = self.new_test_client(workload, nodes[0]);
-        let write = probe.messages.write("restarted");
+        let write = probe.messages.write(RESTARTED_KEY);
         probe.retry_until_ok(&write).await?;
         let kill = Fault::Kill {
             select: Select::Nodes { nodes: nodes.to_vec() },
@@ -565,7 +608,7 @@ impl SystemCheck<'_> {
 
         for node in nodes {
             let mut probe = self.new_test_client(workload, *node);
-            let read = probe.messages.read("restarted");
+            let read = probe.messages.read(RESTARTED_KEY);
             let output = probe
                 .retry_until_ok(&read)
                 .await
@@ -636,15 +679,12 @@ async fn check_functions(
             .is_some_and(|functions| functions.contains(name))
     };
     let read = probe.messages.read(&key);
-    let before = done(&read, probe.perform(&read).await)?;
-    if workload == Workload::Register && !before.is_null() {
-        let remedy = advice_for_client_kind(
-            file,
-            "respond with error 20 or the value null",
-            "add an `absent` rule for that response",
-        );
-        bail!("a key that was never written returned {before}; {remedy}");
-    }
+
+    // A routed client may have to find the leader first.
+    let before = probe
+        .retry_until_ok(&read)
+        .await
+        .map_err(|why| anyhow!("{} failed: {why}", read.function))?;
     let write = probe.messages.write(&key);
     done(&write, probe.perform(&write).await)?;
     let value = written_value(&write);
@@ -661,16 +701,8 @@ async fn check_functions(
         .await;
     let after = done(&read, after)?;
     if !is_right(&after) {
-        let hint = match (&after, value) {
-            (Value::Text(text), Value::Int(number)) if *text == number.to_string() => {
-                ": that is a string, not the number"
-            }
-            (Value::Text(_) | Value::Map(_), _) => {
-                advice_for_client_kind(file, "", "; select the value in `ok`, with a pointer or a group")
-            }
-            (Value::Null, _) if workload == Workload::Register => {
-                "; if reads may be stale, set guarantees.register = \"eventual\""
-            }
+        let hint = match (workload, &after) {
+            (Workload::Register, Value::Null) => "; if reads may be stale, set guarantees.register = \"eventual\"",
             _ => "",
         };
         bail!(

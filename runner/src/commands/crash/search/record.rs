@@ -93,6 +93,9 @@ impl SearchWorker<'_> {
             return Ok(false);
         }
 
+        if let Some(error) = execution.setup_error.take() {
+            bail!(error);
+        }
         let symptom = execution.symptom.as_ref();
         if let Some(symptom) = symptom.filter(|symptom| symptom.kind == BREAKS_PROTOCOL) {
             bail!(symptom.describe());

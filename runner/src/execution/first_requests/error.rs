@@ -1,0 +1,153 @@
+//! Describes a first request that has failed, and suggests the setting that is likely to be wrong.
+
+use tribunal_history::{Cause, CauseCode, NodeId, Value};
+use tribunal_maelstrom::excerpt;
+use tribunal_reports::brief;
+use tribunal_workload::{Exchange, Op};
+
+use super::{FirstRequests, Step};
+
+const ROUTE: &str = "it works through another node; if only the leader serves, set `route = \"leader\"` in [client], and otherwise check that this node has joined the cluster";
+
+const LOGIN_WORDS: [&str; 5] = ["auth", "password", "denied", "credential", "user name"];
+
+/// The error of a client that has never worked.
+#[derive(Debug, thiserror::Error)]
+#[error("setup error: {detail}")]
+pub(crate) struct SetupError {
+    /// The request, its response and the remedy, without passwords.
+    pub detail: String,
+}
+
+#[derive(Clone)]
+pub(super) enum Problem {
+    NoConnection(Cause),
+    Unsuccessful(Cause),
+    /// A read returned something that the workload never writes.
+    NotAValue(Value),
+    /// A read returned a value before it could have been written.
+    OldData(Value),
+    /// No read finds a value, and a flaw in this request explains that.
+    NothingFound,
+    NoVersion,
+}
+
+#[derive(Clone)]
+pub(super) struct FailedRequest {
+    pub step: Step,
+    pub node: NodeId,
+    pub problem: Problem,
+    exchange: Exchange,
+}
+
+impl FailedRequest {
+    pub fn new(step: Step, node: NodeId, op: &Op, mut exchange: Exchange, problem: Problem) -> Self {
+        if exchange.request.is_empty() {
+            exchange.request = match &op.input {
+                Value::Null => op.function.to_owned(),
+                input => excerpt(format!("{} {input}", op.function).as_bytes()),
+            };
+        }
+        Self {
+            step,
+            node,
+            problem,
+            exchange,
+        }
+    }
+
+    pub fn unsent(step: Step, node: NodeId, cause: Cause) -> Self {
+        Self {
+            step,
+            node,
+            problem: Problem::NoConnection(cause),
+            exchange: Exchange::default(),
+        }
+    }
+
+    /// Returns true if the response points to a setting, unlike that of a node which does not serve.
+    pub fn has_own_advice(&self) -> bool {
+        self.exchange.advice.is_some() || !matches!(self.problem, Problem::NoConnection(_) | Problem::Unsuccessful(_))
+    }
+
+    pub fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {
+        let detail = format!("{}; {}", self.describe(), self.remedy(settings, works_elsewhere));
+        SetupError {
+            detail: settings
+                .cluster
+                .map(|cluster| cluster.hide_secrets(&detail))
+                .unwrap_or(detail),
+        }
+    }
+
+    fn describe(&self) -> String {
+        let node = self.node;
+        let result = match (&self.problem, &self.exchange.response) {
+            (Problem::NoConnection(cause), _) => {
+                return format!("the client of {node} is not connected: {}", cause.text);
+            }
+            (_, Some(response)) => format!("returned `{response}`"),
+            (Problem::Unsuccessful(cause), None) => format!("failed: {}", cause.text),
+            (Problem::NotAValue(output) | Problem::OldData(output), None) => format!("returned {}", brief(output)),
+            (Problem::NothingFound | Problem::NoVersion, None) => "succeeded".to_owned(),
+        };
+        let subject = match (&self.problem, self.step) {
+            (Problem::OldData(_), _) => format!("{node} did not start empty"),
+            (Problem::NothingFound, _) => "no read finds what was written".to_owned(),
+            (_, Step::ReadMissing) => format!("cannot read a missing key through {node}"),
+            (_, Step::Write) => format!("cannot write through {node}"),
+            (_, Step::ReadWritten) => format!("cannot read a value through {node}"),
+        };
+        format!("{subject}: `{}` {result}", self.exchange.request)
+    }
+
+    fn remedy(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> String {
+        let absent = match settings.is_declared {
+            true => "if this means that there is no value, make the rule `absent` match it",
+            false => "if this means that there is no value, respond with the value null",
+        };
+        let own = self.exchange.advice.as_deref();
+
+        match &self.problem {
+            Problem::OldData(_) => {
+                "delete the files of earlier runs, and make the nodes keep theirs in {data}".to_owned()
+            }
+            Problem::NothingFound => self.exchange.flaw.clone().unwrap_or_default(),
+            Problem::NoVersion => "the rule `version` of `register.read` selects nothing in it".to_owned(),
+            _ if works_elsewhere => own.map_or_else(|| ROUTE.to_owned(), |own| format!("{ROUTE}; or {own}")),
+            Problem::NotAValue(_) if self.step == Step::ReadMissing => absent.to_owned(),
+            Problem::NotAValue(output) if settings.is_declared => format!(
+                "{} is not what was written; check the write, and select the value in the read's `ok` with a `pointer` or a group, and with `base64 = true` if it is encoded",
+                brief(output)
+            ),
+            Problem::NotAValue(Value::Text(_)) => "that is a string, not the number that was written".to_owned(),
+            Problem::NotAValue(_) => "respond with the numbers that were written".to_owned(),
+            Problem::Unsuccessful(cause) if self.step == Step::ReadMissing && cause.code != CauseCode::Timeout => {
+                format!(
+                    "{absent}; otherwise, {}",
+                    own.unwrap_or(general_advice(cause, settings))
+                )
+            }
+            Problem::Unsuccessful(cause) | Problem::NoConnection(cause) => {
+                own.unwrap_or(general_advice(cause, settings)).to_owned()
+            }
+        }
+    }
+}
+
+fn general_advice(cause: &Cause, settings: &FirstRequests<'_>) -> &'static str {
+    let text = cause.text.to_lowercase();
+    match cause.code {
+        _ if text.contains("certificate") => "check the `tls` settings",
+        _ if LOGIN_WORDS.iter().any(|word| text.contains(word)) => "check the client's password",
+        CauseCode::NotConnected if settings.is_declared => "check `tls`, and that the node listens on {client}",
+        CauseCode::Timeout if settings.is_declared => {
+            "check `api`, and that the nodes have formed a cluster; if the store is slow, raise --op-timeout"
+        }
+        CauseCode::Timeout => "check that the nodes have formed a cluster; if the store is slow, raise --op-timeout",
+        _ if settings.is_routed => {
+            "check the request, `leader` and the nodes' logs; if the store starts slowly, raise `timeouts.start`"
+        }
+        _ => "check the request and the nodes' logs; if the store starts slowly, raise `timeouts.start`",
+    }
+}
