@@ -33,7 +33,7 @@ fn store(edits: &[(&str, &str)]) -> Option<TempDir> {
 
 /// A setup error takes the whole start timeout, so that is raised only if the machine needs longer to start the node.
 fn assert_setup_error(command: &str, edit: (&str, &str), code: i32, words: &str) {
-    for timeout in ["1s", "5s", "60s"] {
+    for timeout in ["2s", "10s", "60s"] {
         let Some(dir) = store(&[edit, ("90s", timeout)]) else {
             return;
         };
@@ -73,6 +73,7 @@ fn each_mistake_exits_4_and_names_its_cause() {
         ),
         ("/value", "/data", "check `ok` of `register.read`"),
         ("{ pointer = \"/value\" }", "200", "with a `pointer`"),
+        ("/value", "/version", "is not what was written"),
         ("/version", "/index", "the rule `version`"),
         ("503", "'done'", "narrow `rejected`"),
     ] {
@@ -114,7 +115,7 @@ fn versioned_store_passes_after_a_slow_start() {
 
 #[test]
 fn wrong_data_from_a_working_client_is_a_violation() {
-    for behavior in ["ignores-version", "forgets", "wrong-number"] {
+    for behavior in ["ignores-version", "forgets", "wrong-number", "damages-some"] {
         let Some(dir) = store(&[("correct", behavior)]) else {
             return;
         };

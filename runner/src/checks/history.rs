@@ -60,6 +60,9 @@ pub(crate) fn run_checks(spec: &RunSpec, history: &History<'_>) -> Vec<CheckResu
         let mut conditions = run_check(&ConditionCheck, history);
         for finding in &mut conditions.findings {
             finding.sentence += ". If such a request may fail spuriously, declare this response as `rejected`.";
+            if history.successful("cas").next().is_none() {
+                finding.sentence += " None has succeeded, so also check the request itself with `tribunal doctor`.";
+            }
         }
 
         // A declared function that never succeeds is a gap of its own.

@@ -146,6 +146,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             return Ok(Vec::new());
         };
 
+        // This starts all client programs at once. Their errors show when they are used.
+        if self.has_client_programs() {
+            let starts = clients
+                .iter_mut()
+                .map(|state| state.client.connect(Settings::CONNECT_TIMEOUT));
+            futures_util::future::join_all(starts).await;
+        }
+
         // Clients go to the nodes in turn. A node that is left without one must still serve after the faults.
         let nodes = self.world.nodes();
         let count = requests.client_count(nodes.len());
@@ -593,7 +601,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     /// Waits for clients that are processes to start, so that their start does not count as part of the phase. Other
     /// clients are ready at once.
     async fn start_clients(&self, clients: &mut [ClientState<W::Env, W::Client>]) {
-        if !self.spec.system.has_configured_client || self.spec.system.has_declared_client {
+        if !self.has_client_programs() {
             return;
         }
 
@@ -650,6 +658,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     /// would wait as long again, as it would in any run without a quorum.
     fn has_given_up(&self, seen: &Observations) -> bool {
         self.spec.config.is_part_of_search && seen.has_unrecovered_node() || self.has_lost_quorum()
+    }
+
+    fn has_client_programs(&self) -> bool {
+        self.spec.system.has_configured_client && !self.spec.system.has_declared_client
     }
 
     fn has_workload_ended(&self) -> bool {

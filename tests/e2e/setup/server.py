@@ -40,6 +40,8 @@ def execute(method: str, path: str, headers: dict[str, str], body: str) -> tuple
         return 412, "a conflict, although the value may be the same"
     if expected != version and not (behavior == "ignores-version" and expected):
         return 412, "a conflict"
+    if behavior == "damages-some" and version % 2 == 0:
+        body += "?"
     if behavior != "forgets":
         # After a delete, versions start again at 1.
         entries[path] = (body + "000" * (behavior == "wrong-number"), version + 1)

@@ -39,6 +39,7 @@ mod members;
 mod monitor;
 mod named_leaders;
 mod node;
+mod port_in_use;
 mod probes;
 mod recorded;
 mod restarts;

@@ -255,6 +255,19 @@ impl TestClient {
         }
     }
 
+    /// Repeats a write that had no effect. A follower may serve reads, so only this moves a routed client to the leader.
+    async fn retry_while_rejected(&mut self, write: &Op) -> OpResult {
+        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
+        loop {
+            match self.perform(write).await {
+                OpResult::Refused(_) if Instant::now() < deadline => {
+                    tokio::time::sleep(Duration::from_millis(100)).await
+                }
+                result => return result,
+            }
+        }
+    }
+
     /// Repeats a read while its result is not the expected one, for at most `within`. Returns the last result.
     async fn read_until(&mut self, read: &Op, within: Duration, is_expected: impl Fn(&Value) -> bool) -> OpResult {
         let deadline = Instant::now() + within;
@@ -686,7 +699,7 @@ async fn check_functions(
         .await
         .map_err(|why| anyhow!("{} failed: {why}", read.function))?;
     let write = probe.messages.write(&key);
-    done(&write, probe.perform(&write).await)?;
+    done(&write, probe.retry_while_rejected(&write).await)?;
     let value = written_value(&write);
     let number = |value: &Value| value.as_int().unwrap_or_default();
     let is_right = |after: &Value| match workload {

@@ -7,7 +7,8 @@ use tribunal_workload::{Exchange, Op};
 
 use super::{FirstRequests, Step};
 
-const ROUTE: &str = "it works through another node; if only the leader serves, set `route = \"leader\"` in [client], and otherwise check that this node has joined the cluster";
+const ROUTE: &str = "it works through another node; if only the leader serves, set `route = \"leader\"` in [client], \
+                     and otherwise check that this node has joined the cluster";
 
 const LOGIN_WORDS: [&str; 5] = ["auth", "password", "denied", "credential", "user name"];
 
@@ -19,7 +20,6 @@ pub(crate) struct SetupError {
     pub detail: String,
 }
 
-#[derive(Clone)]
 pub(super) enum Problem {
     NoConnection(Cause),
     Unsuccessful(Cause),
@@ -33,41 +33,43 @@ pub(super) enum Problem {
 }
 
 #[derive(Clone)]
-pub(super) struct FailedRequest {
+pub(super) struct SentRequest {
     pub step: Step,
     pub node: NodeId,
-    pub problem: Problem,
-    exchange: Exchange,
+    pub exchange: Exchange,
 }
 
-impl FailedRequest {
-    pub fn new(step: Step, node: NodeId, op: &Op, mut exchange: Exchange, problem: Problem) -> Self {
+pub(super) struct FailedRequest {
+    pub request: SentRequest,
+    pub problem: Problem,
+}
+
+impl SentRequest {
+    pub fn new(step: Step, node: NodeId, op: &Op, mut exchange: Exchange) -> Self {
         if exchange.request.is_empty() {
             exchange.request = match &op.input {
                 Value::Null => op.function.to_owned(),
                 input => excerpt(format!("{} {input}", op.function).as_bytes()),
             };
         }
-        Self {
-            step,
-            node,
-            problem,
-            exchange,
-        }
+        Self { step, node, exchange }
     }
 
+    pub fn failed(self, problem: Problem) -> FailedRequest {
+        FailedRequest { request: self, problem }
+    }
+}
+
+impl FailedRequest {
     pub fn unsent(step: Step, node: NodeId, cause: Cause) -> Self {
-        Self {
-            step,
-            node,
-            problem: Problem::NoConnection(cause),
-            exchange: Exchange::default(),
-        }
+        let exchange = Exchange::default();
+        SentRequest { step, node, exchange }.failed(Problem::NoConnection(cause))
     }
 
     /// Returns true if the response points to a setting, unlike that of a node which does not serve.
     pub fn has_own_advice(&self) -> bool {
-        self.exchange.advice.is_some() || !matches!(self.problem, Problem::NoConnection(_) | Problem::Unsuccessful(_))
+        self.request.exchange.advice.is_some()
+            || !matches!(self.problem, Problem::NoConnection(_) | Problem::Unsuccessful(_))
     }
 
     pub fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {
@@ -81,8 +83,8 @@ impl FailedRequest {
     }
 
     fn describe(&self) -> String {
-        let node = self.node;
-        let result = match (&self.problem, &self.exchange.response) {
+        let node = self.request.node;
+        let result = match (&self.problem, &self.request.exchange.response) {
             (Problem::NoConnection(cause), _) => {
                 return format!("the client of {node} is not connected: {}", cause.text);
             }
@@ -91,14 +93,14 @@ impl FailedRequest {
             (Problem::NotAValue(output) | Problem::OldData(output), None) => format!("returned {}", brief(output)),
             (Problem::NothingFound | Problem::NoVersion, None) => "succeeded".to_owned(),
         };
-        let subject = match (&self.problem, self.step) {
+        let subject = match (&self.problem, self.request.step) {
             (Problem::OldData(_), _) => format!("{node} did not start empty"),
             (Problem::NothingFound, _) => "no read finds what was written".to_owned(),
             (_, Step::ReadMissing) => format!("cannot read a missing key through {node}"),
             (_, Step::Write) => format!("cannot write through {node}"),
             (_, Step::ReadWritten) => format!("cannot read a value through {node}"),
         };
-        format!("{subject}: `{}` {result}", self.exchange.request)
+        format!("{subject}: `{}` {result}", self.request.exchange.request)
     }
 
     fn remedy(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> String {
@@ -106,23 +108,27 @@ impl FailedRequest {
             true => "if this means that there is no value, make the rule `absent` match it",
             false => "if this means that there is no value, respond with the value null",
         };
-        let own = self.exchange.advice.as_deref();
+        let own = self.request.exchange.advice.as_deref();
 
         match &self.problem {
             Problem::OldData(_) => {
                 "delete the files of earlier runs, and make the nodes keep theirs in {data}".to_owned()
             }
-            Problem::NothingFound => self.exchange.flaw.clone().unwrap_or_default(),
+            Problem::NothingFound => self.request.exchange.flaw.clone().unwrap_or_default(),
             Problem::NoVersion => "the rule `version` of `register.read` selects nothing in it".to_owned(),
             _ if works_elsewhere => own.map_or_else(|| ROUTE.to_owned(), |own| format!("{ROUTE}; or {own}")),
-            Problem::NotAValue(_) if self.step == Step::ReadMissing => absent.to_owned(),
+            Problem::NotAValue(_) if self.request.step == Step::ReadMissing => absent.to_owned(),
             Problem::NotAValue(output) if settings.is_declared => format!(
-                "{} is not what was written; check the write, and select the value in the read's `ok` with a `pointer` or a group, and with `base64 = true` if it is encoded",
+                "{} is not what was written; check the write, and select the value in the read's `ok` with a `pointer` or a group, \
+                 and with `base64 = true` if it is encoded",
                 brief(output)
             ),
             Problem::NotAValue(Value::Text(_)) => "that is a string, not the number that was written".to_owned(),
             Problem::NotAValue(_) => "respond with the numbers that were written".to_owned(),
-            Problem::Unsuccessful(cause) if self.step == Step::ReadMissing && cause.code != CauseCode::Timeout => {
+            Problem::Unsuccessful(cause)
+                if self.request.step == Step::ReadMissing
+                    && !matches!(cause.code, CauseCode::Timeout | CauseCode::NotConnected) =>
+            {
                 format!(
                     "{absent}; otherwise, {}",
                     own.unwrap_or(general_advice(cause, settings))
@@ -141,6 +147,9 @@ fn general_advice(cause: &Cause, settings: &FirstRequests<'_>) -> &'static str {
         _ if text.contains("certificate") => "check the `tls` settings",
         _ if LOGIN_WORDS.iter().any(|word| text.contains(word)) => "check the client's password",
         CauseCode::NotConnected if settings.is_declared => "check `tls`, and that the node listens on {client}",
+        CauseCode::NotConnected | CauseCode::ConnectionLost | CauseCode::BadReply if !settings.is_declared => {
+            "see the logs in nodes/ of the run directory"
+        }
         CauseCode::Timeout if settings.is_declared => {
             "check `api`, and that the nodes have formed a cluster; if the store is slow, raise --op-timeout"
         }

@@ -7,6 +7,7 @@
 //! that is no value at all is recorded as a failure, because the client has not yet shown that it understands the store.
 
 mod error;
+mod responses;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -20,7 +21,8 @@ use tribunal_workload::{Client, Completion, Generator, Op, Recorder, Worker};
 use tribunal_world_process::Cluster;
 
 pub(crate) use self::error::SetupError;
-use self::error::{FailedRequest, Problem};
+use self::error::{FailedRequest, Problem, SentRequest};
+use self::responses::ResponseExaminer;
 use crate::config::spec::RunSpec;
 
 /// The pause between two rounds grows with the time spent, so that a slow start leaves few indeterminate writes.
@@ -32,6 +34,9 @@ const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 /// Number of rounds with unusable values after which a store that accepts writes gets no more time.
 const UNUSABLE_ROUNDS_MAX: u32 = 20;
+
+/// The smallest value that a declared client writes to a register. It is above every HTTP status.
+const VALUE_MIN: i64 = 600;
 
 /// The settings of the first requests.
 pub(crate) struct FirstRequests<'a> {
@@ -63,6 +68,16 @@ struct PendingRequest {
     failure: Option<FailedRequest>,
 }
 
+impl PendingRequest {
+    fn new(step: Step, worker: usize) -> Self {
+        Self {
+            step,
+            worker,
+            failure: None,
+        }
+    }
+}
+
 /// The first requests while they are sent.
 struct Trial<'a, 'w, E, C, R> {
     settings: &'a FirstRequests<'a>,
@@ -71,11 +86,7 @@ struct Trial<'a, 'w, E, C, R> {
     missing_key: String,
     written_key: String,
     pending: Vec<PendingRequest>,
-    /// The values of the writes that may have taken effect.
-    written: Vec<Value>,
-    /// An acknowledged write whose response looks like an error. It gets the blame if no read finds a value.
-    doubtful_write: Option<FailedRequest>,
-    has_read_value: bool,
+    examiner: ResponseExaminer<'a>,
 }
 
 impl<'a> FirstRequests<'a> {
@@ -121,11 +132,7 @@ impl<'a> FirstRequests<'a> {
 
         let mut pending = Vec::new();
         for step in [Step::ReadMissing, Step::Write, Step::ReadWritten] {
-            pending.extend((0..workers.len()).map(|worker| PendingRequest {
-                step,
-                worker,
-                failure: None,
-            }));
+            pending.extend((0..workers.len()).map(|worker| PendingRequest::new(step, worker)));
         }
 
         // The first key is the most contended one, where indeterminate writes would slow the checker down.
@@ -137,9 +144,7 @@ impl<'a> FirstRequests<'a> {
             missing_key: keys.first().cloned().unwrap_or_default(),
             written_key: keys.last().cloned().unwrap_or_default(),
             pending,
-            written: Vec::new(),
-            doubtful_write: None,
-            has_read_value: false,
+            examiner: ResponseExaminer::new(self),
         };
         trial.run().await?;
         Ok(trial.generator.touched(&trial.generator.read(&trial.written_key)))
@@ -162,13 +167,10 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
 
             let waited = clock.monotonic().saturating_sub(began);
             let error = failure.to_error(settings, works_elsewhere);
-            unusable_rounds += u32::from(
-                matches!(failure.problem, Problem::NotAValue(_) | Problem::NoVersion) && !self.is_pending(Step::Write),
-            );
-            if waited >= settings.timeout
-                || unusable_rounds >= UNUSABLE_ROUNDS_MAX
-                || matches!(failure.problem, Problem::OldData(_))
-            {
+            let is_unusable = matches!(failure.problem, Problem::NotAValue(_) | Problem::NoVersion);
+            unusable_rounds += u32::from(is_unusable && !self.is_pending(Step::Write));
+            let is_hopeless = unusable_rounds >= UNUSABLE_ROUNDS_MAX || matches!(failure.problem, Problem::OldData(_));
+            if is_hopeless || waited >= settings.timeout {
                 return Err(error);
             }
 
@@ -176,8 +178,14 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
                 let timeout = settings.timeout;
                 (settings.notice)(&format!(
                     "waiting for {} to serve, for up to {timeout:?}: {}",
-                    failure.node, error.detail
+                    failure.request.node, error.detail
                 ));
+            }
+
+            // A store that has lost or damaged one value has a working client, which the next value shows.
+            let is_bad_value = matches!(failure.problem, Problem::NotAValue(_) | Problem::NothingFound);
+            if is_bad_value && failure.request.step != Step::ReadMissing && !self.is_pending(Step::Write) {
+                self.pending.insert(0, PendingRequest::new(Step::Write, 0));
             }
             E::Runtime::sleep((waited / 8).clamp(PAUSE_MIN, PAUSE_MAX)).await;
         }
@@ -198,16 +206,21 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
     /// Returns the failure that best explains the others, and whether its request has succeeded on another node.
     fn first_failure(&self) -> Option<(&FailedRequest, bool)> {
         let failures = self.pending.iter().filter_map(|request| request.failure.as_ref());
-        let failure = failures.min_by_key(|failure| match failure.problem {
-            Problem::OldData(_) => 0,
-            // Followers reject even the requests that the leader finds malformed.
-            _ => 1 + 2 * u8::from(failure.step == Step::ReadMissing) + u8::from(!failure.has_own_advice()),
+
+        // Followers reject even the requests that the leader finds malformed, so a response with advice says more.
+        let failure = failures.min_by_key(|failure| {
+            let is_old_data = matches!(failure.problem, Problem::OldData(_));
+            (
+                !is_old_data,
+                failure.request.step == Step::ReadMissing,
+                !failure.has_own_advice(),
+            )
         })?;
 
         let failing = self
             .pending
             .iter()
-            .filter(|request| request.step == failure.step)
+            .filter(|request| request.step == failure.request.step)
             .count();
         Some((failure, (1..self.workers.len()).contains(&failing)))
     }
@@ -242,7 +255,9 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
         match step {
             // A node that does not serve writes may also serve stale reads, which must not hide the setup error.
             Step::ReadMissing => {
-                self.missing_key != self.written_key || self.written.is_empty() || !self.is_pending(Step::Write)
+                self.missing_key != self.written_key
+                    || !self.examiner.may_have_written()
+                    || !self.is_pending(Step::Write)
             }
             Step::Write => !reads_first || !self.is_pending(Step::ReadMissing),
             Step::ReadWritten => !self.is_pending(Step::Write),
@@ -260,7 +275,7 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
 
         let op = match step {
             Step::ReadMissing => self.generator.read(&self.missing_key),
-            Step::Write => self.generator.write(&self.written_key),
+            Step::Write => self.next_write(),
             Step::ReadWritten => self.generator.read(&self.written_key),
         };
         let completion = self.perform(step, index, &op).await?;
@@ -278,6 +293,21 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
         Ok(())
     }
 
+    /// Skips the small values of a declared client, which a rule that selects a version or a count could return by chance.
+    fn next_write(&mut self) -> Op {
+        loop {
+            let op = self.generator.write(&self.written_key);
+            let is_small = op
+                .input
+                .get("value")
+                .and_then(Value::as_int)
+                .is_some_and(|value| value < VALUE_MIN);
+            if !(is_small && self.settings.is_declared && self.settings.workload == "register") {
+                return op;
+            }
+        }
+    }
+
     /// Performs and records an operation. Returns its completion if that shows a client that works.
     async fn perform(&mut self, step: Step, index: usize, op: &Op) -> Result<Completion, Box<FailedRequest>> {
         let worker = &mut self.workers[index];
@@ -289,84 +319,24 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
         };
         let mut completion = perform_unrecorded(borrowed, self.generator, op).await;
 
-        let exchange = worker.client.last_exchange().unwrap_or_default();
-        let failed = |problem| FailedRequest::new(step, node, op, exchange.clone(), problem);
-        let failure = match &completion {
-            Completion::Fail(cause) | Completion::Info(cause) => Some(failed(Problem::Unsuccessful(cause.clone()))),
-            Completion::Ok(_) if step == Step::Write => {
-                self.doubtful_write = exchange.flaw.is_some().then(|| failed(Problem::NothingFound));
-                None
-            }
-            Completion::Ok(reply) if is_empty(&reply.output) && self.is_value(&reply.output) => {
-                let doubt = self
-                    .doubtful_write
-                    .clone()
-                    .or(exchange.flaw.is_some().then(|| failed(Problem::NothingFound)));
-                doubt.filter(|_| step == Step::ReadWritten && !self.has_read_value)
-            }
-            Completion::Ok(reply) => {
-                let problem = self.examine_data(step, &reply.output);
-                self.has_read_value |= problem.is_none();
-                problem
-                    .or(exchange.lacks_version.then_some(Problem::NoVersion))
-                    .map(failed)
-            }
-        };
-
-        if failure.is_some()
-            && let Completion::Ok(reply) = &completion
-        {
+        let request = SentRequest::new(step, node, op, worker.client.last_exchange().unwrap_or_default());
+        let failure = self.examiner.examine(request, op, &completion);
+        if let (Some(_), Completion::Ok(reply)) = (&failure, &completion) {
             let cause = Cause {
                 code: CauseCode::BadReply,
                 text: format!("a first request returned {}", tribunal_reports::brief(&reply.output)),
             };
+            // A dequeue may have taken a value, unless none has been written.
             completion = match op.access {
                 Access::Write if step == Step::ReadWritten => Completion::Info(cause),
                 Access::Read | Access::Write => Completion::Fail(cause),
             };
         }
-        if step == Step::Write && !matches!(completion, Completion::Fail(_)) {
-            self.written.push(op.input.get("value").cloned().unwrap_or_default());
-        }
 
-        let worker = &mut self.workers[index];
         worker.recorder.completed(worker.process, &completion);
         if let Completion::Info(_) = completion {
             worker.process = worker.recorder.new_process();
         }
         failure.map_or(Ok(completion), |failure| Err(Box::new(failure)))
     }
-
-    /// Returns true if an output has the form of the workload's data.
-    fn is_value(&self, output: &Value) -> bool {
-        // Workloads write only positive numbers, and many stores return 0 or -1 for a missing key.
-        let is_element = |value: &Value| value.as_int().is_some_and(|number| number > 0);
-        match self.settings.workload {
-            _ if self.settings.protocol == Protocol::Etcd => true,
-            "register" | "queue" => output.is_null() || is_element(output),
-            "counter" => output.is_null() || output.as_int().is_some(),
-            "set" | "listing" => output.is_null() || output.as_elements().is_some_and(|all| all.iter().all(is_element)),
-            _ => true,
-        }
-    }
-
-    fn examine_data(&self, step: Step, output: &Value) -> Option<Problem> {
-        if !self.is_value(output) {
-            // The store has claimed a wrong number for a key that it has.
-            let is_wrong_number =
-                step == Step::ReadWritten && self.settings.workload == "register" && output.as_int().is_some();
-            return (!is_wrong_number).then(|| Problem::NotAValue(output.clone()));
-        }
-
-        let is_old = match self.settings.workload {
-            "register" => output.as_int().is_some() && !self.written.contains(output),
-            "set" | "listing" | "counter" | "queue" => self.written.is_empty(),
-            _ => false,
-        };
-        (is_old && step == Step::ReadMissing && self.settings.starts_empty).then(|| Problem::OldData(output.clone()))
-    }
-}
-
-fn is_empty(output: &Value) -> bool {
-    output.is_null() || output.as_int() == Some(0) || output.as_elements().is_some_and(<[Value]>::is_empty)
 }

@@ -19,6 +19,7 @@ use super::launcher::Launcher;
 use super::layout::{Layout, remove_directory};
 use super::links::ClusterNetwork;
 use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, log_size, read_tail};
+use super::port_in_use::{REUSE_ADDRESS, is_port_in_use};
 use super::{lock, wait_until};
 use crate::error::WorldError;
 use crate::harness::Harness;
@@ -43,16 +44,6 @@ const CAUSE_BYTES_MAX: u64 = 256 << 10;
 /// Time after the disk first rejects a call within which an exit is put down to that. A node that only probes for the
 /// call keeps running.
 const REJECTION_WINDOW: Duration = Duration::from_secs(2);
-
-const REUSE_ADDRESS: &str =
-    "the connections of a killed process block its TCP port for a minute, so set SO_REUSEADDR before binding it";
-
-/// Returns true if an error says that an address is in use. A stale Unix socket causes that too, but is the store's own file.
-fn is_port_in_use(error: &str) -> bool {
-    let error = error.to_lowercase();
-    let mentions = |words: &[&str]| words.iter().any(|word| error.contains(word));
-    mentions(&["address already in use", "address in use", "addrinuse"]) && !mentions(&["unix", ".sock"])
-}
 
 /// The owner of the nodes' processes.
 pub(super) struct Supervisor {
@@ -228,7 +219,7 @@ impl Supervisor {
             // The lines of earlier incarnations say nothing about this exit.
             let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
             let mut last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
-            if incarnation > Incarnation(0) && is_port_in_use(&last_line) {
+            if incarnation > Incarnation(0) && is_port_in_use(&last_line, &self.layout.data_dir(id)) {
                 last_line = format!("{last_line}; {REUSE_ADDRESS}");
 
                 // A real power failure leaves no connections behind, so only after a plain kill is this the store's fault.
