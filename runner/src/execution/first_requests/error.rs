@@ -86,7 +86,7 @@ impl FailedRequest {
         let node = self.request.node;
         let result = match (&self.problem, &self.request.exchange.response) {
             (Problem::NoConnection(cause), _) => {
-                return format!("the client of {node} is not connected: {}", cause.text);
+                return format!("the client of {node} has no connection ({})", cause.text);
             }
             (_, Some(response)) => format!("returned `{response}`"),
             (Problem::Unsuccessful(cause), None) => format!("failed: {}", cause.text),

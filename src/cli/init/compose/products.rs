@@ -223,7 +223,7 @@ fn is_proxy(service: &Service, product: &KnownServer) -> bool {
     let words = service
         .command
         .iter()
-        .flat_map(|word| word.split(|c: char| c.is_whitespace() || "=\\".contains(c)));
+        .flat_map(|word| word.split(|c: char| c.is_whitespace() || "=\\'\";".contains(c)));
     let words = Vec::from_iter(words.filter(|word| !word.is_empty()));
     let mut modes = PROXY_ARGUMENTS.iter().filter(|(name, _)| *name == product.name);
     modes.any(|(_, arguments)| words.windows(arguments.len()).any(|window| window == *arguments))
