@@ -57,7 +57,7 @@ fn assert_setup_error(command: &str, edit: (&str, &str), code: i32, words: &str)
 #[test]
 fn each_mistake_exits_4_and_names_its_cause() {
     let run = format!("{RUN} --concurrency 1");
-    for (right, wrong, words) in [
+    let mistakes = [
         ("PUT", "POST", "returned `405 \"no such method\"`; check the method"),
         ("PUT /keys", "PUT /kv", "the path in `send` of `register.write`"),
         ("GET /keys", "GET /kv", "the path in `send` of `register.read`"),
@@ -76,9 +76,19 @@ fn each_mistake_exits_4_and_names_its_cause() {
         ("/value", "/version", "is not what was written"),
         ("/version", "/index", "the rule `version`"),
         ("503", "'done'", "narrow `rejected`"),
-    ] {
-        assert_setup_error(&run, (right, wrong), 4, words);
-    }
+    ];
+
+    // Each run mostly waits for its start timeout.
+    let run = &run;
+    std::thread::scope(|scope| {
+        for some in mistakes.chunks(4) {
+            scope.spawn(move || {
+                for (right, wrong, words) in some {
+                    assert_setup_error(run, (right, wrong), 4, words);
+                }
+            });
+        }
+    });
 }
 
 #[test]

@@ -132,12 +132,12 @@ fn accepted_failure_does_not_end_a_test() {
         return;
     };
 
-    // n3 crashes soon after the first request, and the others report a problem some time later.
+    // n3 crashes early in the workload, and the others report a problem some time later. The first requests write only k2.
     edit(
         dir.path(),
         "client.py",
         "    match request:",
-        "    if request['type'] == 'write':\n        open('started', 'a').close()\n    match request:",
+        "    if request['type'] == 'write' and request['key'] != 'k2':\n        open('started', 'a').close()\n    match request:",
     );
     let script = "import os, sys, threading, time\ndef misbehave():\n    while not os.path.exists(sys.path[0] + '/started'):\n        \
                   time.sleep(0.1)\n    if 'n3' in sys.argv:\n        os._exit(1)\n    time.sleep(5)\n    \
