@@ -147,11 +147,13 @@ pub(crate) fn check_and_report(
     write_panics(dir, seen)?;
     test.backend.driver().attach(spec, dir.path(), &report, seen)?;
     if let Some(dumps) = &seen.holdings {
-        dumps.save(&test.backend, |node| dir.path().join(format!("nodes/{node}")))?;
+        evidence::save_dumps(dumps, test.backend.system_file(), |node| {
+            dir.path().join(format!("nodes/{node}"))
+        })?;
     }
     if !spec.system.has_virtual_time {
         evidence::add_to_report(&mut report, &events, dir.path());
-        evidence::prepare_for_sharing(&mut report, &test.backend);
+        evidence::prepare_for_sharing(&mut report, test.backend.system_file());
     }
     crate::output::walk_steps::add_to_findings(&mut report);
     write_report(&mut report, dir, &events, &[])?;

@@ -102,7 +102,7 @@ pub(super) fn unused_acceptances(plan: &CampaignPlan, summary: &CampaignSummary)
 fn system_name<'a>(system: &str, cases: &'a [CaseSummary]) -> Option<&'a str> {
     let is_file = Path::new(system)
         .extension()
-        .is_some_and(|extension| extension == "toml");
+        .is_some_and(|extension| extension.eq_ignore_ascii_case("toml"));
     let has_run = |case: &&CaseSummary| is_file && system_of(&case.flags) == system && !case.system.is_empty();
     let name = cases.iter().find(has_run)?.system.as_str();
 

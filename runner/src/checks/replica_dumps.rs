@@ -6,21 +6,16 @@
 #![expect(clippy::disallowed_methods, reason = "real nodes are asked, in real time")]
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::file::replace;
 use tribunal_history::text::listed;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Property};
 use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::{Cluster, ToolRuntime};
 
-use crate::backend::Backend;
 use crate::checks::agreement::grouped_by;
-use crate::output::RunError;
-use crate::output::evidence::redact;
 use crate::support::{counted, grouped};
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -28,7 +23,7 @@ use crate::verdict::{Assessment, BuiltInProperty};
 const LOOK: Duration = Duration::from_millis(200);
 
 /// The file with the contents of a node, beside its log.
-const DUMP_FILE: &str = "holds.txt";
+pub(crate) const DUMP_FILE: &str = "holds.txt";
 
 /// Limits of the differences that a finding shows: the sets of nodes, the lines of each, and their length.
 const GROUPS_MAX: usize = 6;
@@ -165,18 +160,13 @@ impl NodeDumps {
         );
     }
 
-    /// Writes the contents of each node into its `directory`, if they differ.
-    pub(crate) fn save(&self, backend: &Backend, directory: impl Fn(NodeId) -> PathBuf) -> Result<(), RunError> {
-        if self.held.values().all_equal() {
-            return Ok(());
-        }
-        self.held.iter().try_for_each(|(node, lines)| {
-            let text = redact(&(lines.iter().join("\n") + "\n"), backend);
-            let path = directory(*node).join(DUMP_FILE);
-            std::fs::create_dir_all(directory(*node))
-                .and_then(|()| replace(&path, text.as_bytes()))
-                .map_err(RunError::write(path))
-        })
+    /// Returns the contents of each node, unless they are the same.
+    pub(crate) fn differing_dumps(&self) -> impl Iterator<Item = (NodeId, String)> {
+        let differ = !self.held.values().all_equal();
+        self.held
+            .iter()
+            .filter(move |_| differ)
+            .map(|(node, lines)| (*node, lines.iter().join("\n") + "\n"))
     }
 
     /// Describes how many of the elements whose addition to a set was acknowledged each node lacks.

@@ -49,7 +49,11 @@ pub fn campaign() -> Value {
             );
         }
     }
-    runs["additionalProperties"] = json!(false);
+
+    // Only the command line knows the flags of the other commands.
+    let keys = Vec::from_iter(properties_mut(runs).keys().cloned());
+    runs["if"] = json!({ "required": ["command"] });
+    runs["else"] = json!({ "propertyNames": { "enum": keys } });
     schema["title"] = json!("Tribunal campaign file");
     schema
 }

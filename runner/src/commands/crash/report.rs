@@ -46,7 +46,9 @@ pub(super) fn write(
             );
         }
         if let Some(dumps) = &finding.symptom.dumps {
-            dumps.save(&shared.test.backend, |node| directory.join(node.to_string()))?;
+            evidence::save_dumps(dumps, shared.test.backend.system_file(), |node| {
+                directory.join(node.to_string())
+            })?;
             dumps.add_differences(&mut finding.finding);
         }
         if let FindingKind::Exit(message) = &finding.kind {
@@ -131,7 +133,7 @@ pub(super) fn write(
         }),
     };
     let mut report = draft.finish(policy, headline);
-    evidence::prepare_for_sharing(&mut report, &shared.test.backend);
+    evidence::prepare_for_sharing(&mut report, shared.test.backend.system_file());
     write_report(&mut report, dir, events, &[])?;
     Ok(report)
 }
