@@ -167,7 +167,7 @@ test("only clients with operations in the range have a row, under their number i
   await page.mouse.click(...(await point(page, 5.043, "client 6")));
   await settle(page);
   assert.equal(await page.textContent("#details h3"), "Operation of client 6");
-  assert.match(await page.textContent(".facts"), /6 clients/);
+  assert.match(await page.textContent(".facts"), /7 clients, concurrency 6/);
   // The responses of this system have no terms.
   assert.doesNotMatch(await page.textContent("#chart"), /term/);
   assert.match(await page.textContent("#timeline .note"), /did not record the times/);

@@ -66,6 +66,7 @@ fn differing_replicas_keep_their_dumps_and_saved_test_pins_no_network() {
     );
     assert_eq!(read(&dir, "runs/run/latest/nodes/n2/holds.txt"), "last 2 none\n");
     assert!(read(&dir, "runs/run/latest/report.json").contains(r"1 line on n2, but not on n1:\n  last 2"));
+    assert!(read(&dir, "runs/run/latest/summary.md").contains("set `count = 1`"));
 
     tribunal(dir.path(), 0, "rerun --trust --repeat 1 --save saved.toml");
     assert!(!read(&dir, "saved.toml").contains("network"));

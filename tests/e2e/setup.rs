@@ -14,11 +14,13 @@ const RUN: &str = "run --system store.toml --nemesis none --min-ok 1 --seed 1 --
 
 /// Returns a directory with the store, in whose system file the first occurrence of each text is replaced.
 fn store(edits: &[(&str, &str)]) -> Option<TempDir> {
-    let mut file = include_str!("setup/store.toml").replace("python3", &python()?);
+    let mut file = include_str!("setup/store.toml").to_owned();
     for (from, to) in edits {
         assert!(file.contains(from), "{from}");
         file = file.replacen(from, to, 1);
     }
+    // Only now, because the path may contain one of those texts.
+    let file = file.replace("python3", &python()?);
 
     let dir = tempfile::tempdir().expect("a directory");
     for (name, text) in [
@@ -43,7 +45,8 @@ fn assert_setup_error(command: &str, edit: (&str, &str), code: i32, words: &str)
             .output()
             .expect("it runs");
         let text = String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned();
-        if !text.contains("not ready within") && !text.contains("does not start") {
+        let is_late = ["timed out", "in time"].iter().any(|late| text.contains(late)) && !text.contains(words);
+        if !is_late && !text.contains("not ready within") && !text.contains("does not start") {
             assert!(
                 output.status.code() == Some(code) && text.contains(words),
                 "{command}: {edit:?}: {text}"

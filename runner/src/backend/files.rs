@@ -152,7 +152,7 @@ pub(crate) fn check_and_report(
         })?;
     }
     if !spec.system.has_virtual_time {
-        evidence::add_to_report(&mut report, &events, dir.path());
+        evidence::add_to_report(&mut report, &events, dir.path(), test.backend.system_file());
         evidence::prepare_for_sharing(&mut report, test.backend.system_file());
     }
     crate::output::walk_steps::add_to_findings(&mut report);

@@ -745,7 +745,11 @@ async fn check_functions(
         OpResult::Refused(_) => {}
         answer => {
             let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
-            bail!("a cas whose `from` is not the value must {expected}, not {answer:?}");
+            let actual = match &answer {
+                OpResult::Unknown(why) => why,
+                _ => "it succeeded",
+            };
+            bail!("a cas whose `from` is not the value must {expected}, but {actual}");
         }
     }
     let held = probe.read_until(&read, allowed_staleness(file, workload), |held| {

@@ -1,9 +1,10 @@
-//! Quotes how a system file starts its nodes, since the reader of a bug report does not have that file.
+//! What a report says about the system file, which its reader may not have.
 
 use itertools::Itertools as _;
 use regex_lite::Regex;
-use tribunal_history::Property;
+use tribunal_history::{Property, Report};
 use tribunal_reports::NODE_SETUP_PROPERTY;
+use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::system::file::SystemFile;
 
 use crate::verdict::harness_status;
@@ -53,6 +54,36 @@ pub(super) fn note(file: &SystemFile) -> Option<Property> {
             Ok(lines),
         )
     })
+}
+
+/// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
+pub(super) fn add_likely_mistakes(report: &mut Report) {
+    let fault_ns = report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
+    let early = report.findings.iter().filter(|finding| finding.time_ns < fault_ns);
+    let operations = early.flat_map(|finding| &finding.operations).collect_vec();
+    let hints = [
+        (
+            operations.iter().any(|one| one.function == "cas"),
+            "Compare-and-set may be declared wrongly. `tribunal doctor FILE` tests that.",
+        ),
+        (
+            !operations.iter().map(|one| one.node).all_equal(),
+            "The nodes may not form one cluster. For a single server, set `count = 1`.",
+        ),
+    ];
+
+    let lines = hints
+        .into_iter()
+        .filter(|(applies, _)| *applies)
+        .map(|(_, hint)| hint.to_owned())
+        .collect_vec();
+    if let Some(first) = report.findings.first_mut() {
+        add_excerpt(
+            first,
+            "A violation needed no fault, so check the system file if it is new",
+            &lines,
+        );
+    }
 }
 
 /// A command or a configuration can have a password of its own, which no option declares.

@@ -107,7 +107,7 @@ fn infers_nodes_roles_and_ports_from_compose_project() {
         ),
         (
             "
-  a: {image: etcd, command: etcd --name gateway --proxy=off}
+  a: {image: etcd, command: etcd --name gateway --proxy=off, scale: 3}
   b: {image: etcd, command: etcd grpc-proxy start}
   c: {image: etcd, command: sh -c 'exec /bin/etcd gateway start'}
   d: {image: etcd, command: --proxy=on}",
