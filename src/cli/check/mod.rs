@@ -155,10 +155,11 @@ fn check_file(
     file: &Path,
     progress: &FileProgress,
 ) -> Result<RunOutcome, FatalError> {
+    // Opening a named pipe already waits for its writer.
+    let monitor = TerminalMonitor::enforcing_limits(args, file, progress);
     let input = HistoryInput::locate(file).map_err(usage_error)?;
     run_dir::writable(&args.runs_dir, "check")?;
 
-    let monitor = TerminalMonitor::enforcing_limits(args, input.path(), progress);
     let check = HistoryCheck::new(&input, request, &monitor);
     let decision = check.decide().map_err(usage_error)?;
     let stamp = jiff::Timestamp::now().strftime(STAMP).to_string();

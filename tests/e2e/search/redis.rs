@@ -31,7 +31,7 @@ fn heavy_load_reveals_evicted_keys() {
     let Some(dir) = redis_with("--maxmemory 2mb --maxmemory-policy allkeys-random") else {
         return;
     };
-    let search = format!("search {SHORT_TESTS} --seed 5693 --jobs 1 --fail-fast");
+    let search = format!("search -v {SHORT_TESTS} --seed 5693 --jobs 1 --fail-fast");
     let out = tribunal(dir.path(), 1, &search);
     for wanted in [
         "load: heavy (1)",
