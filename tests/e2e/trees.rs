@@ -298,7 +298,7 @@ fn killed_tribunal_leaves_no_processes_or_shared_memory() {
              command = ['sh', '-c', 'test -e client || python3 -S tree.py . client; exec python3 -S client.py {client}']\n\
              [fault.pause]\nstart = 'python3 -S tree.py . hook'\nstop = 'true'\n",
         );
-        fs::write(folder.0.path().join("client.py"), include_str!("toy/client.py")).expect("written");
+        fs::write(folder.0.path().join("client.py"), CLIENT_WITHOUT_STORE).expect("written");
         let key = 0x7400_0000 + std::process::id();
         let mut run = Command::new(program());
         run.args([
@@ -325,3 +325,17 @@ fn killed_tribunal_leaves_no_processes_or_shared_memory() {
         assert!(!Path::new(&format!("/dev/shm/tree-{key}")).exists());
     }
 }
+
+/// No fault begins before a client has worked, and the nodes of these tests serve nothing.
+const CLIENT_WITHOUT_STORE: &str = "
+import json, sys
+values = {}
+for request in map(json.loads, sys.stdin):
+    body = request['body']
+    reply = {'type': body['type'] + '_ok', 'in_reply_to': body['msg_id']}
+    if body['type'] == 'write':
+        values[body['key']] = body['value']
+    elif body['type'] == 'read':
+        reply |= {'value': values[body['key']]} if body['key'] in values else {'type': 'error', 'code': 20}
+    print(json.dumps({'src': request['dest'], 'dest': request['src'], 'body': reply}), flush=True)
+";
