@@ -27,7 +27,9 @@ pub fn run(args: MergeArgs) -> CommandResult {
     let out = args.finish.out_dir().and_then(|out| out.canonicalize().ok());
     let is_input = out.is_some() && args.directories.iter().any(|dir| dir.canonicalize().ok() == out);
     let reuse = if is_input { Reuse::Everything } else { Reuse::Nothing };
-    let (mut results, _) = args.finish.open_results(shards.plan(), None, reuse, baseline.as_ref())?;
+    let (mut results, _) = args
+        .finish
+        .open_results(shards.plan(), None, reuse, baseline.as_ref())?;
     results.merge(shards)?;
     args.finish.report_results(&results, baseline.as_ref(), false)
 }
