@@ -76,6 +76,8 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
         .contains_key("crash-test")
     {
         true => Some("a crash test has already reduced each finding to its simplest state"),
+        // The recorded run says nothing about another system.
+        false if args.run.system.is_some() => None,
         false => (report.faults.is_empty() && !report.findings.is_empty()).then_some(NEEDS_NO_FAULTS),
     };
     if let Some(reason) = reason {
