@@ -73,7 +73,7 @@ fn holds_data(role: Option<FieldRole>) -> bool {
     })
 }
 
-/// Returns true for a cell such as `//home/a`, and false for the start of a row that was commented out.
+/// Returns true for a cell such as `//keys/a`, and false for the start of a row that was commented out.
 fn may_be_name(cell: &str, role: Option<FieldRole>) -> bool {
     let rest = cell.trim_start_matches(['/', ';', '#']);
     let is_client_number = role == Some(FieldRole::Client) && rest.parse::<u64>().is_ok();
