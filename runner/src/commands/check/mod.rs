@@ -163,6 +163,6 @@ pub enum CheckEvent<'a> {
     Long,
     /// This violation is certain, even if a limit prevents its explanation.
     Violated(&'a str),
-    /// The rest of the check keeps the time limit by itself.
+    /// The rest of the check enforces its own time limit.
     SelfTimed,
 }

@@ -111,7 +111,7 @@ impl HistoryCheck<'_> {
         }
     }
 
-    /// Returns the outcome with a changed request, if it contradicts `outcome` or leaves a pass in doubt.
+    /// Returns the outcome with a changed request, if it contradicts `outcome` or makes a pass uncertain.
     fn other_outcome(
         &self,
         outcome: Outcome,

@@ -1,6 +1,6 @@
 //! Recovers the value that was written from the form in which a store returns it.
 //!
-//! `17`, `"17"` and `17.0` are the same value. Anything else stays text, which the checker reports as a value that nobody
+//! `17`, `"17"` and `17.0` are the same value. Anything else stays text, which the checker reports as a value that no client
 //! wrote. That includes a second layer of quotes, which a store adds if it encodes a value twice.
 
 use base64::Engine as _;

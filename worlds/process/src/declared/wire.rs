@@ -94,7 +94,7 @@ pub(super) enum Connection {
     Resp(Stream),
 }
 
-/// Whether a store has ever sent a reply that nobody requested. Another one could arrive just after the next request, and
+/// Whether a store has ever sent an unrequested reply. Another one could arrive just after the next request, and
 /// be taken for its response, so each request then gets a new connection.
 #[derive(Default)]
 pub(super) struct SurplusReplies(AtomicBool);
