@@ -39,7 +39,11 @@ fn tables() -> Vec<(PathBuf, String)> {
             [file, _, "illegal"] => Some(format!("{file}\t-\t1\n")),
             _ => None,
         };
-        let rows = read(&path).lines().filter(|row| row.starts_with("jepsen/")).filter_map(convert).collect();
+        let rows = read(&path)
+            .lines()
+            .filter(|row| row.starts_with("jepsen/"))
+            .filter_map(convert)
+            .collect();
         tables.push((path, rows));
     }
     tables
