@@ -271,6 +271,12 @@ impl Stream {
         self.metadata.doubt_about_beginning.as_ref()
     }
 
+    /// Returns true if the history is whole, and its first events were added to set an unknown initial state.
+    #[doc(hidden)]
+    pub fn lacks_only_initial_state(&self) -> bool {
+        self.metadata.lacks_only_initial_state
+    }
+
     /// Returns true if this is a report of etcd's robustness tests whose watches need a check of their own.
     #[doc(hidden)]
     pub fn has_watches(&self) -> bool {

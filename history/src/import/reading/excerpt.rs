@@ -8,6 +8,9 @@
 //! A value that was also written later may have been there before. In that case it was seen before the first write that
 //! succeeded, by an operation that began before the later write.
 //!
+//! A history can also be whole, and only start from an unknown state. No write was running at its start then, so each
+//! register gets one value, and these writes end before the first row.
+//!
 //! The initial state of a counter or of an append-only string is a part of everything that is read later. Such an
 //! excerpt is rejected.
 
@@ -16,7 +19,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::super::edn::Position;
 use super::clients::ClientNumbering;
 use super::{RowError, row_error};
-use crate::event::{Event, Invocation};
+use crate::event::{Completion, Event, Invocation};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
 use crate::value::Value;
@@ -83,6 +86,24 @@ impl ObjectValues {
             may_be.then_some((value, *is_part))
         })
     }
+
+    /// Returns the first value of a register that was seen before any write of it began.
+    fn initial_value(&self) -> Option<&Value> {
+        let unwritten = self.values.iter().filter(|(value, (_, ended, is_part))| {
+            !is_part && self.written.get(*value).is_none_or(|written| ended < written)
+        });
+        unwritten
+            .min_by_key(|(_, (_, ended, _))| *ended)
+            .map(|(value, _)| value)
+    }
+}
+
+/// A write before the first row.
+struct PriorWrite {
+    function: String,
+    input: Value,
+    /// Its output, if it has certainly ended by then.
+    output: Option<Value>,
 }
 
 /// Returns the parts of a step of a transaction.
@@ -192,7 +213,12 @@ impl PriorState {
     }
 
     /// Returns the writes that may have come before the excerpt, each with the position of the excerpt's first row.
-    pub fn prior_write_events(self, clients: &mut ClientNumbering) -> Result<Vec<(Event, Position)>, RowError> {
+    /// If the history `is_whole`, they only set its initial state.
+    pub fn prior_write_events(
+        self,
+        is_whole: bool,
+        clients: &mut ClientNumbering,
+    ) -> Result<Vec<(Event, Position)>, RowError> {
         let Some((at, time_ns)) = self.first else {
             return Ok(Vec::new());
         };
@@ -205,17 +231,27 @@ impl PriorState {
             );
         }
         let first = |names: &[&'static str]| names.iter().copied().find(|name| has(name));
-        let mut writes: Vec<(String, Value)> = Vec::new();
+        let mut writes = Vec::new();
         for ((key, is_of_transactions), seen) in &self.objects {
             let on_key = || key.iter().map(|key| ("key", key.clone()));
+            let initial = seen.initial_value().filter(|_| is_whole && !has("dequeue"));
             for (value, is_part) in seen.possible_prior_values() {
+                if !is_part && initial.is_some_and(|initial| initial != value) {
+                    continue;
+                }
+                let has_ended = initial == Some(value) || is_whole && !seen.written.contains_key(value);
                 if *is_of_transactions {
                     let (function, name) = self.steps.get(&is_part).cloned().unwrap_or_else(|| {
                         let step = if is_part { ":append" } else { ":w" };
                         ("txn".to_owned(), Value::Literal(step.to_owned()))
                     });
                     let step = Value::List(vec![name, key.clone().unwrap_or_default(), value.clone()]);
-                    writes.push((function, Value::map([("value", Value::List(vec![step]))])));
+                    let steps = Value::List(vec![step]);
+                    writes.push(PriorWrite {
+                        function,
+                        output: has_ended.then(|| steps.clone()),
+                        input: Value::map([("value", steps)]),
+                    });
                     continue;
                 }
                 let function = match is_part || has("dequeue") {
@@ -223,7 +259,11 @@ impl PriorState {
                     false => first(&["write", "put"]).unwrap_or(if has("get") { "put" } else { "write" }),
                 };
                 let input: Fields = on_key().chain([("value", value.clone())]).collect();
-                writes.push((function.to_owned(), Value::Map(input)));
+                writes.push(PriorWrite {
+                    function: function.to_owned(),
+                    input: Value::Map(input),
+                    output: has_ended.then_some(Value::Null),
+                });
             }
             if seen.is_held {
                 let input: Fields = on_key().collect();
@@ -232,19 +272,41 @@ impl PriorState {
                 } else {
                     Value::Map(input)
                 };
-                writes.push(("acquire".to_owned(), input));
+                writes.push(PriorWrite {
+                    function: "acquire".to_owned(),
+                    input,
+                    output: None,
+                });
             }
         }
-        let invocation = |(seq, (function, input))| {
-            Event::Invoke(Invocation {
-                seq: Seq(seq),
-                time_ns,
-                process: ProcessId(clients.allocate_number()),
-                node: NodeId::UNKNOWN,
-                function,
-                input,
-            })
-        };
-        Ok((0..).zip(writes).map(invocation).map(|event| (event, at)).collect())
+        Ok(to_concurrent_events(writes, time_ns, clients)
+            .into_iter()
+            .map(|event| (event, at))
+            .collect())
     }
+}
+
+/// Returns the events of writes that all overlap, because their order is unknown.
+fn to_concurrent_events(writes: Vec<PriorWrite>, time_ns: u64, clients: &mut ClientNumbering) -> Vec<Event> {
+    let mut events = Vec::new();
+    let mut ended = Vec::new();
+    for write in writes {
+        let process = ProcessId(clients.allocate_number());
+        ended.extend(write.output.map(|output| (process, output)));
+        events.push(Event::Invoke(Invocation {
+            seq: Seq(events.len() as u64),
+            time_ns,
+            process,
+            node: NodeId::UNKNOWN,
+            function: write.function,
+            input: write.input,
+        }));
+    }
+    for (process, output) in ended {
+        events.push(Event::Ok(Completion {
+            output,
+            ..Completion::new(Seq(events.len() as u64), time_ns, process)
+        }));
+    }
+    events
 }

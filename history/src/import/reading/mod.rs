@@ -164,6 +164,8 @@ pub(super) struct ImportMetadata {
     pub overlaps: usize,
     /// True if the history was read as one whose beginning is missing.
     pub is_excerpt: bool,
+    /// True if an excerpt was requested, but no row is missing: only the initial state is unknown.
+    pub lacks_only_initial_state: bool,
     /// The row that makes `is_excerpt` a guess, with the reason.
     pub doubt_about_beginning: Option<RowError>,
     /// True for a report of etcd's robustness tests that may have watches.
@@ -190,6 +192,9 @@ pub(super) fn for_each_event(
         Some(is_excerpt) => (is_excerpt, None),
         None => beginning::infer_excerpt(&rows),
     };
+    metadata.lacks_only_initial_state = options.is_excerpt == Some(true)
+        && !options.is_for_model
+        && matches!(beginning::infer_excerpt(&rows), (false, None));
     operations::add_missing_invocations(&mut rows, &mut clients, options.is_for_model)?;
     let signatures = options.is_for_model.then(|| {
         let interpretation = metadata.interpretation.get_or_insert_default();
@@ -212,14 +217,19 @@ pub(super) fn for_each_event(
             seq,
             &mut look,
         )?;
-        for (event, at) in earlier.prior_write_events(&mut clients)? {
+        for (event, at) in earlier.prior_write_events(metadata.lacks_only_initial_state, &mut clients)? {
             each.put(event, at).map_err(|error| RowError {
                 at,
                 what: error.to_string(),
             })?;
             seq.0 += 1;
         }
-        note = Some("the history starts in the middle of a run; any initial value is accepted".to_owned());
+        note = Some(String::from(match metadata.lacks_only_initial_state {
+            true => "the initial values are taken from the first reads, and shown as writes before the first row",
+            false => {
+                "the history starts in the middle of a run; any initial value is accepted, also as the late effect of an earlier write"
+            }
+        }));
     }
     let mut keys = keys::KeyExtractor::from_rows(&rows);
     operations::pair_rows(&rows, &form, &mut clients, &mut keys, seq, each)?;

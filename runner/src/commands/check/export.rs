@@ -8,8 +8,8 @@ use itertools::Either;
 use tribunal_history::binary::{self, Compression};
 use tribunal_history::{Event, export, jsonl};
 
-use super::HistoryCheck;
 use super::resolve::ResolvedHistory;
+use super::{CheckEvent, HistoryCheck};
 
 /// The formats in which a history can be written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -43,6 +43,13 @@ impl<'a> HistoryCheck<'a> {
         let mut history = self.resolve(&options)?;
         if format != ExportFormat::Edn {
             self.require_self_contained(&history, "--export")?;
+        } else if history.settings.initial.as_ref().is_some_and(|value| !value.is_null())
+            || self.request.consistency.is_some()
+            || self.request.specification.is_some()
+        {
+            self.monitor.notify(CheckEvent::Warning(
+                "EDN cannot store --initial, --spec or --consistency; pass them again when you check the export",
+            ));
         }
         history.settings.is_inferred &= history.settings.specification.is_some();
 

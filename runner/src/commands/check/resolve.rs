@@ -126,6 +126,9 @@ impl<'a> HistoryCheck<'a> {
         if settings.lacks_real_time && !settings.has_own_model {
             self.require_model_without_real_time(&mut models)?;
         }
+        if stream.lacks_only_initial_state() {
+            self.require_models_with_real_time(&models)?;
+        }
         let origin = HistorySource::from_stream(&stream, self.input.path(), options);
         Ok(ResolvedHistory {
             stream,
@@ -178,6 +181,24 @@ impl<'a> HistoryCheck<'a> {
             "{}: its run was checked by your own model or check; pass --model COMMAND, or choose a built-in --spec",
             self.input
         );
+        Ok(())
+    }
+
+    /// Only real time keeps the writes of an unknown initial state before all other operations.
+    fn require_models_with_real_time(&self, models: &[ConsistencyModel]) -> anyhow::Result<()> {
+        for model in models {
+            ensure!(
+                matches!(
+                    model.nearest(),
+                    Consistency::Linearizable
+                        | Consistency::StrictSerializable
+                        | Consistency::StrongSnapshotIsolation
+                        | Consistency::Invariant
+                ),
+                "{}: {model} cannot be checked from an unknown state; pass the initial value to --initial",
+                self.input
+            );
+        }
         Ok(())
     }
 
