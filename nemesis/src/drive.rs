@@ -73,6 +73,11 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Timeout for all other calls to the target, far longer than a process takes to start.
 const TARGET_TIMEOUT: Duration = Duration::from_secs(20);
 
+/// Returns the timeout for starting or stopping a fault. It exceeds the target's own, whose error says more.
+fn fault_timeout(target: &impl Target) -> Duration {
+    TARGET_TIMEOUT.max(target.fault_timeout().saturating_add(Duration::from_secs(2)))
+}
+
 /// Results of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NemesisResult {
@@ -473,7 +478,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             .max(self.now().saturating_add(duration / 2));
 
         let result = with_timeout::<E, _>(
-            TARGET_TIMEOUT,
+            fault_timeout(&*self.target),
             "starting the fault",
             self.target.start(&step.fault, &nodes),
         )
@@ -660,7 +665,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         self.notify_triggers(|triggers| triggers.ending(nodes, was_added_by_trigger));
 
         let fault = &self.steps[number as usize].fault;
-        let stopped = with_timeout::<E, _>(TARGET_TIMEOUT, "stopping the fault", self.target.stop(fault, nodes)).await;
+        let stopped = with_timeout::<E, _>(
+            fault_timeout(&*self.target),
+            "stopping the fault",
+            self.target.stop(fault, nodes),
+        )
+        .await;
         let detail = match stopped {
             Ok(()) => String::new(),
             Err(FaultError(reason)) => {
@@ -678,7 +688,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
     /// Undoes everything, and gives the cluster time to settle.
     async fn heal(&mut self) -> Result<(), FaultError> {
-        let limit = TARGET_TIMEOUT.saturating_add(self.target.settles_within());
+        let limit = fault_timeout(&*self.target).saturating_add(self.target.settles_within());
         with_timeout::<E, _>(limit, "healing", self.target.heal()).await
     }
 

@@ -77,6 +77,11 @@ pub trait Target: Send + 'static {
     /// Undoes `fault` on `nodes`; returns once it is undone, not once the nodes have recovered.
     fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> impl Future<Output = Result<(), FaultError>> + Send;
 
+    /// Returns the target's own time limit for starting or stopping a fault. The nemesis waits at least that long.
+    fn fault_timeout(&self) -> Duration {
+        Duration::ZERO
+    }
+
     /// Returns how long [`Target::heal`] may wait for the cluster, such as for a membership change to complete.
     fn settles_within(&self) -> Duration {
         Duration::ZERO

@@ -59,6 +59,7 @@ struct Habits {
     stop_fails: bool,
     stop_takes: Duration,
     heal_hangs: bool,
+    fault_timeout: Duration,
     /// Number of faults that may be active at a time.
     at_a_time: usize,
     exclusions: Vec<Exclusion>,
@@ -75,6 +76,7 @@ impl Default for Habits {
             stop_fails: false,
             stop_takes: Duration::ZERO,
             heal_hangs: false,
+            fault_timeout: Duration::ZERO,
             at_a_time: 1,
             exclusions: Vec::new(),
         }
@@ -110,6 +112,10 @@ impl Target for Fake {
 
     fn exclusions(&self, _: bool) -> Vec<Exclusion> {
         self.habits.exclusions.clone()
+    }
+
+    fn fault_timeout(&self) -> Duration {
+        self.habits.fault_timeout
     }
 
     async fn leader(&mut self) -> Option<NodeId> {
@@ -300,6 +306,19 @@ fn hung_fault_start_times_out() {
     assert_eq!(ends(&driven), [StepEnd::Error]);
     assert_eq!(driven.steps[0].detail, "starting the fault took longer than 20 s");
     assert_eq!(lines.last().map(String::as_str), Some("20100 heal"));
+}
+
+#[test]
+fn slow_fault_gets_the_timeout_of_its_target() {
+    let habits = Habits {
+        start_takes: Duration::from_secs(50),
+        stop_takes: Duration::from_secs(50),
+        fault_timeout: Duration::from_secs(60),
+        ..Habits::default()
+    };
+    let (driven, lines) = run(&schedule(vec![step(100, 500, kill_leader())]), habits, None);
+    assert_eq!(ends(&driven), [StepEnd::Effective]);
+    assert!(!lines.concat().contains("took longer"), "{lines:?}");
 }
 
 #[test]

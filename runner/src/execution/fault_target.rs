@@ -143,6 +143,10 @@ impl<T: Target> Target for RegistryTarget<T> {
         self.world.spares()
     }
 
+    fn fault_timeout(&self) -> Duration {
+        self.world.fault_timeout()
+    }
+
     fn settles_within(&self) -> Duration {
         self.world.settles_within()
     }

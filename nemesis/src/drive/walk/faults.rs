@@ -8,7 +8,7 @@ use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::{Direction, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select};
 
 use super::Walker;
-use crate::drive::{TARGET_TIMEOUT, timeout_message, with_timeout};
+use crate::drive::{TARGET_TIMEOUT, fault_timeout, timeout_message, with_timeout};
 use crate::schedule::millis;
 use crate::target::{Effect, FaultError, NemesisRecorder, Target};
 use crate::walk::plan::{Move, Until};
@@ -209,8 +209,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         };
 
         self.record(&inner, NemesisAction::Start, "");
+        let limit = fault_timeout(&*self.driver.target);
         let started = self.driver.target.start(&inner.fault, &inner.nodes);
-        if let Err(FaultError(reason)) = with_timeout::<E, _>(TARGET_TIMEOUT, "starting the fault", started).await {
+        if let Err(FaultError(reason)) = with_timeout::<E, _>(limit, "starting the fault", started).await {
             self.record(&inner, NemesisAction::Error, &reason);
             self.undo(&inner).await;
             return None;
@@ -230,8 +231,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     async fn undo(&mut self, inner: &InnerFault) {
+        let limit = fault_timeout(&*self.driver.target);
         let stopped = self.driver.target.stop(&inner.fault, &inner.nodes);
-        if let Err(error) = with_timeout::<E, _>(TARGET_TIMEOUT, "stopping the fault", stopped).await {
+        if let Err(error) = with_timeout::<E, _>(limit, "stopping the fault", stopped).await {
             self.record(inner, NemesisAction::Error, &error.0);
             self.error.get_or_insert(error);
         }

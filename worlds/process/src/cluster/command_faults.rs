@@ -16,9 +16,6 @@ use super::supervisor::Supervisor;
 use crate::system::file::SystemFile;
 use crate::system::template::Template;
 
-/// Timeout of a command that starts or ends a fault. Container engines need seconds, and the nemesis waits for 20.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(18);
-
 /// Interval at which a running command is checked for a trigger that waits.
 const HURRY_INTERVAL: Duration = Duration::from_millis(5);
 
@@ -83,7 +80,7 @@ impl<'a> FaultCommands<'a> {
     async fn run(&self, runner: &CommandRunner, command: &Template, nodes: &[NodeId]) -> Result<(), FaultError> {
         let _window = runner.launcher.stops.open_for_scope(nodes);
         let runs = nodes.iter().map(|node| async move {
-            let mut call = runner.invocation_on_node(self.file, command, *node, COMMAND_TIMEOUT);
+            let mut call = runner.invocation_on_node(self.file, command, *node, runner.layout().details.timeouts.fault);
             call.leaves_others = true;
             call.is_cleanup = self.stop == Some(command);
             runner

@@ -176,6 +176,10 @@ impl Target for ClusterTarget {
         self.supervisor.layout.membership.spares()
     }
 
+    fn fault_timeout(&self) -> Duration {
+        self.supervisor.layout.details.timeouts.fault
+    }
+
     fn settles_within(&self) -> Duration {
         match self.supervisor.layout.details.membership {
             Some(_) => SETTLE_TIMEOUT,

@@ -31,7 +31,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
          quorum",
     ),
     ("requires.", "programs.* python.*"),
-    ("timeouts.", "start probe operation recovery outage"),
+    ("timeouts.", "start probe fault operation recovery outage"),
     ("node.", NODE_KEYS),
     ("role.", NODE_KEYS),
     ("ssh.", "upload config sudo directory keep_data agent agent_directory"),

@@ -26,6 +26,8 @@ pub(crate) struct TimeoutsTable {
     leader: Option<Spanned<String>>,
     /// Time limit for one run of `holds`. Default: 10 seconds.
     holds: Option<Spanned<String>>,
+    /// Time limit for a command that starts or stops a fault. Default: 18 seconds.
+    fault: Option<Spanned<String>>,
     /// Time that a client process has to respond to `init`. Default: 30 seconds.
     client: Option<Spanned<String>>,
     /// Time after which an operation of a client is indeterminate. `--op-timeout` overrides it. Default: 1 second.
@@ -52,6 +54,8 @@ pub struct Timeouts {
     pub leader: Duration,
     /// Time limit for the command that prints a node's data.
     pub holds: Duration,
+    /// Time limit for a command that starts or stops a fault.
+    pub(crate) fault: Duration,
     /// Time that a client process has to respond to `init`.
     pub client: Duration,
     /// Time limit for an operation of a client, if the file sets one.
@@ -70,6 +74,7 @@ impl Default for Timeouts {
             probe: Duration::from_secs(5),
             leader: Duration::from_millis(1_800),
             holds: Duration::from_secs(10),
+            fault: Duration::from_secs(18),
             client: Duration::from_secs(30),
             operation: None,
             recovery: None,
@@ -87,6 +92,7 @@ impl TimeoutsTable {
             probe: parse_timeout(self.probe)?.unwrap_or(default.probe),
             leader: parse_timeout(self.leader)?.unwrap_or(default.leader),
             holds: parse_timeout(self.holds)?.unwrap_or(default.holds),
+            fault: parse_timeout(self.fault)?.unwrap_or(default.fault),
             client: parse_timeout(self.client)?.unwrap_or(default.client),
             operation: parse_timeout(self.operation)?,
             recovery: parse_timeout(self.recovery)?,
