@@ -197,6 +197,33 @@ fn inconsistent_model_responses_are_harness_error() {
 }
 
 #[test]
+fn model_with_bare_outputs_does_not_accuse_a_store_that_returns_objects() {
+    let write = "if function == 'write': return [(args['value'], {})]";
+    let both = format!("{write}\n    return [(state, {{'value': state}})]");
+
+    for (model, outcomes) in [
+        ("pass", ["harness-error"; 2]),
+        (write, ["harness-error"; 2]),
+        (&both, ["pass", "violation"]),
+    ] {
+        let Some(project) = Project::new(model) else { return };
+        for (read, outcome) in [1, 2].into_iter().zip(outcomes) {
+            project.write_history(
+                "objects",
+                [
+                    ("write", json!({"key": "k", "value": 1}), json!({})),
+                    ("read", json!({"key": "k"}), json!({"value": read})),
+                ],
+            );
+            match outcome {
+                "harness-error" => project.assert_harness_error("objects", &[], &["returns bare values"]),
+                _ => assert_eq!(project.outcome("objects"), outcome),
+            }
+        }
+    }
+}
+
+#[test]
 fn a_model_that_does_not_start_is_a_harness_error() {
     let Some(project) = Project::with("print('{\"protocol\": 2, \"initial\": 0}')") else {
         return;

@@ -1,5 +1,6 @@
 //! A model that is a child process, presented to the checker as a [`Model`].
 
+use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -126,6 +127,9 @@ impl ExternalModel {
         };
         let judgement = Judgement::from(model::check_with(&remote, &history, &search_options));
         let mut stop = remote.verify_determinism();
+        if stop.is_none() && judgement.outcome == Outcome::Fail {
+            stop = remote.describe_bare_outputs().map(StopReason::Failed);
+        }
         let mut sensitivity = None;
         // Each injected error takes about as long to check as the history did.
         let has_time = options
@@ -220,6 +224,7 @@ struct RemoteState {
 /// An operation of the history.
 struct RecordedOperation {
     op: ModelCall,
+    function: InternedValue,
     output: Option<InternedValue>,
     key: Option<String>,
     label: String,
@@ -276,6 +281,7 @@ impl RemoteModel {
             calls[position] = Some((op.clone(), output.clone()));
             RecordedOperation {
                 op,
+                function: name,
                 output,
                 key,
                 label: request_label(function, input),
@@ -305,6 +311,37 @@ impl RemoteModel {
         let mut cache = self.cache();
         cache.verify_determinism();
         cache.stop.clone()
+    }
+
+    /// Describes the mistake if every recorded output is an object, but the model never returns one for some function.
+    /// No store could satisfy such a model.
+    fn describe_bare_outputs(&self) -> Option<String> {
+        let mut answered = HashMap::new();
+        for operation in &self.0.recorded {
+            match &operation.output {
+                Some(output) if !output.is_object() => return None,
+                Some(output) => _ = answered.insert(&operation.op.text, (operation, output)),
+                None => {}
+            }
+        }
+
+        let cache = self.cache();
+        let mut by_function: BTreeMap<String, Vec<_>> = BTreeMap::new();
+        for (call, returned) in cache.outputs() {
+            if let Some(&(operation, recorded)) = answered.get(call) {
+                let outputs = by_function.entry(format!("{:?}", operation.function)).or_default();
+                outputs.push([returned, recorded]);
+            }
+        }
+        let (function, outputs) = by_function
+            .iter()
+            .find(|(_, outputs)| outputs.iter().all(|[returned, _]| !returned.is_object()))?;
+        let quote = |value: &InternedValue| tribunal_maelstrom::excerpt(format!("{value:?}").as_bytes());
+        let [returned, recorded] = outputs.iter().map(|pair| pair.map(quote)).min()?;
+        Some(format!(
+            "the model returns bare values for {function}, such as {returned}, but the history has objects, such as \
+             {recorded}; return the response's fields as an object"
+        ))
     }
 
     fn step_query(&self, state: &InternedValue, op: &ModelCall, output: Option<&InternedValue>) -> StepQuery {

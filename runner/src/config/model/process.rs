@@ -127,6 +127,12 @@ pub(super) struct InternedValue {
     text: Arc<str>,
 }
 
+impl InternedValue {
+    pub fn is_object(&self) -> bool {
+        self.text.starts_with('{')
+    }
+}
+
 impl PartialEq for InternedValue {
     fn eq(&self, other: &Self) -> bool {
         self.number == other.number
@@ -231,6 +237,13 @@ impl ResponseCache {
 
     pub fn get(&self, step: &StepQuery) -> Option<&StepOutcomes> {
         self.outcomes.get(step)
+    }
+
+    /// Returns each operation that the model was asked about, with each output that it returned, in no particular order.
+    pub fn outputs(&self) -> impl Iterator<Item = (&InternedValue, &InternedValue)> {
+        self.outcomes
+            .iter()
+            .flat_map(|(step, outcomes)| outcomes.iter().map(move |(_, output)| (&step.operation, output)))
     }
 
     /// Asks the model about those `steps` that are not cached.
