@@ -259,7 +259,10 @@ fn timeline_omission_notes(run: &RunData<'_>, shown: usize) -> Vec<String> {
         None => ((shown as u64) < all).then(|| {
             let shown = words::grouped(shown as u64);
             let all = words::plural(all, "operation");
-            format!("The timeline shows {shown} of {all}.")
+            match run.findings.is_empty() {
+                true => format!("The timeline shows the first {shown} of {all}."),
+                false => format!("The timeline shows {shown} of {all}."),
+            }
         }),
     };
     let has_logs = report.files.iter().any(|file| node_of(file).is_some());

@@ -1,5 +1,6 @@
 //! Turns the recording of a run into its report, without loading a long history unless the report needs it.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use tribunal_history::jsonl::{self, ReadError, Reader};
@@ -14,7 +15,10 @@ use crate::config::CheckResult;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::ClosedRecording;
 
-/// Checks a recording, and returns its report with the events to show. A long history may keep no operations.
+/// Number of operations on the page of a long run without a violation.
+const OPERATIONS_SHOWN: u64 = EVENTS_HELD_MAX / 2;
+
+/// Checks a recording, and returns its report with the events to show. A long history may keep only its first operations.
 pub(super) fn evaluate(
     spec: &RunSpec,
     recording: ClosedRecording,
@@ -80,13 +84,37 @@ fn evaluate_as_stream(
         results: results.clone(),
     });
     if !matches!(report.verdict.outcome, RunOutcome::Violation | RunOutcome::Inconclusive) {
-        return Ok(Some((report, streamed.marks)));
+        return Ok(Some((
+            report,
+            with_first_operations(streamed.marks, path, OPERATIONS_SHOWN)?,
+        )));
     }
 
     // A run with a valid history can still fail, as in an outage. Only the operations can explain that.
     let events = jsonl::read(path)?;
     let report = build_report(CheckedHistory::new(spec, &events, counts, results));
     Ok(Some((report, events)))
+}
+
+/// Adds the first `count` operations of the history in `path` to its other events.
+fn with_first_operations(mut events: Vec<Event>, path: &Path, mut count: u64) -> Result<Vec<Event>, ReadError> {
+    let mut reader = Reader::open(path)?;
+    let mut open = BTreeSet::new();
+    while (count > 0 || !open.is_empty())
+        && let Some(event) = reader.next_event()?
+    {
+        let is_shown = match &event {
+            Event::Invoke(invocation) if count > 0 => {
+                count -= 1;
+                open.insert(invocation.process)
+            }
+            Event::Ok(end) | Event::Fail(end) | Event::Info(end) => open.remove(&end.process),
+            _ => false,
+        };
+        events.extend(is_shown.then_some(event));
+    }
+    events.sort_by_key(Event::seq);
+    Ok(events)
 }
 
 #[cfg(test)]
@@ -143,14 +171,23 @@ mod tests {
             ..Observations::default()
         };
 
-        for (count, events_kept) in [(8, 8), (EVENTS_HELD_MAX + 1, 2)] {
+        for count in [8, EVENTS_HELD_MAX + 1] {
             let (report, events) = evaluate_with_length(count, &seen);
             let rules = report.properties.iter().find(|one| one.id == "response-rules");
 
-            assert_eq!(events.len(), events_kept);
+            assert_eq!(events.len(), 8);
             assert_eq!(rules.map(|rules| rules.verdict), Some(Outcome::Fail));
             assert_eq!(report.faults[0].ok_meanwhile, 1);
         }
+    }
+
+    #[test]
+    fn page_gets_the_first_operations_with_their_completions() {
+        let file = tempfile::NamedTempFile::new().expect("a file");
+        std::fs::write(file.path(), HISTORY).expect("written");
+
+        let events = with_first_operations(Vec::new(), file.path(), 2).expect("a history");
+        assert_eq!(Vec::from_iter(events.iter().map(|event| event.seq().0)), [1, 2, 4, 5]);
     }
 
     #[test]
