@@ -8,6 +8,7 @@ use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
+use tribunal_runner::record::PLAN_FILE;
 use tribunal_runner::sweep::{SLOW_LINKS_HEADLINE, ineffective_faults};
 use tribunal_runner::verdict::grouped;
 
@@ -76,7 +77,8 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
         }
     }
     lines.push(format!("statistics: {}", file.display()));
-    if let Some(dir) = summary.failing.iter().find_map(|failing| failing.dir.as_deref()) {
+    let mut dirs = summary.failing.iter().filter_map(|failing| failing.dir.as_deref());
+    if let Some(dir) = dirs.find(|dir| Path::new(dir).join(PLAN_FILE).exists()) {
         lines.push(format!("shrink: {} shrink {}", program(), shell_word(dir)));
     }
     if summary.outcome == RunOutcome::Pass && words.iter().any(|word| word.starts_with("--defect=")) {

@@ -8,9 +8,7 @@ use clap::Args;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Record as _, SeedOutcome};
 use tribunal_runner::settings::{CoverageFlags, SimulationFlags};
-use tribunal_runner::sweep::{
-    SeedResult, run_seed_with_old_copies, run_seed_with_properties, run_seed_with_slow_links,
-};
+use tribunal_runner::sweep::{Scenario, SeedResult, run_seed_with_properties};
 
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
@@ -54,12 +52,13 @@ fn run_requested_seeds(args: &WorkerArgs) -> anyhow::Result<()> {
         let line = line?;
         let seed = line.trim().parse().with_context(|| format!("{line:?} is not a seed"))?;
         let defect = args.settings.defect();
+        let run_scenario = |scenario: Scenario| scenario.run_seed(seed, defect.as_deref(), args.write.as_deref());
         let outcome = if args.old_copies {
-            run_seed_with_old_copies(seed, defect.as_deref())?.into()
+            run_scenario(Scenario::OldCopies)?.into()
         } else if args.slow_links {
-            run_seed_with_slow_links(seed, defect.as_deref())?.into()
+            run_scenario(Scenario::SlowLinks)?.into()
         } else if is_default && seed % SLOW_LINKS_PERIOD == 0 {
-            let slow = run_seed_with_slow_links(seed, None)?;
+            let slow = run_scenario(Scenario::SlowLinks)?;
 
             // A report covers only the ordinary run, so it could say PASS about a seed that has failed.
             let directory = args.write.as_deref().filter(|_| slow.outcome == RunOutcome::Pass);

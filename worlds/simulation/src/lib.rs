@@ -19,6 +19,7 @@ mod program;
 #[cfg(test)]
 mod quota_tests;
 pub mod restored;
+mod scenario_history;
 pub mod scripted;
 pub mod slow_links;
 pub mod swarm;

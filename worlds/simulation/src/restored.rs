@@ -6,20 +6,20 @@
 //! linearizable reads must give the same answers, and a member that cannot continue with the others must stop.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
-use tribunal_history::{Environment, NodeId};
+use tribunal_history::{Environment, Event, NodeId};
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_simulation::{Crash, DiskImage, Settings, Simulation};
 use tribunal_store::defect::Defects;
 use tribunal_workload::{Call, Client as _, Response};
-use tribunal_world::{NoRecorder, World as _};
+use tribunal_world::World as _;
 
+use super::scenario_history::ScenarioHistory;
 use super::{SimClient, SimulatedCluster, SimulationWorld, swarm};
 
 /// The result of one seed.
@@ -65,6 +65,12 @@ const TIME_LIMIT: Duration = Duration::from_secs(1_200);
 /// # Errors
 /// Returns a human-readable error if the cluster did not start or the simulation stopped.
 pub fn run(seed: u64, defects: Defects) -> Result<Outcome, String> {
+    run_with_history(seed, defects).map(|(outcome, _)| outcome)
+}
+
+/// Like [`run`], and also returns the events of the nodes.
+#[doc(hidden)]
+pub fn run_with_history(seed: u64, defects: Defects) -> Result<(Outcome, Vec<Event>), String> {
     let mut simulation = Simulation::new(Settings {
         seed,
         forget_evidence: true,
@@ -90,16 +96,18 @@ pub fn run(seed: u64, defects: Defects) -> Result<Outcome, String> {
         },
     };
     let simulator = simulation.world();
-    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
+    let history = ScenarioHistory::new(&simulator);
+    let world = SimulationWorld::boot(&simulator, &cluster, history.clone());
     let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, &mut rng));
     let outcome = ended.map_err(|error| error.to_string())??;
     let findings = simulator.findings().0;
-    Ok(Outcome {
+    let outcome = Outcome {
         findings: findings.iter().map(ToString::to_string).collect(),
         lasted: simulator.now(),
         hash: simulation.digest().hash,
         ..outcome
-    })
+    };
+    Ok((outcome, history.take_events()))
 }
 
 async fn run_scenario(world: &SimulationWorld, rng: &mut ChaCha8Rng) -> Result<Outcome, String> {

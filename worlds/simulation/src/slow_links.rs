@@ -6,20 +6,20 @@
 //! acknowledge a write and serve a linearizable read, within a bound that follows from the bandwidth.
 
 use std::fmt;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
-use tribunal_history::{Environment, NodeId};
+use tribunal_history::{Direction, Environment, Event, Fault, LinkEffect, NodeId, Select, Value};
 use tribunal_proto::etcdserverpb::{PutRequest, RangeRequest};
 use tribunal_simulation::{Crash, Delay, DiskSettings, Host, LinkSettings, Settings, Simulation};
 use tribunal_store::defect::{Defects, TimingDefect};
-use tribunal_workload::{Call, Client as _, Response};
-use tribunal_world::{NoRecorder, World as _};
+use tribunal_workload::{Access, Call, Client as _, Response};
+use tribunal_world::World as _;
 
+use super::scenario_history::ScenarioHistory;
 use super::{SimClient, SimulatedCluster, SimulationWorld, swarm};
 
 const HEARTBEAT: Duration = Duration::from_millis(100);
@@ -80,6 +80,16 @@ struct ScenarioPlan {
 /// # Errors
 /// Returns a human-readable error if the cluster did not start or the simulation stopped.
 pub fn run(seed: u64, defects: Defects, timing_defect: Option<TimingDefect>) -> Result<Outcome, String> {
+    run_with_history(seed, defects, timing_defect).map(|(outcome, _)| outcome)
+}
+
+/// Like [`run`], and also returns the events.
+#[doc(hidden)]
+pub fn run_with_history(
+    seed: u64,
+    defects: Defects,
+    timing_defect: Option<TimingDefect>,
+) -> Result<(Outcome, Vec<Event>), String> {
     let stream = Stream {
         purpose: Purpose::Nemesis,
         a: 0,
@@ -98,7 +108,7 @@ fn run_plan(
     seed: u64,
     defects: Defects,
     timing_defect: Option<TimingDefect>,
-) -> Result<Outcome, String> {
+) -> Result<(Outcome, Vec<Event>), String> {
     let cluster = SimulatedCluster {
         nodes: plan.nodes,
         spares: 0,
@@ -118,9 +128,10 @@ fn run_plan(
         ..Settings::default()
     });
     let simulator = simulation.world();
-    let world = SimulationWorld::boot(&simulator, &cluster, Arc::new(NoRecorder));
+    let history = ScenarioHistory::new(&simulator);
+    let world = SimulationWorld::boot(&simulator, &cluster, history.clone());
     world.lifecycles.plant_timing_defect(timing_defect);
-    let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, plan));
+    let ended = simulation.run_until(TIME_LIMIT, run_scenario(&world, plan, &history));
     let mut outcome = ended.map_err(|error| error.to_string())??;
 
     let invariants = world.audited().findings.into_iter().map(|finding| finding.sentence);
@@ -129,7 +140,7 @@ fn run_plan(
     outcome.violations.splice(0..0, causes);
     outcome.lasted = simulator.now();
     outcome.hash = simulation.digest().hash;
-    Ok(outcome)
+    Ok((outcome, history.take_events()))
 }
 
 impl ScenarioPlan {
@@ -165,7 +176,16 @@ impl ScenarioPlan {
         BOUND_BASE + transmission + round_trips * round_trip
     }
 
-    fn slow_down(&self, world: &SimulationWorld) {
+    fn slow_down(&self, world: &SimulationWorld, history: &ScenarioHistory) {
+        let fault = Fault::Link {
+            select: Select::All,
+            direction: Direction::Both,
+            effect: LinkEffect::Slow {
+                bytes_per_second: self.bytes_per_second,
+            },
+        };
+        history.fault_started(&fault, &world.nodes(), &self.to_string());
+
         let simulator = &world.simulator;
         let usual = simulator.links();
         let link = LinkSettings {
@@ -202,7 +222,11 @@ impl fmt::Display for ScenarioPlan {
     }
 }
 
-async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Outcome, String> {
+async fn run_scenario(
+    world: &SimulationWorld,
+    plan: &ScenarioPlan,
+    history: &ScenarioHistory,
+) -> Result<Outcome, String> {
     world.ready().await?;
     let simulator = &world.simulator;
     let nodes = world.nodes();
@@ -213,7 +237,7 @@ async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Ou
     let lagging: Option<NodeId> = follower.filter(|_| plan.follower_lags);
     match lagging {
         Some(node) => drop(world.lifecycles.crash(node, Crash::PROCESS, "it is to fall behind")),
-        None => plan.slow_down(world),
+        None => plan.slow_down(world, history),
     }
     let mut began = simulator.now();
 
@@ -224,12 +248,12 @@ async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Ou
     for number in 0..plan.values {
         let key = Bytes::from(format!("large{number}"));
         let value: Bytes = (0..plan.value_bytes).map(|at| (at % 251 + number) as u8).collect();
-        if put(writer, key.clone(), value.clone()).await {
+        if put(writer, history, key.clone(), value.clone()).await {
             acknowledged.push((key, value));
         }
     }
     if let Some(node) = lagging {
-        plan.slow_down(world);
+        plan.slow_down(world, history);
         world.lifecycles.restart(node);
         began = simulator.now();
     } else if let Some(node) = world.lifecycles.leader().filter(|_| plan.restarts_leader) {
@@ -248,7 +272,7 @@ async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Ou
     for client in &mut clients {
         let node = client.node();
         let stored = loop {
-            let stored = write_and_read(client).await;
+            let stored = write_and_read(client, history).await;
             if simulator.now() > began + bound {
                 let seconds = bound.as_secs();
                 let stall = format!("{node} served no write and read within {seconds} s, after {plan}");
@@ -271,8 +295,8 @@ async fn run_scenario(world: &SimulationWorld, plan: &ScenarioPlan) -> Result<Ou
 }
 
 /// Writes a small value, and then reads all keys with their values.
-async fn write_and_read(client: &mut SimClient) -> Option<Vec<(Bytes, Bytes)>> {
-    if !put(client, "small".into(), "value".into()).await {
+async fn write_and_read(client: &mut SimClient, history: &ScenarioHistory) -> Option<Vec<(Bytes, Bytes)>> {
+    if !put(client, history, "small".into(), "value".into()).await {
         return None;
     }
     let all = RangeRequest {
@@ -280,20 +304,43 @@ async fn write_and_read(client: &mut SimClient) -> Option<Vec<(Bytes, Bytes)>> {
         range_end: "\0".into(),
         ..RangeRequest::default()
     };
-    match client.call(Call::Range(all), PATIENCE).await {
-        Ok(Response::Range(range)) => Some(range.kvs.into_iter().map(|kv| (kv.key, kv.value)).collect()),
-        _ => None,
-    }
+    history.invoked(client.node(), "list", Value::Null);
+    let stored = client
+        .call(Call::Range(all), PATIENCE)
+        .await
+        .map(|response| match response {
+            Response::Range(range) => range.kvs.into_iter().map(|kv| (kv.key, kv.value)).collect(),
+            _ => Vec::new(),
+        });
+    let keys = |stored: &Vec<(Bytes, Bytes)>| Value::List(stored.iter().map(|(key, _)| key_name(key)).collect());
+    history.completed(client.node(), Access::Read, stored.as_ref().map(keys));
+    stored.ok()
 }
 
 /// Returns true if the write was acknowledged.
-async fn put(client: &mut SimClient, key: Bytes, value: Bytes) -> bool {
+async fn put(client: &mut SimClient, history: &ScenarioHistory, key: Bytes, value: Bytes) -> bool {
+    if client.connect(PATIENCE).await.is_err() {
+        return false;
+    }
+    let size = format!("{} bytes", value.len());
+    history.invoked(
+        client.node(),
+        "write",
+        Value::map([("key", key_name(&key)), ("value", size.as_str().into())]),
+    );
+
     let request = PutRequest {
         key,
         value,
         ..PutRequest::default()
     };
-    client.connect(PATIENCE).await.is_ok() && client.call(Call::Put(request), PATIENCE).await.is_ok()
+    let result = client.call(Call::Put(request), PATIENCE).await;
+    history.completed(client.node(), Access::Write, result.as_ref().map(|_| Value::Null));
+    result.is_ok()
+}
+
+fn key_name(key: &[u8]) -> Value {
+    Value::from(&*String::from_utf8_lossy(key))
 }
 
 #[cfg(test)]
@@ -323,7 +370,7 @@ mod tests {
                 has_short_log: false,
                 restarts_leader: false,
             };
-            let outcome = run_plan(&plan, 1, Defects::new(), None).expect("runs");
+            let (outcome, _) = run_plan(&plan, 1, Defects::new(), None).expect("runs");
             assert_eq!(
                 (outcome.violations, outcome.written),
                 (Vec::new(), 5 + 3),

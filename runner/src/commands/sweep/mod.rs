@@ -8,6 +8,7 @@
 mod process;
 mod report;
 mod restored;
+mod scenario;
 mod slow_links;
 mod totals;
 
@@ -28,6 +29,8 @@ use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 pub use self::process::SeedResult;
 use self::process::Worker;
 pub use self::restored::run_seed_with_old_copies;
+#[doc(hidden)]
+pub use self::scenario::Scenario;
 #[doc(hidden)]
 pub use self::slow_links::{SLOW_LINKS_HEADLINE, run_seed_with_slow_links};
 use self::totals::SweepTotals;

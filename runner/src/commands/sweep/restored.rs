@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{Event, SeedOutcome};
 use tribunal_store::defect::Defect;
 use tribunal_world_simulation::restored::{self, Outcome};
 
@@ -17,8 +17,16 @@ use crate::verdict::outcome::of_counts;
 /// # Errors
 /// Returns an error if `defect` is not the name of a planted bug.
 pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
+    run_seed(seed, defect).map(|(result, _)| result)
+}
+
+pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
     let defect: Option<Defect> = defect.map(str::parse).transpose().context("--defect")?;
-    let (outcome, headline, ran) = match restored::run(seed, defect.into_iter().collect()) {
+    let (ran, events) = match restored::run_with_history(seed, defect.into_iter().collect()) {
+        Ok((ran, events)) => (Ok(ran), events),
+        Err(why) => (Err(why), Vec::new()),
+    };
+    let (outcome, headline, ran) = match ran {
         Ok(ran) if !ran.findings.is_empty() => (RunOutcome::Violation, ran.findings[0].clone(), ran),
         Ok(ran) if ran.agrees() => (
             of_counts(ran.answers.len() as u64, 0, 0),
@@ -35,7 +43,7 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
         ("seeds-without-answers", usize::from(ran.answers.is_empty())),
     ];
     let counters = counters.map(|(name, count)| (name.to_owned(), count as u64));
-    Ok(SeedOutcome {
+    let result = SeedOutcome {
         seed,
         outcome,
         headline,
@@ -45,7 +53,8 @@ pub fn run_seed_with_old_copies(seed: u64, defect: Option<&str>) -> anyhow::Resu
         faults: BTreeMap::new(),
         counters: counters.into(),
         dir: None,
-    })
+    };
+    Ok((result, events))
 }
 
 /// Describes the responses of the nodes.

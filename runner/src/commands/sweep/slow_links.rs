@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::Context as _;
-use tribunal_history::SeedOutcome;
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{Event, SeedOutcome};
 use tribunal_store::defect::{Defect, TimingDefect};
 use tribunal_world_simulation::slow_links::{self, Outcome};
 
@@ -21,16 +21,24 @@ pub const SLOW_LINKS_HEADLINE: &str = "slow links: ";
 /// Returns an error if `defect` is not the name of a planted bug.
 #[doc(hidden)]
 pub fn run_seed_with_slow_links(seed: u64, defect: Option<&str>) -> anyhow::Result<SeedOutcome> {
+    run_seed(seed, defect).map(|(result, _)| result)
+}
+
+pub(super) fn run_seed(seed: u64, defect: Option<&str>) -> anyhow::Result<(SeedOutcome, Vec<Event>)> {
     let timing_defect = defect.and_then(TimingDefect::named);
     let other = defect.filter(|_| timing_defect.is_none());
     let other: Option<Defect> = other.map(str::parse).transpose().context("--defect")?;
 
-    let (outcome, headline, ran) = match slow_links::run(seed, other.into_iter().collect(), timing_defect) {
+    let (ran, events) = match slow_links::run_with_history(seed, other.into_iter().collect(), timing_defect) {
+        Ok((ran, events)) => (Ok(ran), events),
+        Err(why) => (Err(why), Vec::new()),
+    };
+    let (outcome, headline, ran) = match ran {
         Ok(ran) if !ran.violations.is_empty() => (RunOutcome::Violation, ran.violations[0].clone(), ran),
         Ok(ran) => (of_counts(ran.written, 0, 0), "all nodes made progress".to_owned(), ran),
         Err(why) => (RunOutcome::HarnessError, why, Outcome::default()),
     };
-    Ok(SeedOutcome {
+    let result = SeedOutcome {
         seed,
         outcome,
         headline: format!("{SLOW_LINKS_HEADLINE}{headline}"),
@@ -40,5 +48,6 @@ pub fn run_seed_with_slow_links(seed: u64, defect: Option<&str>) -> anyhow::Resu
         faults: BTreeMap::new(),
         counters: [("slow-link-tests".to_owned(), 1)].into(),
         dir: None,
-    })
+    };
+    Ok((result, events))
 }
