@@ -26,8 +26,8 @@ impl Entry {
             FaultKind::Kill => "The signal reaches every process of a node.",
             FaultKind::Crash => "They may also be torn or reordered.",
             FaultKind::CrashAtPoint => {
-                "The node may pass the point up to three times before it crashes there. If the point is reached only \
-                 during recovery, the node is power-cycled first."
+                "The node may pass the point up to three times before it crashes there. To reach a rare point, \
+                 Tribunal requests a snapshot or an election, or briefly isolates or power-cycles the node."
             }
             FaultKind::Pause => "The node's sockets stay open.",
             FaultKind::SlowProcess => "It is suspended for 50, 80 or 95% of the time.",

@@ -8,9 +8,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use tribunal_history::{Fault, MemberId, NodeId};
 use tribunal_nemesis::Effect;
+use tribunal_proto::etcdserverpb::request_op::Request;
 use tribunal_proto::etcdserverpb::{
     CompactionRequest, CompactionResponse, DefragmentRequest, DefragmentResponse, MoveLeaderRequest,
-    MoveLeaderResponse, RangeRequest, RangeResponse,
+    MoveLeaderResponse, PutRequest, RangeRequest, RangeResponse, RequestOp, TxnRequest, TxnResponse,
 };
 use tribunal_proto::method;
 
@@ -21,13 +22,44 @@ use super::{AdminApi, Operator, RETRY_INTERVAL, format_nodes};
 const ATTEMPTS_MAX: u32 = 20;
 
 impl<H: AdminApi> Operator<H> {
-    #[doc(hidden)]
-    pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
-        self.start_maintenance(fault, nodes)
-    }
-
     /// Starts the task for a fault that is a compaction, a snapshot or a transfer of leadership.
     pub fn start_maintenance(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
+        self.spawn_maintenance(fault, nodes, ATTEMPTS_MAX)
+    }
+
+    /// Like [`start_maintenance`](Self::start_maintenance), without retries.
+    #[doc(hidden)]
+    pub fn try_maintenance_once(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
+        self.spawn_maintenance(fault, nodes, 1)
+    }
+
+    /// Tries to add an entry of about this size to the log. It changes no key and no revision, so no client can notice it.
+    #[doc(hidden)]
+    pub fn pad_log(self: &Arc<Self>, leader: NodeId, bytes: usize) {
+        let Some(member) = self.admin().membership().members().get(&leader).copied() else {
+            return;
+        };
+        let put = PutRequest {
+            key: Bytes::from_static(b"padding"),
+            value: vec![b'x'; bytes].into(),
+            ..PutRequest::default()
+        };
+        // A transaction without comparisons never takes this branch.
+        let request = TxnRequest {
+            failure: vec![RequestOp {
+                request: Some(Request::RequestPut(put)),
+            }],
+            ..TxnRequest::default()
+        };
+
+        let operator = Arc::clone(self);
+        self.admin().spawn(async move {
+            // Under faults this often fails, and the caller tries again.
+            let _: Result<TxnResponse, _> = operator.admin().ask((leader, member), method::TXN, request).await;
+        });
+    }
+
+    fn spawn_maintenance(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId], attempts: u32) -> PendingEffect {
         let answer = PendingEffect::default();
         let wanted = nodes.to_vec();
         let operator = Arc::clone(self);
@@ -35,7 +67,7 @@ impl<H: AdminApi> Operator<H> {
         let reported = answer.clone();
         let task = async move {
             let admin = operator.admin();
-            for _ in 0..ATTEMPTS_MAX {
+            for _ in 0..attempts {
                 if admin.is_closed() {
                     return;
                 }
@@ -123,4 +155,13 @@ async fn transfer_leadership(
         "{} transferred leadership to {}",
         members[from].0, members[to].0
     ))
+}
+
+// Names from earlier releases.
+
+impl<H: AdminApi> Operator<H> {
+    #[doc(hidden)]
+    pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
+        self.start_maintenance(fault, nodes)
+    }
 }

@@ -3,11 +3,11 @@
 use tribunal_history::{Fault, Moment, NodeId, Outage};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_simulation::Crash;
-use tribunal_store::points;
+use tribunal_store::points::{self, Point};
 
 use super::{ActiveFault, SimTarget, format_nodes, require_any_reached};
 
-fn outage_to_crash(outage: Outage) -> Crash {
+pub(super) fn outage_to_crash(outage: Outage) -> Crash {
     match outage {
         Outage::Process => Crash::PROCESS,
         Outage::Machine => Crash::MACHINE,
@@ -56,10 +56,7 @@ impl SimTarget {
                 };
                 self.armed_newcomers.extend(&newcomers);
                 for &node in nodes.iter().chain(&newcomers) {
-                    if self.simulator.crash_at(node, known.name, *passes, crash) {
-                        self.lifecycles.expect_crash(node, format!("it crashed at {point}"));
-                        reached = true;
-                    }
+                    reached |= self.arm_crash(node, *known, *passes, crash);
                 }
                 if known.is_of_recovery {
                     self.power_cycle(nodes);
@@ -67,6 +64,16 @@ impl SimTarget {
             }
         }
         require_any_reached(reached, nodes)
+    }
+
+    /// Makes a node crash at `point`, after it has passed it `passes` times. Returns false if there is no such node.
+    pub(super) fn arm_crash(&self, node: NodeId, point: Point, passes: u64, crash: Crash) -> bool {
+        let is_armed = self.simulator.crash_at(node, point.name, passes, crash);
+        if is_armed {
+            self.lifecycles
+                .expect_crash(node, format!("it crashed at {}", point.name));
+        }
+        is_armed
     }
 
     /// Cuts the power and restores it, so that the nodes reach the points of recovery with a disk that needs it.
@@ -91,7 +98,9 @@ impl SimTarget {
                 ..
             }
         );
-        let still_waits = |node: NodeId| is_at_point && self.lifecycles.has_armed_crash(node);
+        let still_waits = |node: NodeId| {
+            is_at_point && self.lifecycles.has_armed_crash(node) || active.provocation.tearing == Some(node)
+        };
         let is_down = |node: &&NodeId| !self.simulator.is_up(**node) && !still_waits(**node);
         let down: Vec<NodeId> = active.nodes.iter().filter(is_down).copied().collect();
         let is_enough = match &active.fault {
@@ -127,6 +136,7 @@ impl SimTarget {
     pub(super) fn end_crash_at_point(&mut self, nodes: &[NodeId]) {
         let newcomers = std::mem::take(&mut self.armed_newcomers);
         let all: Vec<NodeId> = nodes.iter().copied().chain(newcomers).collect();
+        self.apply_active_faults();
         self.end_crash_fault(&all);
     }
 }

@@ -12,6 +12,7 @@ mod data_directories;
 mod disks;
 mod links;
 mod members;
+mod provoke;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -71,6 +72,7 @@ struct ActiveFault {
     answer: Option<PendingEffect>,
     /// The requested change, for a fault that changes members.
     order: Option<ChangeHandle>,
+    provocation: provoke::Provocation,
 }
 
 impl ActiveFault {
@@ -133,6 +135,7 @@ impl SimTarget {
             done: None,
             answer: None,
             order: None,
+            provocation: provoke::Provocation::default(),
         });
     }
 
@@ -343,7 +346,14 @@ impl Target for SimTarget {
             return answer.get();
         }
         match fault {
-            Fault::Kill { .. } | Fault::Crash { .. } => self.crash_effect(active),
+            Fault::Kill { .. } | Fault::Crash { .. } => {
+                let effect = self.crash_effect(active);
+                match effect {
+                    Effect::Proved(_) => self.cut_off(index, None),
+                    _ => self.provoke_crash_point(index),
+                }
+                effect
+            }
             Fault::Pause { .. } => self.pause_effect(nodes),
             Fault::Disk { effect, .. } => disks::observed_effect(&self.simulator, active, *effect),
             Fault::Clock { effect, .. } => self.clock_effect(active, *effect),
