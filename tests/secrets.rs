@@ -1,4 +1,4 @@
-//! No command prints or stores the password of a URL, wherever the URL is given. `tests/e2e/sql.rs` has the cases that
+//! No command prints or stores the password of a URL, wherever the URL is given. `tests/e2e/sql/mod.rs` has the cases that
 //! need a server.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 

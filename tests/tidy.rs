@@ -107,7 +107,7 @@ const REAL_WORLD: &[&str] = &[
     "worlds/maelstrom/src/",
     "src/cli/",
     "runner/src/commands/bench.rs",
-    "runner/src/batch/executor.rs",
+    "runner/src/batch/executor/mod.rs",
     "runner/src/commands/campaigns/command.rs",
     "runner/src/commands/crash/",
     "runner/src/commands/doctor/",
@@ -527,6 +527,10 @@ fn only_resolve_module_mutates_run_spec() {
 #[test]
 fn every_test_file_is_run() {
     for path in sources() {
+        let path = match path.parent() {
+            Some(module) if path.ends_with("mod.rs") && !module.ends_with("support") => module.with_extension("rs"),
+            _ => path,
+        };
         let is_test_file = path
             .parent()
             .is_some_and(|folder| folder.ends_with("tests") || folder.ends_with("tests/e2e"));

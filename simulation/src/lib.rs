@@ -41,7 +41,7 @@
 //! 5. Wait for a condition with [`Simulation::run_until`], and compare [`Simulation::digest`]s to check that two runs
 //!    are the same.
 //!
-//! `examples/toy.rs` does all of this in under a hundred lines.
+//! `examples/toy/main.rs` does all of this in under a hundred lines.
 //!
 //! # Avoiding nondeterminism
 //!

@@ -8,7 +8,7 @@ use tribunal_env::{CallError, Env as _, Transport as _};
 use tribunal_history::{MemberId, NodeId};
 use tribunal_simulation::{Crash, DiskCounters, DiskSettings, Host, Settings, Simulation, World};
 
-#[path = "../examples/toy.rs"]
+#[path = "../examples/toy/main.rs"]
 #[expect(dead_code, reason = "its main is for the command line")]
 mod toy;
 

@@ -1,4 +1,4 @@
-//! The outcomes of transactions on a scripted connection, and the protocols on arbitrary bytes. `tests/e2e/sql.rs`
+//! The outcomes of transactions on a scripted connection, and the protocols on arbitrary bytes. `tests/e2e/sql/mod.rs`
 //! uses real servers.
 
 use std::sync::Arc;

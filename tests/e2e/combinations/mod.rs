@@ -133,7 +133,7 @@ fn support_table_holds_for_already_running_servers() {
 #[test]
 fn support_table_lists_every_command_with_system_flag() {
     let workspace = Workspace::new();
-    let reference = include_str!("../../docs/reference/commands.md");
+    let reference = include_str!("../../../docs/reference/commands.md");
     let all = reference.lines().filter_map(|line| line.strip_prefix("## tribunal "));
     let with_flag = all.filter(|command| {
         workspace

@@ -87,21 +87,21 @@ impl Language {
     fn template_files(self) -> &'static [(&'static str, &'static str)] {
         match self {
             Self::Python => &[
-                ("store.toml", include_str!("init/python/store.toml")),
-                ("server.py", include_str!("init/python/server.py")),
-                ("client.py", include_str!("init/python/client.py")),
+                ("store.toml", include_str!("python/store.toml")),
+                ("server.py", include_str!("python/server.py")),
+                ("client.py", include_str!("python/client.py")),
             ],
             Self::Go => &[
-                ("store.toml", include_str!("init/go/store.toml")),
-                ("go.mod", include_str!("init/go/go.mod.txt")),
-                ("server/main.go", include_str!("init/go/server/main.go")),
-                ("client/main.go", include_str!("init/go/client/main.go")),
+                ("store.toml", include_str!("go/store.toml")),
+                ("go.mod", include_str!("go/go.mod.txt")),
+                ("server/main.go", include_str!("go/server/main.go")),
+                ("client/main.go", include_str!("go/client/main.go")),
             ],
             Self::Rust => &[
-                ("store.toml", include_str!("init/rust/store.toml")),
-                ("Cargo.toml", include_str!("init/rust/Cargo.toml.txt")),
-                ("src/bin/server.rs", include_str!("init/rust/server.rs.txt")),
-                ("src/bin/client.rs", include_str!("init/rust/client.rs.txt")),
+                ("store.toml", include_str!("rust/store.toml")),
+                ("Cargo.toml", include_str!("rust/Cargo.toml.txt")),
+                ("src/bin/server.rs", include_str!("rust/server.rs.txt")),
+                ("src/bin/client.rs", include_str!("rust/client.rs.txt")),
             ],
         }
     }
@@ -122,27 +122,27 @@ const PROGRAMS: [(&str, &str, [&str; 3]); 3] = [
         "generator",
         "[workload.custom]\ncommand = \"COMMAND {seed} {count}\"\nreads = [\"read\"]",
         [
-            include_str!("init/python/generator.py"),
-            include_str!("init/go/generator/main.go"),
-            include_str!("init/rust/generator.rs.txt"),
+            include_str!("python/generator.py"),
+            include_str!("go/generator/main.go"),
+            include_str!("rust/generator.rs.txt"),
         ],
     ),
     (
         "check",
         "[check.values]\nabout = \"Reads return values that were written\"\ncommand = \"COMMAND\"\nworkloads = [\"custom\"]",
         [
-            include_str!("init/python/check.py"),
-            include_str!("init/go/check/main.go"),
-            include_str!("init/rust/check.rs.txt"),
+            include_str!("python/check.py"),
+            include_str!("go/check/main.go"),
+            include_str!("rust/check.rs.txt"),
         ],
     ),
     (
         "model",
         "[workload.register]\nmodel = \"COMMAND\"",
         [
-            include_str!("init/python/model.py"),
-            include_str!("init/go/model/main.go"),
-            include_str!("init/rust/model.rs.txt"),
+            include_str!("python/model.py"),
+            include_str!("go/model/main.go"),
+            include_str!("rust/model.rs.txt"),
         ],
     ),
 ];
@@ -202,8 +202,8 @@ pub fn run(args: &InitArgs) -> CommandResult {
             let schema = attach_schema(&mut files[0].1);
             files.push((SCHEMA_FILE.to_owned(), schema));
             let workflow = match args.embedded {
-                true => include_str!("init/embedded/github-workflow.yml"),
-                false => include_str!("init/github-workflow.yml"),
+                true => include_str!("embedded/github-workflow.yml"),
+                false => include_str!("github-workflow.yml"),
             };
             files.push(("github-workflow.yml".to_owned(), workflow.replace(NAME, &name)));
             write_project_files(directory, &name, &files).map_err(usage_error)?;

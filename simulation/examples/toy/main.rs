@@ -8,9 +8,7 @@
 //! The store is in `toy/store.rs` and `toy/log.rs`. To simulate your own: run it on `SimRuntime`, give it the disk,
 //! clock and transport of its `SimEnv`, and let it `serve`.
 
-#[path = "toy/load.rs"]
 pub mod load;
-#[path = "toy/store.rs"]
 pub mod store;
 
 use std::collections::BTreeSet;

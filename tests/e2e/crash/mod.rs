@@ -55,9 +55,9 @@ fn stores() -> Option<TempDir> {
         .args(["-c", "import sys; print(sys.executable)"])
         .output();
     let python = format!("'{}'", String::from_utf8_lossy(&python.expect("Python").stdout).trim());
-    let file = include_str!("crash/stores.toml").replace("python3", &python);
+    let file = include_str!("stores.toml").replace("python3", &python);
     fs::write(directory.path().join("stores.toml"), file).expect("written");
-    fs::write(directory.path().join("stores.py"), include_str!("crash/stores.py")).expect("written");
+    fs::write(directory.path().join("stores.py"), include_str!("stores.py")).expect("written");
     Some(directory)
 }
 
@@ -103,8 +103,8 @@ fn every_class_of_bug_is_found_and_explained() {
 #[test]
 fn log_store_passes_only_with_synced_writes() {
     let Some(directory) = stores() else { return };
-    fs::write(directory.path().join("log.toml"), include_str!("crash/log.toml")).expect("written");
-    fs::write(directory.path().join("log.py"), include_str!("crash/log.py")).expect("written");
+    fs::write(directory.path().join("log.toml"), include_str!("log.toml")).expect("written");
+    fs::write(directory.path().join("log.py"), include_str!("log.py")).expect("written");
 
     assert_passes(&directory, "--system log.toml --filesystem ext4");
     assert_found(&directory, "log.toml:writes=unsynced --filesystem ext4", "final polls");
@@ -241,10 +241,10 @@ fn server_stays_on_the_private_network() {
     let outside = fs::read_link("/proc/self/ns/net").expect("our namespace");
     let guard =
         format!("import os\nassert os.readlink('/proc/self/ns/net') != {outside:?}, 'reachable from outside'\n");
-    let system = include_str!("crash_window/store.toml").replace("BUG {client}", "none 0.0.0.0:{client_port}");
+    let system = include_str!("../crash_window/store.toml").replace("BUG {client}", "none 0.0.0.0:{client_port}");
     for (name, text) in [
-        ("server.py", guard + include_str!("crash_window/server.py")),
-        ("client.py", include_str!("toy/client.py").to_owned()),
+        ("server.py", guard + include_str!("../crash_window/server.py")),
+        ("client.py", include_str!("../toy/client.py").to_owned()),
         ("private.toml", format!("network = 'private'\n{system}")),
         ("plain.toml", system),
     ] {

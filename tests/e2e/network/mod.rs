@@ -78,13 +78,9 @@ fn recorded_network(directory: &Path) -> String {
 
 fn run_datagram_toy(bug: &str, flags: &str) -> (i32, String) {
     let directory = tempfile::tempdir().expect("a directory");
-    let file = include_str!("network/datagrams.toml").replace("BUG", bug);
+    let file = include_str!("datagrams.toml").replace("BUG", bug);
     fs::write(directory.path().join("store.toml"), file).expect("written");
-    fs::write(
-        directory.path().join("datagrams.py"),
-        include_str!("network/datagrams.py"),
-    )
-    .expect("written");
+    fs::write(directory.path().join("datagrams.py"), include_str!("datagrams.py")).expect("written");
     let common = "run --system store.toml --nemesis isolate --nemesis-interval 2s --seed 1 --keys 2 --min-ok 10";
     tribunal(directory.path(), &format!("{common} {flags}"))
 }
@@ -116,10 +112,10 @@ fn partition_reports_unix_sockets_that_bypass_it() {
         return;
     }
     let directory = tempfile::tempdir().expect("a directory");
-    let file = include_str!("network/datagrams.toml").replace("datagrams.py server BUG", "node.py server none");
+    let file = include_str!("datagrams.toml").replace("datagrams.py server BUG", "node.py server none");
     for (name, text) in [
         ("store.toml", file.as_str()),
-        ("datagrams.py", include_str!("network/datagrams.py")),
+        ("datagrams.py", include_str!("datagrams.py")),
         ("node.py", SOCKET_NODE),
         ("fault.toml", "steps = [{fault = 'isolate', target = 'n2', for = '2s'}]"),
     ] {

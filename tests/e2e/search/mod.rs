@@ -73,9 +73,9 @@ fn heavy_load_follows_first_walk_unless_flags_rule_it_out() {
 fn slow_store_passes_under_heavy_load() {
     let Some(python) = python() else { return };
     let dir = tempfile::tempdir().expect("a directory");
-    let file = include_str!("search/slow.toml").replace("python3", &python);
+    let file = include_str!("slow.toml").replace("python3", &python);
     fs::write(dir.path().join("slow.toml"), file).expect("written");
-    fs::write(dir.path().join("slow.py"), include_str!("search/slow.py")).expect("written");
+    fs::write(dir.path().join("slow.py"), include_str!("slow.py")).expect("written");
 
     let tests = tribunal(dir.path(), 0, "search --list --system slow.toml --min-ok 5 --seed 7");
     let heavy = tests
@@ -221,7 +221,7 @@ fn trigger_kills_node_during_maintenance_command() {
     // The command keeps running after the snapshot, so that the trigger fires before it ends.
     let admin = format!(
         "{}\nimport time\ntime.sleep(6)\n",
-        include_str!("reference_store/admin.py")
+        include_str!("../reference_store/admin.py")
     );
     fs::write(dir.path().join("admin.py"), admin).expect("written");
 

@@ -10,7 +10,7 @@
 //! shared            n2       n3       n3, restarted
 //! ```
 //!
-//! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk.rs` makes them, and the clients of
+//! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk/` makes them, and the clients of
 //! the run follow the orders in a [`WalkLink`].
 
 pub(crate) mod plan;
