@@ -29,9 +29,9 @@ def build_docs(arguments: list[str]) -> list[Path]:
     """Returns the directory with the pages of each library in the workspace."""
     environment = os.environ | {
         "RUSTDOCFLAGS": "-D warnings",
-        # `cargo clippy -- -D warnings` sets these two. With them, Cargo reuses the crates that it has checked.
+        # The step `lints` of .ci/run sets these two. With them, Cargo reuses the crates that it has checked.
         "RUSTC_WORKSPACE_WRAPPER": output("rustc", "--print", "sysroot") + "/bin/clippy-driver",
-        "CLIPPY_ARGS": "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__",
+        "CLIPPY_ARGS": "-D__CLIPPY_HACKERY__warnings__CLIPPY_HACKERY__--cfg=without_aliases__CLIPPY_HACKERY__",
     }
     command = ["cargo", "doc", "--workspace", "--lib", "--no-deps", "--quiet", *arguments]
     if subprocess.run(command, cwd=ROOT, env=environment, check=False).returncode != 0:

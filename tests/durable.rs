@@ -18,14 +18,14 @@ use tribunal_env::{AsyncRuntime as _, Env as _, Purpose, Stream};
 use tribunal_history::evidence::{Ballot, Chain, Position};
 use tribunal_history::{LogIndex, MemberId, NodeId, Term};
 use tribunal_simulation::{Crash, Settings, SimEnv, SimRuntime, Simulation, UnsyncedWeights, World};
-use tribunal_store::wal::{self, Entry, Image, SnapshotStore, Wal};
+use tribunal_store::wal::{self, Entry, LogImage, SnapshotStore, Wal};
 
 const N1: NodeId = NodeId(1);
 
 /// The log that each incarnation recovered, and the amount of work of all of them.
 #[derive(Default)]
 struct Progress {
-    recovered: Vec<Image>,
+    recovered: Vec<LogImage>,
     purges: u32,
     truncations: u32,
 }
@@ -156,7 +156,7 @@ fn same_as_from_nothing(world: &World, log: &DurableLog, case: &str) {
 }
 
 /// Checks that the reader agrees with what the store recovers.
-fn same_as_recovered(log: &DurableLog, image: &Image, case: &str) {
+fn same_as_recovered(log: &DurableLog, image: &LogImage, case: &str) {
     assert_eq!(log.ends_early(), None, "{case}");
     assert_eq!(log.vote(), image.vote, "{case}");
     assert_eq!(log.last(), image.last, "{case}");

@@ -15,6 +15,7 @@ mod mappings;
 mod model;
 mod process_world;
 mod reference;
+#[cfg(not(without_aliases))]
 mod released;
 mod secrets;
 mod smoke;

@@ -111,10 +111,18 @@ pub use self::{
     support::budget,
     synthetic::{generate, sensitivity},
 };
+/// Runs the example in the README as a test.
+#[cfg(doctest)]
+#[doc = include_str!("../README.md")]
+struct ReadmeDoctest;
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use judge::{JudgeError, Judgement, judge, judge_as, judge_under};
 
 /// Former name of [`check`](mod@check), with the former names of its items.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub mod judge {
     pub use crate::check::*;
@@ -133,8 +141,3 @@ pub mod quorum {
         IncarnationEvents as Life, Location as Held, LogReader as Witness, NoLogReader as NoWitness,
     };
 }
-
-/// Runs the example in the README as a test.
-#[cfg(doctest)]
-#[doc = include_str!("../README.md")]
-struct ReadmeDoctest;

@@ -52,12 +52,13 @@ pub use step::Step;
 pub use trace::{TraceEvent, TraceStep, Violation, follow, possible, tell};
 pub use walk::WalkOutcome;
 
-/// Former name of [`NodeIndex`].
-#[deprecated(note = "renamed to `NodeIndex`")]
-pub type Place = NodeIndex;
-
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::{
     NodeRenaming as Names, SearchResult as Explored, TraceStep as Taken, TransitionCover as Cover, WalkResult as Walked,
 };
+
+/// Former name of [`NodeIndex`].
+#[deprecated(note = "renamed to `NodeIndex`")]
+pub type Place = NodeIndex;

@@ -149,10 +149,6 @@ pub struct Linearized {
     pub state: Value,
 }
 
-/// Former name of [`Linearized`].
-#[deprecated(note = "renamed to `Linearized`")]
-pub type Placed = Linearized;
-
 /// An operation that cannot be added to the legal order.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -279,3 +275,9 @@ impl AnomalyClass {
         self.details()
     }
 }
+
+// Names from earlier releases.
+
+/// Former name of [`Linearized`].
+#[deprecated(note = "renamed to `Linearized`")]
+pub type Placed = Linearized;

@@ -87,9 +87,6 @@ pub use record::{Record, RecordError};
 pub use report::{Outcome, Property, PropertyClass, Report};
 #[doc(hidden)]
 pub use sequence::{Sequence, SequenceStep};
-#[expect(deprecated, reason = "kept for those who use it")]
-#[doc(hidden)]
-pub use simulated::Weather;
 #[doc(hidden)]
 pub use simulated::{Environment, FailingSeed, SeedOutcome, SimulatedPlan, SweepSummary, TraceSummary};
 pub use value::Value;
@@ -100,3 +97,8 @@ pub use view::{CompletionView, EventView, InvocationView, ValueView};
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct ReadmeDoctest;
+
+// Names from earlier releases.
+#[expect(deprecated, reason = "kept for those who use it")]
+#[doc(hidden)]
+pub use simulated::Weather;

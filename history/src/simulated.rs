@@ -105,10 +105,6 @@ pub struct Environment {
     pub skew_max_ms: u32,
 }
 
-/// Former name of [`Environment`].
-#[deprecated(note = "use `Environment`")]
-pub type Weather = Environment;
-
 /// Results of a simulated run besides its history (`trace.json`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -199,3 +195,9 @@ pub struct FailingSeed {
     /// True if a separate process gave the same result; none if there was none.
     pub confirmed: Option<bool>,
 }
+
+// Names from earlier releases.
+
+/// Former name of [`Environment`].
+#[deprecated(note = "use `Environment`")]
+pub type Weather = Environment;

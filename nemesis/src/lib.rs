@@ -35,8 +35,6 @@ pub mod walk;
 
 pub use catalogue::{Entry, catalogue, kinds_in};
 pub use coverage::{Coverage, KindCoverage, is_certain};
-#[doc(hidden)]
-pub use drive::Driven;
 pub use drive::{NemesisResult, StepEnd, StepOutcome, drive};
 pub use exclude::{Exclusion, FaultContext, exclude, is_called};
 pub use footprint::Footprint;
@@ -48,3 +46,8 @@ pub use retarget::{cover_any_node, cover_leader, make_room_for_pauses};
 pub use schedule::{draw, draw_with, together};
 pub use script::Script;
 pub use target::{Effect, FaultError, NemesisRecorder, Retarget, Target};
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use drive::Driven;

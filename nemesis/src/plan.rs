@@ -118,12 +118,6 @@ impl Plan {
         nodes
     }
 
-    /// Former name of [`Plan::faulty_minority`].
-    #[deprecated(note = "renamed to `faulty_minority`")]
-    pub fn frail(&self) -> Vec<NodeId> {
-        self.faulty_minority()
-    }
-
     /// Returns the mean time between the starts of two faults in a track: as requested (at least 0.2 s), or such that
     /// every applicable kind has its turn in the time given, between 2 s and 4 s.
     pub fn interval(&self) -> Duration {
@@ -185,4 +179,14 @@ pub(crate) enum DrawPurpose {
     FaultyMinority = 7,
     Restarted = 8,
     SingleLink = 9,
+}
+
+// Names from earlier releases.
+
+impl Plan {
+    /// Former name of [`Plan::faulty_minority`].
+    #[deprecated(note = "renamed to `faulty_minority`")]
+    pub fn frail(&self) -> Vec<NodeId> {
+        self.faulty_minority()
+    }
 }

@@ -39,14 +39,14 @@ pub use self::support::threads::block_on;
 // The command line uses these modules. They keep the paths under which they were released.
 #[doc(hidden)]
 pub use self::{
-    backend::process::{bisect_divergence as narrow, reproduce},
+    backend::process::reproduce,
     backend::run,
-    checks::{agreement, evidence, replica_dumps as holdings, streamed},
+    checks::{agreement, evidence, streamed},
     commands::{bench, check, control, demo, doctor, isolation, quorum, reseed},
     config::resolve::ignored,
-    config::settings::{self, Settings},
+    config::settings,
     execution::recorder,
-    output::{recheck as again, report, run_dir, write_report},
+    output::{report, run_dir, write_report},
     support::{nanos, program, threads, user_program},
     verdict::{outcome, sensitivity},
 };
@@ -57,4 +57,13 @@ pub use self::{
     commands::{campaigns, explore, rediscover, schema, search, shrink, sweep},
     compat::plan::{Defendant, Plan, SystemUnderTest},
     compat::{judge, plan},
+};
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::RunConfig as Settings;
+#[doc(hidden)]
+pub use self::{
+    backend::process::bisect_divergence as narrow, checks::replica_dumps as holdings, output::recheck as again,
 };

@@ -56,12 +56,6 @@ impl SimEnv {
         self.0.owner.host
     }
 
-    /// Former name of [`host`](Self::host).
-    #[deprecated(note = "renamed to `host`")]
-    pub fn place(&self) -> Host {
-        self.host()
-    }
-
     /// Returns the number of earlier incarnations of the host.
     pub fn incarnation(&self) -> u32 {
         self.0.owner.incarnation
@@ -133,5 +127,15 @@ impl Env for SimEnv {
     async fn settle(&self) -> io::Result<()> {
         self.0.kernel.flush_evidence(self.0.owner);
         Ok(())
+    }
+}
+
+// Names from earlier releases.
+
+impl SimEnv {
+    /// Former name of [`host`](Self::host).
+    #[deprecated(note = "renamed to `host`")]
+    pub fn place(&self) -> Host {
+        self.host()
     }
 }

@@ -90,18 +90,15 @@ pub use runtime::{
 pub use simulation::{Settings, Simulation};
 pub use world::World;
 
-/// Former name of [`Host`].
-#[doc(hidden)]
-pub use host::Host as Place;
-
-// Released names.
-#[doc(hidden)]
-pub use self::{
-    CallDecision as Ruling, DurableChanges as Changed, DurableView as Durable, RARE_POINT_INTERVAL as SELDOM,
-    StopReason as Stopped, UnsyncedWeights as Unsynced,
-};
-
 /// Runs the example in the README as a test.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]
 struct Readme;
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{
+    CallDecision as Ruling, DurableChanges as Changed, DurableView as Durable, RARE_POINT_INTERVAL as SELDOM,
+    StopReason as Stopped, UnsyncedWeights as Unsynced, host::Host as Place,
+};

@@ -15,7 +15,7 @@ use tribunal_env::CallError;
 use tribunal_history::{Evidence, evidence};
 use tribunal_store::consensus::HandlerError;
 use tribunal_store::real::{
-    AcceptedStream, Answers, AnyDisk, DiskKind, EvidenceFile, GrpcTransport, RealEnv, serve_peers,
+    AcceptedStream, AnyDisk, CallHandler, DiskKind, EvidenceFile, GrpcTransport, RealEnv, serve_peers,
 };
 
 use crate::conformance::other::Script;
@@ -164,7 +164,7 @@ struct Other {
     serves_streams: bool,
 }
 
-impl Answers for Other {
+impl CallHandler for Other {
     async fn call(&self, method: String, body: Bytes) -> Result<Bytes, HandlerError> {
         let answer = self.script.clone().answer(method, body).await;
         answer.map_err(|error| match error {

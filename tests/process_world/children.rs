@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, getpgid};
-use tribunal::world::process::{CANNOT_EXECUTE, Child, Ending, Launch, NOT_FOUND, Process, Spawner, WorldError};
+use tribunal::world::process::{CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, Spawner, WorldError};
 
 use crate::process_world::{eventually, tribunal};
 
@@ -24,7 +24,7 @@ fn sleeper(spawner: &Spawner, directory: &Path) -> Child {
     spawner.start(launch(directory, "sleep", &["1000"])).expect("a child")
 }
 
-fn wait_for_exit(child: &mut Child) -> Ending {
+fn wait_for_exit(child: &mut Child) -> ExitStatus {
     eventually("the child ends", || child.poll().is_some());
     child.poll().expect("it has ended")
 }

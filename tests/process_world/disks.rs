@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tempfile::TempDir;
-use tribunal::world::process::{Child, Launch, Spawner, Surroundings, try_own_disks};
+use tribunal::world::process::{Child, Launch, SpawnOptions, Spawner, try_own_disks};
 use tribunal_disk::{Control, Faults, Held, Matcher, Trap};
 
 use crate::process_world::{eventually, tribunal};
@@ -51,9 +51,9 @@ impl Program {
                 .into(),
             log: folder.path().join("log"),
         };
-        let surroundings = Surroundings {
+        let surroundings = SpawnOptions {
             disk: Some((data, control)),
-            ..Surroundings::default()
+            ..SpawnOptions::default()
         };
         let child = spawner.start_in(launch, surroundings).expect("a child");
         Some(Self {
@@ -486,9 +486,9 @@ fn disk_setup_failure_is_logged() {
         log: folder.path().join("log"),
     };
     let missing = folder.path().join("missing");
-    let surroundings = Surroundings {
+    let surroundings = SpawnOptions {
         disk: Some((missing.clone(), folder.path().to_owned())),
-        ..Surroundings::default()
+        ..SpawnOptions::default()
     };
     let mut child = spawner.start_in(launch, surroundings).expect("a child");
     eventually("it ends", || child.poll().is_some());

@@ -8,7 +8,7 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::thread;
 
-use tribunal::world::process::{Addresses, Blocked, LinkConfig, LinkEnd, Links, Process};
+use tribunal::world::process::{Addresses, BlockedTraffic, LinkConfig, LinkEnd, Links, Process};
 use tribunal_history::{Fault, LinkEffect, NodeId, Select};
 use tribunal_nemesis::links::pairs;
 
@@ -144,7 +144,7 @@ fn one_way_partition_blocks_requests_but_not_responses() {
     assert_receives_nothing(&far);
     send_text(&mut far, "answer");
     assert_receives(&mut near, "answer");
-    assert!(net.links.blocked(N2, N1).is_nothing());
+    assert!(net.links.blocked(N2, N1).is_empty());
 
     net.links.heal(&[(N1, N2)]);
     is_reset(&mut near);
@@ -250,7 +250,7 @@ fn blocked_bytes_prove_partition_only_in_their_direction() {
     let mut near = net.dial(N2);
     send_text(&mut near, "hello");
     net.wait_for_bytes(N1, N2, 5);
-    assert_eq!(net.links.blocked(N2, N1), Blocked { bytes: 0, dials: 1 });
+    assert_eq!(net.links.blocked(N2, N1), BlockedTraffic { bytes: 0, dials: 1 });
 }
 
 #[test]
@@ -269,11 +269,11 @@ fn unknown_peer_is_blocked_while_any_link_is_partitioned() {
     let listener = net.listen(N2);
     listener.set_nonblocking(true).expect("set");
     let mut new = net.dial(N2);
-    let held = Blocked { bytes: 9, dials: 1 };
+    let held = BlockedTraffic { bytes: 9, dials: 1 };
     eventually("all of it is held", || net.links.blocked_unidentified(N2) == held);
     assert_receives_nothing(&near);
     assert_receives_nothing(&far);
-    assert!(net.links.blocked(N3, N2).is_nothing(), "nobody knows whose they are");
+    assert!(net.links.blocked(N3, N2).is_empty(), "nobody knows whose they are");
     net.links.heal(&[(N3, N2)]);
     is_reset(&mut new);
     is_reset(&mut near);
@@ -328,7 +328,7 @@ fn healed_link_delivers_buffered_bytes() {
     assert_receives_nothing(&far);
     send_text(&mut far, "answer");
     assert_receives(&mut near, "answer");
-    assert!(net.links.touched(N2, N1).is_nothing());
+    assert!(net.links.touched(N2, N1).is_empty());
     send_text(&mut near, ", and more");
     near.shutdown(std::net::Shutdown::Write).expect("half closed");
     net.links.heal_all();
@@ -433,7 +433,7 @@ fn repeated_partitions_never_leave_gaps_in_stream() {
         let writer = thread::spawn(move || send_pattern(near, if is_cut { usize::MAX } else { length }));
         if is_cut {
             net.links.cut(&[(N1, N2)]);
-            eventually("something is held", || !net.links.blocked(N1, N2).is_nothing());
+            eventually("something is held", || !net.links.blocked(N1, N2).is_empty());
             net.links.heal_all();
         }
         writer.join().expect("the writer ends");

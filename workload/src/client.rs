@@ -206,6 +206,7 @@ pub trait Client: Send + 'static {
     }
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use ServiceResponse as Served;
+pub use self::ServiceResponse as Served;

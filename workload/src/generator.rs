@@ -318,9 +318,10 @@ impl FromStr for Workload {
     }
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use ClientIndex as Lane;
+pub use self::ClientIndex as Lane;
 
 #[cfg(test)]
 mod tests {

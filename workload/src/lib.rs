@@ -96,7 +96,8 @@ pub const MORE_WORKLOADS: &[(&str, &[Function])] = &[
     (RwRegister::NAME, RwRegister::FUNCTIONS),
 ];
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::{
     ClientIndex as Lane, FaultyClient as Liar, ServiceResponse as Served, WatchRequests as Watching,

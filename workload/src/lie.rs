@@ -179,9 +179,10 @@ impl<C: Client> Client for FaultyClient<C> {
     }
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use FaultyClient as Liar;
+pub use self::FaultyClient as Liar;
 
 #[cfg(test)]
 mod tests {

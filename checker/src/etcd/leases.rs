@@ -17,12 +17,13 @@ use std::collections::BTreeMap;
 use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeState, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::parse::KvCall;
 use crate::etcd::requests::{History, RequestFormat};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
+use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
 use crate::spec::etcd_kv::RejectionReason;
 use crate::spec::{Fields, ParseOperation};
 use crate::synthetic::sensitivity::{Mutation, Sensitivity, windows};
@@ -114,9 +115,6 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     verdict.findings.truncate(options.findings_max);
     Ok(verdict)
 }
-
-#[doc(hidden)]
-pub use check as judge;
 
 /// Measures sensitivity, on the operations of one lease at a time.
 pub(crate) fn measure_sensitivity(
@@ -356,7 +354,7 @@ impl<'a> Lease<'a> {
             "{} had not expired when {} granted another lease with the same ID at {}.",
             self.name(),
             grant.node,
-            seconds(end)
+            moment(end)
         );
         Some((end, vec![given, index], sentence))
     }
@@ -374,7 +372,7 @@ impl<'a> Lease<'a> {
                 "Lease {} was requested with a TTL of {requested} s, but {} granted only {granted} s at {}.",
                 self.id,
                 grant.node,
-                seconds(end)
+                moment(end)
             );
             return Some((end, vec![index], sentence));
         }
@@ -384,7 +382,7 @@ impl<'a> Lease<'a> {
             "{} was renewed through {} at {}, but the response reported a TTL of {} s.",
             self.name(),
             renewed.node,
-            seconds(renewed.invoked_ns),
+            moment(renewed.invoked_ns),
             ttl_ns(renewed).unwrap_or_default() / 1_000_000_000
         );
         Some((renewed.completed_ns.unwrap_or_default(), vec![index], sentence))
@@ -415,9 +413,9 @@ impl<'a> Lease<'a> {
                     "{} was {how} through {} at {}, but {} reported it as expired at {}, which is {:.1} s too early.",
                     self.name(),
                     renewed.node,
-                    seconds(renewed.invoked_ns),
+                    moment(renewed.invoked_ns),
                     gone.node,
-                    seconds(end),
+                    moment(end),
                     (until - end) as f64 / 1e9
                 );
                 Some((end, shown, sentence))
@@ -445,9 +443,9 @@ impl<'a> Lease<'a> {
                     "{} was {how} through {} at {}, but {} {then} at {}.",
                     self.name(),
                     said.node,
-                    seconds(said.completed_ns.unwrap_or_default()),
+                    moment(said.completed_ns.unwrap_or_default()),
                     there.node,
-                    seconds(end)
+                    moment(end)
                 );
                 Some((end, vec![gone, index], sentence))
             })
@@ -469,9 +467,9 @@ impl<'a> Lease<'a> {
                     let sentence = format!(
                         "{} was last renewed at {}, but {} still had it at {}, long after it should have expired.",
                         self.name(),
-                        seconds(renewed),
+                        moment(renewed),
                         there.node,
-                        seconds(there.invoked_ns)
+                        moment(there.invoked_ns)
                     );
                     (there.invoked_ns, vec![index], sentence)
                 })
@@ -501,6 +499,11 @@ fn describe_operation(operation: &Operation) -> String {
     let answer = answer.map_or_else(String::new, |answer| format!(" → {answer}"));
     format!("{}{key}{answer}", operation.function)
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::check as judge;
 
 #[cfg(test)]
 mod tests {

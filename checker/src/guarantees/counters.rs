@@ -11,13 +11,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::consistency::{Consistency, ConsistencyModel};
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::initial;
 use crate::engines::online::first_illegal_entry;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
 use crate::guarantees::objects::{check_objects, check_paired_operations};
 use crate::spec::counter::{Op, Ret};
 use crate::spec::erased::{Partition, Reader, restore};
@@ -144,7 +145,7 @@ fn first_unexplained_read(partition: &Partition<'_>, operations: &[Operation]) -
         "{} read {} from the counter at {}, but no order of the increments explains this read and the earlier ones.",
         capitalize(&describe_client(read)),
         read.output,
-        seconds(read.invoked_ns)
+        moment(read.invoked_ns)
     );
     Some(Anomaly::new(AnomalyClass::NotLinearizable, [id], sentence).with_key(partition.key.as_ref()))
 }
@@ -329,7 +330,7 @@ fn out_of_bounds_anomaly(
     let (class, why) = match earlier.map(|earlier| &operations[earlier.id]) {
         Some(earlier) => {
             let who = describe_client(earlier);
-            let at = seconds(earlier.completed_ns.unwrap_or_default());
+            let at = moment(earlier.completed_ns.unwrap_or_default());
             let why = format!(
                 "{who} had read {} at {at}, so with the increments since then it was at least {}",
                 earlier.output, floor.value
@@ -363,7 +364,7 @@ fn out_of_bounds_anomaly(
     };
     let operation = &operations[read.id];
     let who = capitalize(&describe_client(operation));
-    let at = seconds(operation.invoked_ns);
+    let at = moment(operation.invoked_ns);
     Anomaly::new(
         class,
         shown,

@@ -19,11 +19,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{
     AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
 };
 
-use crate::explanations::explain::{Anomaly, describe_client, labelled, seconds};
+use crate::explanations::explain::{Anomaly, describe_client, labelled};
 use crate::guarantees::invariants::bank::for_each_balance;
 use crate::spec::fields::{self, abbreviate_value};
 
@@ -500,7 +501,7 @@ fn parse_balances(read: &Operation) -> Option<BTreeMap<String, i128>> {
 
 /// Names the client of a write and the time of its acknowledgement.
 fn describe_acknowledgement(write: &Operation) -> String {
-    let time = seconds(write.completed_ns.unwrap_or(write.invoked_ns));
+    let time = moment(write.completed_ns.unwrap_or(write.invoked_ns));
     format!("{} and acknowledged at {time}", describe_client(write))
 }
 

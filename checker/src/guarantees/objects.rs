@@ -7,6 +7,7 @@ use std::time::Duration;
 use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome};
 
 use crate::consistency::Consistency::{self, Linearizable};
@@ -224,7 +225,7 @@ impl ObjectDecision {
         }
         let index = hard_spot.blocked.map(|entry| {
             let operation = &operations[self.entries[entry as usize].id];
-            let time = explain::seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
+            let time = moment(operation.completed_ns.unwrap_or(operation.invoked_ns));
             format!(
                 " (stuck at {time} on {}, with {} and {} indeterminate)",
                 reader.label(operation),

@@ -210,9 +210,6 @@ pub struct PropertyResult {
     pub broken: u64,
 }
 
-#[doc(hidden)]
-pub use PropertyResult as Judged;
-
 /// Checks the events of a cluster.
 pub struct Auditor {
     scope: Scope,
@@ -330,11 +327,6 @@ impl Auditor {
         };
         self.properties.iter().map(check).collect()
     }
-
-    #[doc(hidden)]
-    pub fn judged(&self) -> Vec<PropertyResult> {
-        self.results()
-    }
 }
 
 fn violation_to_finding(
@@ -419,5 +411,19 @@ fn format_holders(configuration: &Configuration, view: &View, mut holds: impl Fn
 mod tests;
 #[cfg(test)]
 mod tests_members;
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::PropertyResult as Judged;
+
+impl Auditor {
+    #[cfg(not(without_aliases))]
+    #[doc(hidden)]
+    pub fn judged(&self) -> Vec<PropertyResult> {
+        self.results()
+    }
+}
+
 #[cfg(test)]
 mod tests_snapshots;

@@ -44,12 +44,6 @@ impl View {
         self.node_ids.get(&member).copied()
     }
 
-    /// Former name of [`node_of`](Self::node_of).
-    #[deprecated(note = "renamed to `node_of`")]
-    pub fn place(&self, member: MemberId) -> Option<NodeId> {
-        self.node_of(member)
-    }
-
     /// Names a member for people, by its node if that is known.
     pub(super) fn member_name(&self, member: MemberId) -> String {
         let node = self.node_of(member);
@@ -171,3 +165,13 @@ impl Committed {
 
 /// More entries than a run of several days commits.
 const ENTRIES_MAX: usize = 1 << 28;
+
+// Names from earlier releases.
+
+impl View {
+    /// Former name of [`node_of`](Self::node_of).
+    #[deprecated(note = "renamed to `node_of`")]
+    pub fn place(&self, member: MemberId) -> Option<NodeId> {
+        self.node_of(member)
+    }
+}

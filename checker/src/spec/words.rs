@@ -42,14 +42,6 @@ pub enum Response<V> {
     Deleted(bool),
 }
 
-/// Former name of [`Request`].
-#[doc(hidden)]
-pub use Request as Asked;
-
-/// Former name of [`Response`].
-#[doc(hidden)]
-pub use Response as Told;
-
 /// The part of a recorded operation that is malformed, with what was expected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wrong {
@@ -118,3 +110,8 @@ impl<V> Response<V> {
         }
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{Request as Asked, Response as Told};

@@ -329,6 +329,7 @@ pub fn foreign_nodes(incarnations: &[(NodeId, Incarnation, &[Stamped])]) -> BTre
     strangers.map(|(_, node)| *node).collect()
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::{ValidationResult as Validated, foreign_nodes as strangers};

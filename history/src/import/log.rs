@@ -17,10 +17,6 @@ use super::reading::{Row, RowError, Who, pad_read_steps};
 use super::text::invalid_utf8_message;
 use crate::event::Ending;
 
-/// An error from reading rows.
-#[deprecated(note = "use `import::jepsen::RowsError`")]
-pub type LogError = RowsError;
-
 /// Longest line accepted, in bytes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
@@ -183,3 +179,9 @@ fn parse_nemesis_action(rest: &str) -> (Edn, Option<String>) {
         (_, _) => (Edn::Text(said.to_owned()), error),
     }
 }
+
+// Names from earlier releases.
+
+/// An error from reading rows.
+#[deprecated(note = "use `import::jepsen::RowsError`")]
+pub type LogError = RowsError;

@@ -87,9 +87,6 @@ pub struct NemesisResult {
     pub healed: Result<(), FaultError>,
 }
 
-#[doc(hidden)]
-pub use NemesisResult as Driven;
-
 /// Result of a step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StepOutcome {
@@ -757,3 +754,8 @@ async fn with_timeout<E: Env, F: Future<Output = Result<(), FaultError>> + Send>
 fn timeout_message(what: &str, limit: Duration) -> String {
     format!("{what} took longer than {} s", limit.as_secs())
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::NemesisResult as Driven;

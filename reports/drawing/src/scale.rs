@@ -4,9 +4,6 @@
 //! without events, or with nothing but waiting, are replaced by gaps of fixed width. Otherwise three operations of some
 //! milliseconds that are seconds apart would be invisible.
 
-#[doc(hidden)]
-pub use {BrokenAxis as Broken, LinearAxis as Linear};
-
 /// An axis with one scale.
 #[derive(Clone, Copy, Debug)]
 pub struct LinearAxis {
@@ -237,6 +234,11 @@ fn lower_quartile_duration(intervals: &[(u64, Option<u64>)], points: &[u64]) -> 
         None => ((points[points.len() - 1] - points[0]) / points.len() as u64).max(1),
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{BrokenAxis as Broken, LinearAxis as Linear};
 
 #[cfg(test)]
 mod tests {

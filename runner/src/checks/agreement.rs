@@ -73,10 +73,6 @@ pub struct MemberContents {
     pub kvs: Vec<KeyValue>,
 }
 
-/// Former name of [`MemberContents`].
-#[deprecated(note = "renamed to `MemberContents`")]
-pub type Held = MemberContents;
-
 /// The result of comparing members at a revision.
 enum ComparisonResult {
     Same,
@@ -444,6 +440,12 @@ pub fn grouped_by(each: impl Iterator<Item = (NodeId, String)>) -> String {
         .collect::<Vec<_>>()
         .join(if groups.len() == 2 { ", but " } else { ", " })
 }
+
+// Names from earlier releases.
+
+/// Former name of [`MemberContents`].
+#[deprecated(note = "renamed to `MemberContents`")]
+pub type Held = MemberContents;
 
 #[cfg(test)]
 mod tests {

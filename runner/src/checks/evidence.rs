@@ -75,16 +75,6 @@ pub struct RunEvidence {
     pub cut: Vec<String>,
 }
 
-/// Former name of [`RunEvidence`].
-#[deprecated(note = "renamed to `RunEvidence`")]
-pub type Lives = RunEvidence;
-
-/// Former name of [`read_folder`].
-#[deprecated(note = "renamed to `read_folder`")]
-pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
-    read_folder(folder)
-}
-
 /// Reads the evidence in a directory.
 ///
 /// # Errors
@@ -257,6 +247,18 @@ impl Snapshots {
         );
         BuiltInProperty::Snapshots.property(Assessment::from_observation_count(received, detail))
     }
+}
+
+// Names from earlier releases.
+
+/// Former name of [`RunEvidence`].
+#[deprecated(note = "renamed to `RunEvidence`")]
+pub type Lives = RunEvidence;
+
+/// Former name of [`read_folder`].
+#[deprecated(note = "renamed to `read_folder`")]
+pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
+    read_folder(folder)
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use itertools::Itertools as _;
 #[cfg(feature = "bundled")]
-use tribunal_checker::raft::Judged;
+use tribunal_checker::raft::PropertyResult;
 #[cfg(feature = "bundled")]
 use tribunal_history::Outcome;
 use tribunal_history::text::listed;
@@ -66,9 +66,6 @@ pub struct Observations {
     /// True if the run ended before its time, for any reason: phases that it did not reach prove nothing.
     pub is_cut_short: bool,
 }
-
-#[doc(hidden)]
-pub use Observations as Observed;
 
 impl Observations {
     pub(crate) fn has_unrecovered_node(&self) -> bool {
@@ -153,7 +150,7 @@ pub struct FaultyCode {
 
 /// Returns the property for an invariant of the protocol.
 #[cfg(feature = "bundled")]
-pub(super) fn invariant_property(judged: &Judged) -> Property {
+pub(super) fn invariant_property(judged: &PropertyResult) -> Property {
     let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
         Outcome::Vacuous => "no relevant event occurred".to_owned(),

@@ -39,9 +39,6 @@ pub struct NodeDumps {
     trouble: Option<String>,
 }
 
-#[doc(hidden)]
-pub use NodeDumps as Holdings;
-
 impl NodeDumps {
     /// Waits until all nodes hold the same, or have not come closer for `bound`; none if the system has no such command.
     pub async fn at_rest(cluster: &Cluster, bound: Duration) -> Option<Self> {
@@ -264,3 +261,8 @@ pub(crate) mod tests {
         BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.property()));
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::NodeDumps as Holdings;

@@ -126,7 +126,7 @@ impl Check for PrimaryConsistencyCheck {
         };
         let result = CheckResult::from_checker_result(
             self.model,
-            tribunal_checker::judge(&self.specification, &events, &options),
+            tribunal_checker::check(&self.specification, &events, &options),
         );
         result.with_id_and_title(self.model.name(), &format!("{}, on the primary", self.model.title()))
     }

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_checker::revisions::LongHistory;
-use tribunal_checker::{CheckError, Consistency, ConsistencyModel, Judgement, Options, online, transactions};
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options, online, transactions};
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, EventView, Finding, Outcome, Phase, ProcessId, Value};
@@ -21,13 +21,6 @@ use crate::support::{counted, grouped};
 
 /// Largest number of events of a history that is held.
 pub const EVENTS_HELD_MAX: u64 = 100_000;
-
-#[doc(hidden)]
-pub use self::check as judge;
-#[doc(hidden)]
-pub use self::check_etcd as judge_etcd;
-#[doc(hidden)]
-pub use self::check_transactions as judge_transactions;
 
 /// Name of the engine in the verdict of such a history.
 pub const ENGINE: &str = "online";
@@ -42,9 +35,6 @@ pub enum StreamingResult {
     Open,
 }
 
-#[doc(hidden)]
-pub use StreamingResult as Followed;
-
 /// The parts of a valid history that are kept.
 pub struct StreamedHistory {
     /// The events that are not part of operations.
@@ -52,11 +42,8 @@ pub struct StreamedHistory {
     /// The counts.
     pub counted: HistoryCounts,
     /// The verdict that the history is valid, with its counts.
-    pub judgement: Judgement,
+    pub judgement: HistoryVerdict,
 }
-
-#[doc(hidden)]
-pub use StreamedHistory as Streamed;
 
 /// Counts of a history.
 #[derive(Clone)]
@@ -70,9 +57,6 @@ pub struct HistoryCounts {
     /// The time of the last event.
     pub end_ns: u64,
 }
-
-#[doc(hidden)]
-pub use HistoryCounts as Counted;
 
 impl HistoryCounts {
     /// Counts a history that is held.
@@ -281,7 +265,7 @@ impl OnlineCheck {
     }
 
     /// Returns the verdict on the finished history, and the engine's statistics.
-    pub fn verdict(&self) -> (Judgement, online::Followed) {
+    pub fn verdict(&self) -> (HistoryVerdict, online::Followed) {
         let followed = self.follow.followed();
         let whole = |number: u64| usize::try_from(number).unwrap_or(usize::MAX);
         let operations = whole(self.totals.total());
@@ -331,7 +315,7 @@ impl OnlineCheck {
             );
             (Outcome::Pass, counts)
         };
-        let judgement = Judgement {
+        let judgement = HistoryVerdict {
             outcome,
             consistency: Consistency::Linearizable,
             specification: self.specification.clone(),
@@ -414,6 +398,14 @@ pub fn check_transactions<E>(
         judgement,
     })))
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{
+    HistoryCounts as Counted, StreamedHistory as Streamed, StreamingResult as Followed, check as judge,
+    check_etcd as judge_etcd, check_transactions as judge_transactions,
+};
 
 #[cfg(test)]
 mod tests {

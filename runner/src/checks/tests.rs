@@ -398,7 +398,7 @@ fn unevaluated_invariant_does_not_pass() {
 #[test]
 fn empty_history_is_vacuous_for_every_specification() {
     for specification in tribunal_checker::specifications() {
-        let judgement = tribunal_checker::judge(specification.name, &[], &Default::default());
+        let judgement = tribunal_checker::check(specification.name, &[], &Default::default());
         let property = crate::verdict::consistent(specification.consistency, judgement, &mut Vec::new());
         assert_eq!(property.verdict, tribunal_history::Outcome::Vacuous, "{property:?}");
     }

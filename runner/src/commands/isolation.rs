@@ -112,7 +112,7 @@ impl Test {
         };
         let specification = checks.specification().context("the workload has no built-in check")?;
         let events = jsonl::read(&dir.join("history.jsonl.gz"))?;
-        let found = tribunal_checker::judge(specification, &events, &options)?.findings;
+        let found = tribunal_checker::check(specification, &events, &options)?.findings;
 
         let promise = report
             .properties

@@ -31,9 +31,6 @@ pub struct FailureRate {
     pub runs: u32,
 }
 
-#[doc(hidden)]
-pub use FailureRate as Point;
-
 /// Measures the curve from the start to `end`, with `seeds` runs at each instant. `fails` does one run, is called by
 /// several threads at a time, and returns none when the time is over; the curve then ends early.
 pub fn curve(
@@ -98,6 +95,11 @@ fn measure_failure_rate(
         runs: seeds,
     })
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::FailureRate as Point;
 
 #[cfg(test)]
 mod tests {

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use tribunal_checker::{JudgeError, Judgement};
+use tribunal_checker::{CheckError, HistoryVerdict};
 use tribunal_history::report::FunctionCounts;
 use tribunal_history::{Event, Report, Schedule};
 
@@ -25,7 +25,7 @@ pub struct Recording<'a> {
     /// The counts of operations by function.
     pub counts: Vec<FunctionCounts>,
     /// The result of the checker.
-    pub judgement: Result<Judgement, JudgeError>,
+    pub judgement: Result<HistoryVerdict, CheckError>,
 }
 
 /// Former name of [`Recording`].
@@ -40,7 +40,7 @@ impl<'a> Recording<'a> {
             events,
             is_whole: true,
             counts: tribunal_reports::function_counts(&operations),
-            judgement: tribunal_checker::judge(plan.workload.specification(), events, &plan.check),
+            judgement: tribunal_checker::check(plan.workload.specification(), events, &plan.check),
         }
     }
 }

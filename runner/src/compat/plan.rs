@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use tribunal_history::{FaultKind, Schedule};
 pub use tribunal_reports::shell_word;
-use tribunal_workload::{Generator, Lane, Lie, RegisterSettings, Workload};
+use tribunal_workload::{ClientIndex, Generator, Lie, RegisterSettings, Workload};
 use tribunal_world_process::{Snapshots, System, SystemFile};
 
 // Variants cannot be imported through a type alias.
@@ -321,7 +321,7 @@ impl Plan {
         Test::from(self).spec.nodes_max()
     }
 
-    pub fn generator(&self, settings: &RegisterSettings, lane: Lane) -> Box<dyn Generator> {
+    pub fn generator(&self, settings: &RegisterSettings, lane: ClientIndex) -> Box<dyn Generator> {
         Test::from(self).spec.generator(settings.clone(), lane)
     }
 

@@ -2,7 +2,9 @@
 
 use tribunal_history::{Outcome, Property, PropertyClass};
 
-pub use crate::checks::observations::{ENDED_BEFORE_FINAL_READS, FaultyCode, Observations, Observed, troubles};
+pub use crate::checks::observations::{
+    ENDED_BEFORE_FINAL_READS, FaultyCode, Observations, Observations as Observed, troubles,
+};
 pub use crate::support::{counted, grouped};
 
 /// Creates a property.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use tribunal_checker::{
-    Consistency, ConsistencyModel, JudgeError, Judgement, Options, Specification, convergence, explain,
+    CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options, Specification, convergence, explain,
 };
 use tribunal_history::operation::pair;
 use tribunal_history::{
@@ -82,7 +82,7 @@ impl<'a> History<'a> {
     }
 }
 
-/// The result of a [`Check`]. A [`Judgement`] of the checker converts into one.
+/// The result of a [`Check`]. A [`HistoryVerdict`] of the checker converts into one.
 #[derive(Clone, Debug)]
 pub struct CheckResult {
     /// Its id and title are empty until [`run_check`] copies them from the check.
@@ -184,9 +184,9 @@ impl CheckResult {
     }
 
     /// Converts the checker's result. `model` names the property if the history could not be checked.
-    pub(crate) fn from_checker_result(model: Consistency, judgement: Result<Judgement, JudgeError>) -> Self {
+    pub(crate) fn from_checker_result(model: Consistency, judgement: Result<HistoryVerdict, CheckError>) -> Self {
         let keys = counted(judgement.as_ref().map_or(0, |judgement| judgement.partitions), "key");
-        let checked = judgement.as_ref().map_or(model.into(), Judgement::model);
+        let checked = judgement.as_ref().map_or(model.into(), HistoryVerdict::model);
         let summary = match &judgement {
             Ok(judgement) if convergence::is_eventual(&judgement.specification) => {
                 format!("eventually consistent on {keys}")
@@ -204,8 +204,8 @@ impl CheckResult {
     }
 }
 
-impl From<Judgement> for CheckResult {
-    fn from(judgement: Judgement) -> Self {
+impl From<HistoryVerdict> for CheckResult {
+    fn from(judgement: HistoryVerdict) -> Self {
         Self::from_checker_result(judgement.consistency, Ok(judgement))
     }
 }
@@ -242,7 +242,7 @@ impl Check for Specification {
     fn check(&self, history: &History<'_>) -> CheckResult {
         let events = history.events;
         let options = history.options;
-        let judgement = tribunal_checker::judge(self.name, events, options);
+        let judgement = tribunal_checker::check(self.name, events, options);
         let valid = judgement.as_ref().ok().filter(|_| history.measures_sensitivity);
         CheckResult {
             sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, options.time)),

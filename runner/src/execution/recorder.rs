@@ -111,9 +111,6 @@ pub enum ClosedRecording {
     },
 }
 
-#[doc(hidden)]
-pub use ClosedRecording as Closed;
-
 /// Counts of what was recorded so far, for a live display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Counts {
@@ -451,6 +448,11 @@ impl ClusterRecorder for Recorder {
         });
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::ClosedRecording as Closed;
 
 #[cfg(test)]
 mod tests {

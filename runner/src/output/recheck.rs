@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::Context as _;
-use tribunal_checker::{Judgement, durability, locks, watches};
+use tribunal_checker::{HistoryVerdict, durability, locks, watches};
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::time::is_time;
 use tribunal_history::{Event, Manifest, Property, Record as _, Report, Value};
@@ -55,7 +55,7 @@ pub fn write(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),
-    judged: impl Into<Vec<Judgement>>,
+    judged: impl Into<Vec<HistoryVerdict>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
     write_sampled(runs_dir, source, (events, counts), events, judged, policy)
@@ -67,7 +67,7 @@ pub fn write_sampled(
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),
     sample: &[Event],
-    judged: impl Into<Vec<Judgement>>,
+    judged: impl Into<Vec<HistoryVerdict>>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
     let extras = ReportExtras {
@@ -142,7 +142,7 @@ pub fn write_with(
     runs_dir: &Path,
     source: &Source<'_>,
     (events, counts): (&[Event], HistoryCounts),
-    judged: Vec<Judgement>,
+    judged: Vec<HistoryVerdict>,
     extras: ReportExtras<'_>,
     policy: &ExitPolicy,
 ) -> anyhow::Result<(Report, PathBuf)> {
@@ -242,7 +242,7 @@ pub fn write_with(
 pub(crate) fn evaluate(
     source: &Source<'_>,
     (events, counts): (&[Event], &HistoryCounts),
-    (judgement, others): (Judgement, Vec<Judgement>),
+    (judgement, others): (HistoryVerdict, Vec<HistoryVerdict>),
     extras: &ReportExtras<'_>,
 ) -> (Evaluation, Option<Report>) {
     let sample = extras.sample.unwrap_or(events);

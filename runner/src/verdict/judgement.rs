@@ -1,6 +1,6 @@
 //! Turns the checker's results into properties.
 
-use tribunal_checker::{Consistency, ConsistencyModel, JudgeError, Judgement, leases, locks, watches};
+use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, leases, locks, watches};
 use tribunal_history::{Finding, Outcome, Property};
 use tribunal_reports::{grouped, plural};
 
@@ -29,7 +29,7 @@ const SERVICES: [(&str, &str); 3] = [
 /// `model` names the property if the history could not be checked.
 pub fn consistent(
     model: Consistency,
-    judgement: Result<Judgement, JudgeError>,
+    judgement: Result<HistoryVerdict, CheckError>,
     findings: &mut Vec<Finding>,
 ) -> Property {
     let judgement = match judgement {
@@ -63,7 +63,7 @@ pub fn consistent(
 }
 
 /// Returns what the headline adds for a valid history in which no operation observed anything.
-pub fn unseen(judgement: Option<&Judgement>) -> &'static str {
+pub fn unseen(judgement: Option<&HistoryVerdict>) -> &'static str {
     match judgement.map(|judgement| {
         (
             judgement.outcome,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
-use tribunal_checker::{ConsistencyModel, Judgement, Options};
+use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options};
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Outcome, Property};
 
@@ -21,7 +21,7 @@ const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_0
 const OPERATIONS_MAX: usize = 200_000;
 
 /// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
-pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
+pub fn property(judgement: &HistoryVerdict, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
     measure_with_injector(judgement, check_time, |each, options| {
         sensitivity(&judgement.specification, events, each, options).ok()?
     })
@@ -29,7 +29,7 @@ pub fn property(judgement: &Judgement, events: &[Event], check_time: Option<Dura
 
 /// Like [`property`], with a function that injects a number of errors of each kind.
 pub(crate) fn measure_with_injector(
-    judgement: &Judgement,
+    judgement: &HistoryVerdict,
     check_time: Option<Duration>,
     inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
 ) -> Option<Property> {

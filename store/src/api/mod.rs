@@ -67,10 +67,6 @@ use kv::KvRouter;
 use listener::GrpcServices;
 use users::Authenticator;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::BoxedFuture as Later;
-
 /// Default maximum size of a message from a client: etcd's limit of a request and its allowance for overhead, so that
 /// a request slightly above the limit gets etcd's own error.
 pub const MESSAGE_BYTES_MAX: usize = crate::service::validate::REQUEST_BYTES_MAX + (512 << 10);
@@ -184,3 +180,8 @@ async fn unknown_service_response(uri: Uri) -> Response<Body> {
 fn to_grpc_status(error: ApiError) -> tonic::Status {
     tonic::Status::new(tonic::Code::from_i32(error.code as i32), error.text)
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::BoxedFuture as Later;

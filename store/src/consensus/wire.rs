@@ -10,12 +10,6 @@ use super::divergence::digests::StateDigest;
 use super::types::{Proposal, Vote};
 use crate::service::{ChangedMembers, MemberChange, REQUEST_BYTES_CEILING};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::JoinResponse as Welcome;
-#[doc(hidden)]
-pub use self::decode_join_response as read_welcome;
-
 /// A leader's entries, or a heartbeat if there are none. The position of the preceding entry follows, and then
 /// whether the leader lacks a quorum.
 pub const APPEND: Method = "raft/append";
@@ -338,3 +332,8 @@ pub(super) fn decode<T: DeserializeOwned>(method: &str, bytes: &[u8]) -> Result<
         error,
     })
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{JoinResponse as Welcome, decode_join_response as read_welcome};

@@ -34,12 +34,6 @@ use crate::wal::snapshot::UNFINISHED;
 use manifest::Manifest;
 pub use watermark::{DurablePoint, Watermark};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::DirectoryFault as Unfit;
-#[doc(hidden)]
-pub use self::DurablePoint as Reached;
-
 /// The directory of both files, relative to the data directory.
 pub const FOLDER: &str = "member";
 
@@ -287,3 +281,8 @@ fn random_directory_id<E: Env>(env: &E, member: MemberId) -> u64 {
     });
     rng.next_u64().max(1)
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{DirectoryFault as Unfit, DurablePoint as Reached};

@@ -18,10 +18,6 @@ use tribunal_env::{Disk, DiskFile, Env, OpenMode};
 use super::FOLDER;
 use crate::wal::WalError;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::DurablePoint as Reached;
-
 pub(super) const PATH: &str = "member/watermark";
 const UNFINISHED: &str = "member/unfinished-watermark";
 const MAGIC: [u8; 8] = *b"TRIBWMK\x01";
@@ -201,3 +197,8 @@ fn decode(slot: &[u8]) -> Option<(u64, DurablePoint)> {
     let mark = u32::from_le_bytes(*mark);
     Some((number, DurablePoint { batch, mark, covered }))
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::DurablePoint as Reached;

@@ -78,12 +78,6 @@ use slices::run_without_pausing;
 use txn::Transaction;
 use view::OpenViews;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::FrozenKv as Frozen;
-#[doc(hidden)]
-pub use self::RaftMetadata as Surroundings;
-
 /// The state: all keys with their histories.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Kv {
@@ -340,6 +334,11 @@ fn next_digest(digest: u128, key: &[u8], version: &Version) -> u128 {
     }
     xxh3_128(&bytes)
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{FrozenKv as Frozen, RaftMetadata as Surroundings};
 
 #[cfg(test)]
 mod tests;

@@ -59,7 +59,6 @@ pub use token_kind::{TokenKind, TokenKindError};
 pub use transport::{GrpcStream, GrpcTransport};
 
 // Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use self::CallHandler as Answers;
-#[doc(hidden)]
-pub use self::ServerSettings as Upkeep;
+pub use self::{CallHandler as Answers, ServerSettings as Upkeep};

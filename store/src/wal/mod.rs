@@ -40,12 +40,6 @@ pub use snapshot::SnapshotStore;
 pub use tribunal_history::evidence::Chain;
 pub use writer::{DurableCallback, Wal};
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::DurableCallback as Done;
-#[doc(hidden)]
-pub use self::LogImage as Image;
-
 /// The directory of the segments, relative to the data directory.
 pub const FOLDER: &str = "wal";
 
@@ -168,3 +162,8 @@ pub fn chain(previous: Chain, term: Term, index: LogIndex, payload: &[u8]) -> Ch
     hash.update(payload);
     Chain(hash.digest128())
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{DurableCallback as Done, LogImage as Image};

@@ -24,10 +24,6 @@ use crate::defect::{Defect, Defects};
 use crate::folder::DurablePoint;
 use crate::points;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::LogImage as Image;
-
 /// The result of applying a log's records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LogImage {
@@ -454,3 +450,8 @@ pub(super) async fn read_all<F: DiskFile>(file: &F, path: &str) -> Result<bytes:
 pub(super) fn term_of(vote: Option<Ballot>) -> Term {
     vote.map(|ballot| ballot.term).unwrap_or_default()
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::LogImage as Image;

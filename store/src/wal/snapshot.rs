@@ -24,14 +24,6 @@ use xxhash_rust::xxh3::Xxh3;
 use super::WalError;
 use crate::points;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::SnapshotReceiver as Incoming;
-#[doc(hidden)]
-pub use self::SnapshotWriter as Outgoing;
-#[doc(hidden)]
-pub use self::StoredSnapshot as Stored;
-
 /// The directory of the snapshots, relative to the data directory.
 pub(crate) const FOLDER: &str = "snap";
 const MAGIC: [u8; 8] = *b"TRIBSNP\x03";
@@ -558,3 +550,8 @@ fn corruption_error(path: &str, offset: u64, what: &str) -> WalError {
 fn snapshot_path(name: &str) -> String {
     format!("{FOLDER}/{name}")
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{SnapshotReceiver as Incoming, SnapshotWriter as Outgoing, StoredSnapshot as Stored};

@@ -31,10 +31,6 @@ use crate::defect::Defect;
 use crate::folder::{DurablePoint, Watermark};
 use crate::points;
 
-// Names from earlier releases.
-#[doc(hidden)]
-pub use self::DurableCallback as Done;
-
 /// Called once, when a request is durable or cannot become so.
 pub type DurableCallback = Box<dyn FnOnce(Result<(), WalError>) + Send>;
 
@@ -765,3 +761,8 @@ impl<E: Env> Writer<E> {
 
 /// Maximum time by which a planted defect that acknowledges early postpones the sync.
 const LATE_SYNC: Duration = Duration::from_millis(250);
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::DurableCallback as Done;

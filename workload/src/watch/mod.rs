@@ -323,7 +323,8 @@ impl Generator for Watches {
     }
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::{WatchRequests as Watching, WatchResult as Watched};
 

@@ -102,6 +102,7 @@ fn failure_text(failure: Failure) -> String {
     }
 }
 
-// Released names.
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::{WatchRequests as Watching, WatchResult as Watched};

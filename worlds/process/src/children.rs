@@ -56,9 +56,6 @@ pub struct SpawnOptions {
     pub disk: Option<(PathBuf, PathBuf)>,
 }
 
-#[doc(hidden)]
-pub use {ExitStatus as Ending, SpawnOptions as Surroundings};
-
 /// The thread that starts all children. Dropping it kills those that still run.
 #[derive(Debug)]
 pub struct Spawner {
@@ -288,3 +285,8 @@ impl fmt::Display for ExitStatus {
         }
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{ExitStatus as Ending, SpawnOptions as Surroundings};

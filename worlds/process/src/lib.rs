@@ -52,5 +52,8 @@ pub use network::NetworkMode;
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use tribunal_disk as disk;
 pub use world::{ProcessClient, ProcessWorld};
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use {children::Ending, children::Surroundings, link::Blocked, link::Terms, messages::Troubles};

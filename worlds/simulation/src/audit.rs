@@ -13,9 +13,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tribunal_checker::raft::{Auditor, Changes, DurableLog, Files, Judged, LogReader, Moment, Scope};
+use tribunal_checker::raft::{Auditor, Changes, DurableLog, Files, LogReader, Moment, PropertyResult, Scope};
 use tribunal_history::{Evidence, Finding, Incarnation, NodeId};
-use tribunal_simulation::{DiskCounters, Durable, Host, Recorded, World as Simulator};
+use tribunal_simulation::{DiskCounters, DurableView, Host, Recorded, World as Simulator};
 
 /// The auditor of a simulation; clones share its state.
 #[derive(Clone)]
@@ -38,7 +38,7 @@ struct AuditState {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Audited {
     /// The verdict on each invariant.
-    pub judged: Vec<Judged>,
+    pub judged: Vec<PropertyResult>,
     /// The first violation of each violated invariant.
     pub findings: Vec<Finding>,
     /// Number of events processed.
@@ -156,7 +156,7 @@ impl Audit {
     pub fn audited(&self) -> Audited {
         let state = self.lock();
         Audited {
-            judged: state.auditor.judged(),
+            judged: state.auditor.results(),
             findings: state.auditor.findings().to_vec(),
             events: state.auditor.events(),
         }
@@ -211,7 +211,7 @@ impl LogReader for SimulatorView<'_> {
 }
 
 /// The durable contents of a simulated disk, for the parser.
-pub struct DurableFiles<'a, 'b>(pub &'a Durable<'b>);
+pub struct DurableFiles<'a, 'b>(pub &'a DurableView<'b>);
 
 impl Files for DurableFiles<'_, '_> {
     fn changes(&self) -> Changes {

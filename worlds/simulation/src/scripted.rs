@@ -15,8 +15,8 @@ use tribunal_checker::raft::DurableLog;
 use tribunal_env::{CallError, Env as _, Method, Transport as _};
 use tribunal_history::{Evidence, LogIndex, NodeId, Term};
 use tribunal_simulation::{
-    Crash, Delay, DiskSettings, Host, LinkSettings, Ruling, Settings, SimEnv, Simulation, StopReason, Unsynced,
-    World as Simulator,
+    CallDecision, Crash, Delay, DiskSettings, Host, LinkSettings, Settings, SimEnv, Simulation, StopReason,
+    UnsyncedWeights, World as Simulator,
 };
 use tribunal_store::consensus::wire::{APPEND, INTRODUCE, PRE_VOTE, VOTE};
 use tribunal_store::consensus::{ENTRIES_KEPT, HandlerError, Node, NodeSettings, PeerHandler, QUOTA_BYTES};
@@ -129,7 +129,7 @@ impl Scripted {
                 node,
                 DiskSettings {
                     sync: Delay::uniform(SYNC, SYNC),
-                    unsynced: Unsynced::LOST,
+                    unsynced: UnsyncedWeights::LOST,
                     ..DiskSettings::default()
                 },
             );
@@ -330,18 +330,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn ruling_for_call(open: &AllowedCalls, from: Host, to: Host, method: Method) -> Ruling {
+fn ruling_for_call(open: &AllowedCalls, from: Host, to: Host, method: Method) -> CallDecision {
     let (Host::Node(from), Host::Node(to)) = (from, to) else {
-        return Ruling::Pass;
+        return CallDecision::Pass;
     };
     let is_open = open.from == Some(from) && open.to.contains(&to) && open.method == method;
     // The check whether a member has lost its data directory is not part of the protocol model.
     if is_open || method == INTRODUCE {
-        Ruling::Pass
+        CallDecision::Pass
     } else if method == VOTE {
-        Ruling::Hold
+        CallDecision::Hold
     } else {
-        Ruling::Refuse
+        CallDecision::Refuse
     }
 }
 

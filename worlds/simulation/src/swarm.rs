@@ -192,12 +192,6 @@ pub fn role(seed: u64, number: u32) -> Mix {
     }
 }
 
-/// Deprecated alias of [`environment`].
-#[deprecated(note = "use `environment`")]
-pub fn weather(seed: u64) -> Environment {
-    environment(seed)
-}
-
 /// Returns the environment of a seed.
 pub fn environment(seed: u64) -> Environment {
     let calm = calm();
@@ -368,6 +362,14 @@ fn delay_from_micros((min_us, max_us): (u64, u64), (tail_ppm, tail_max_us): (u32
 
 fn ppm_to_probability(ppm: u32) -> f64 {
     f64::from(ppm.min(1_000_000)) / 1e6
+}
+
+// Names from earlier releases.
+
+/// Deprecated alias of [`environment`].
+#[deprecated(note = "use `environment`")]
+pub fn weather(seed: u64) -> Environment {
+    environment(seed)
 }
 
 #[cfg(test)]

@@ -5,10 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{GuardedChange, text_field};
-use crate::explanations::explain::{Anomaly, describe_client, seconds};
+use crate::explanations::explain::{Anomaly, describe_client};
 use crate::support::faults::Periods;
 
 /// A lease cannot expire within its time to live divided by this. The margin covers members whose clocks run fast.
@@ -132,7 +133,7 @@ impl<'a> Holders<'a> {
                     held.key,
                     self.format_end_time(unlock),
                     change.key,
-                    seconds(operation.invoked_ns)
+                    moment(operation.invoked_ns)
                 );
                 let anomaly = Anomaly::new(AnomalyClass::WrongAnswer, [held.lock, unlock, index], sentence);
                 self.after_unlock.push(anomaly.with_key(Some(change.key)));
@@ -201,7 +202,7 @@ impl<'a> Holders<'a> {
         let is_late = |change: &usize| Some(self.operations[*change].invoked) > granted.completed;
         let (proof, why) = match earlier.changed.filter(is_late) {
             Some(change) => {
-                let sent = seconds(self.operations[change].invoked_ns);
+                let sent = moment(self.operations[change].invoked_ns);
                 (
                     Some(change),
                     format!("a write that required that lock was sent at {sent} and succeeded"),
@@ -232,6 +233,6 @@ impl<'a> Holders<'a> {
 
     /// Formats the time at which an operation completed.
     fn format_end_time(&self, index: usize) -> String {
-        seconds(self.operations[index].completed_ns.unwrap_or_default())
+        moment(self.operations[index].completed_ns.unwrap_or_default())
     }
 }

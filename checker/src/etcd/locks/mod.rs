@@ -22,12 +22,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, FaultKind, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::parse::KvCall;
 use crate::etcd::requests::{History, RequestFormat};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
+use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
 use crate::guarantees::objects::check_paired_operations;
 use crate::spec::erased::reader;
 use crate::spec::{Fields, ParseOperation, Register};
@@ -128,9 +129,6 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     verdict.findings.truncate(options.findings_max);
     Ok(verdict)
 }
-
-#[doc(hidden)]
-pub use check as judge;
 
 /// Returns the periods in which a member's clock was wrong, so that leases could expire at any time.
 fn clock_fault_periods(events: &[Event]) -> Periods {
@@ -275,10 +273,10 @@ fn lost_update_anomaly(operations: &[Operation], key: &str, expected: &Value, sa
          through {} at {}. Both writes were guarded by the lock, and one of them was lost.",
         format_field(&first.input, "value"),
         first.node,
-        seconds(first.invoked_ns),
+        moment(first.invoked_ns),
         format_field(&second.input, "value"),
         second.node,
-        seconds(second.invoked_ns)
+        moment(second.invoked_ns)
     );
     Anomaly::new(AnomalyClass::LostUpdate, [same[0], same[1]], sentence).with_key(Some(key))
 }
@@ -389,6 +387,11 @@ fn inject_stale_reads(window: &mut [Operation], reads: usize) -> Option<()> {
     }
     Some(())
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::check as judge;
 
 #[cfg(test)]
 mod tests {

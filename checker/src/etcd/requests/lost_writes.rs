@@ -5,11 +5,12 @@
 
 use std::collections::BTreeMap;
 
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Phase, Value};
 
 use super::{History, revision_of};
 use crate::engines::linearizability::Entry;
-use crate::explanations::explain::{Anomaly, seconds};
+use crate::explanations::explain::Anomaly;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Request, Txn, TxnRet, is_in_range};
 
 /// Maximum number of puts for which the rest of the history is searched.
@@ -130,7 +131,7 @@ impl History<'_> {
                  later response shows the write.",
                 self.describe_completion(put.entry.id, "acknowledged"),
                 put.revision,
-                seconds(self.operations[later.id].completed_ns.unwrap_or_default()),
+                moment(self.operations[later.id].completed_ns.unwrap_or_default()),
                 self.operations[later.id].node,
                 self.describe_request(later.id)
             );

@@ -28,12 +28,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, Revision};
 
 use crate::consistency::Consistency;
 use crate::engines::linearizability::revision_order::{self, Conflict, IsKeyUnchanged, RejectedRequest, Verdict};
 use crate::engines::linearizability::{Entry, Partition};
-use crate::explanations::explain::{Anomaly, labelled, seconds};
+use crate::explanations::explain::{Anomaly, labelled};
 use crate::spec::ParseOperation;
 use crate::spec::etcd_kv::{Answer, EtcdKv, Key, Kv, Op, RejectionReason, Request, Txn, TxnRet};
 use crate::support::running_extrema::PrefixMax;
@@ -124,9 +125,6 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     }
     Ok(result)
 }
-
-#[doc(hidden)]
-pub use check as judge;
 
 /// Measures sensitivity. A window cannot be replayed without the history before it, so only the order of its revisions
 /// is checked. The full check detects at least as much.
@@ -436,7 +434,7 @@ impl<'a> History<'a> {
         };
         let (reader, kv, value) = values.find(|(_, _, value)| is_wrong(value))?;
         let shows = &self.operations[reader];
-        let at = seconds(shows.completed_ns.unwrap_or_default());
+        let at = moment(shows.completed_ns.unwrap_or_default());
         let seen = format!("{} returned {} = {value} at {at}", shows.node, kv.key);
         let writer = writers.get(value).copied().flatten();
         let (class, sentence) = match writer.map(|writer| self.describe_rejection(writer)) {
@@ -510,7 +508,7 @@ impl<'a> History<'a> {
         let id = |entry: u32| entries[entry as usize].id;
         let operation = |entry| &self.operations[id(entry)];
         let revision = |entry: u32| revision_of(entries[entry as usize]).unwrap_or_default();
-        let at = |entry| seconds(operation(entry).completed_ns.unwrap_or_default());
+        let at = |entry| moment(operation(entry).completed_ns.unwrap_or_default());
         match conflict {
             Conflict::SameRevision { one, other } => {
                 let by = |entry| {
@@ -589,7 +587,7 @@ impl<'a> History<'a> {
 
     /// Describes the end of a request: `n1 rejected put k1 = 17 at 0.003 s`.
     fn describe_completion(&self, id: usize, verb: &str) -> String {
-        let at = seconds(self.operations[id].completed_ns.unwrap_or_default());
+        let at = moment(self.operations[id].completed_ns.unwrap_or_default());
         format!(
             "{} {verb} {} at {at}",
             self.operations[id].node,
@@ -618,6 +616,11 @@ fn for_each_kv<'a>(ret: &'a TxnRet, see: &mut dyn FnMut(&'a Kv)) {
         }
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::check as judge;
 
 #[cfg(test)]
 mod tests;

@@ -11,6 +11,7 @@
 use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
@@ -18,7 +19,7 @@ use crate::engines::entries::entries;
 use crate::engines::linearizability::revision_order::{self, Conflict, Verdict};
 use crate::engines::linearizability::rounds::{Decision, decide};
 use crate::engines::linearizability::{Entry, HardSpot, Partition, brute};
-use crate::explanations::explain::{Anomaly, describe_client, fault_context, seconds, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, fault_context, to_drawn_operation};
 use crate::guarantees::objects::check_paired_operations;
 use crate::guarantees::weaker::serializable_reads::{restore_serializable_marks, without_serializable_marks};
 use crate::spec::Recorded;
@@ -63,9 +64,6 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     }
     Ok(verdict)
 }
-
-#[doc(hidden)]
-pub use check as judge;
 
 /// Returns the default model for these operations, which are in order of their calls.
 fn default_model(entries: &[&Entry<EtcdKv>]) -> Consistency {
@@ -243,9 +241,9 @@ impl RevisionCheck<'_> {
     /// Describes the request and its times for people.
     fn describe_entry(&self, entry: u32) -> String {
         let operation = self.operation(entry);
-        let begin = seconds(operation.invoked_ns);
+        let begin = moment(operation.invoked_ns);
         let label = EtcdKv::label(operation);
-        let end = operation.completed_ns.map_or_else(|| "open".to_owned(), seconds);
+        let end = operation.completed_ns.map_or_else(|| "open".to_owned(), moment);
         format!("{label} by {} ({begin} to {end})", describe_client(operation))
     }
 
@@ -350,6 +348,11 @@ impl RevisionCheck<'_> {
         }
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::check as judge;
 
 #[cfg(test)]
 mod tests {

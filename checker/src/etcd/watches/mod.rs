@@ -32,11 +32,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use tribunal_history::operation::pair;
 use tribunal_history::reason::WatchViolation;
 use tribunal_history::text::{grouped, plural};
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::etcd::requests::{Compactions, Decision};
-use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero, seconds};
+use crate::explanations::explain::{Anomaly, labelled, phrase_if_nonzero};
 use crate::synthetic::sensitivity::Sensitivity;
 use crate::synthetic::sensitivity::windows::{self, window_containing};
 use crate::verdict::{CheckError, HistoryVerdict, Options, ensure_supported_model};
@@ -219,9 +220,6 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
     Ok(verdict)
 }
 
-#[doc(hidden)]
-pub use check as judge;
-
 /// Measures sensitivity: the event of an acknowledged put is altered, dropped or repeated in every watch that got it.
 pub(crate) fn measure_sensitivity(
     events: &[Event],
@@ -328,7 +326,7 @@ fn violations_to_anomaly(
         describe_watched_keys(watch),
         watch.first,
         opened.node,
-        seconds(opened.invoked_ns),
+        moment(opened.invoked_ns),
         broken.what
     );
     let shown = broken.shown.iter().copied().chain([watch.operation]);
@@ -361,3 +359,8 @@ fn describe_operation<'a>(operation: &Operation, watches: impl Iterator<Item = &
     });
     format!("watch {}", each.collect::<Vec<_>>().join("; "))
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::check as judge;

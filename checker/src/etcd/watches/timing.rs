@@ -6,11 +6,12 @@
 use std::collections::BTreeMap;
 
 use itertools::Itertools;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, NodeId, Operation};
 
 use super::read::{KnownChanges, Watch, number_field};
 use super::{GuaranteeViolation, Violations, describe_change};
-use crate::explanations::explain::{Anomaly, seconds};
+use crate::explanations::explain::Anomaly;
 use crate::support::faults::{self, Periods};
 
 /// The time after which a member has applied a write that it acknowledged. A member that forwards a write to the leader
@@ -84,7 +85,7 @@ fn find_replayed_event(watch: &Watch, (index, response): (usize, &Operation)) ->
     let what = format!(
         "requested only new events, but received {old}, although the same member had already returned revision \
          {applied} at {}",
-        seconds(response.completed_ns?)
+        moment(response.completed_ns?)
     );
     Some(GuaranteeViolation::shown_by(index, old.revision, what))
 }
@@ -101,7 +102,7 @@ fn find_undelivered_change(watch: &Watch, stream: &Operation, known: &KnownChang
     let (revision, key, fact) = wanted.min_by_key(|(revision, ..)| *revision)?;
     let what = format!(
         "stayed open for {} with no fault active, but never received the event at revision {revision} ({})",
-        seconds(listened),
+        moment(listened),
         describe_change(key, fact.value.as_ref())
     );
     Some(GuaranteeViolation::shown_by(fact.shown_by, revision, what))
@@ -164,7 +165,7 @@ pub(super) fn check_final_watches(operations: &[Operation]) -> FinalWatchResults
                 "Watches on {node} stalled. After all faults were healed, the node listed the keys at revision \
                  {until}, but its watches never reached that revision: the last {} delivered nothing in {}.",
                 silent.len(),
-                seconds(waited)
+                moment(waited)
             );
             let shown = [silent[0].0, silent[silent.len() - 1].0];
             result

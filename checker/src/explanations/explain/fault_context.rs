@@ -2,9 +2,8 @@
 
 use itertools::Itertools;
 use tribunal_history::text::listed;
+use tribunal_history::time::moment;
 use tribunal_history::{Event, Fault, FaultKind, LeaderEvent, NemesisAction, NemesisEvent};
-
-use super::seconds;
 
 /// Maximum number of faults that are named.
 const FAULTS_MAX: usize = 3;
@@ -47,9 +46,9 @@ impl FaultSpan<'_> {
 
     fn describe(&self, moment_ns: u64) -> String {
         let name = self.name();
-        let start = seconds(self.start.time_ns);
+        let start = moment(self.start.time_ns);
         match self.stop_ns.filter(|stop| *stop <= moment_ns) {
-            Some(stop) => format!("{name} ({start} to {})", seconds(stop)),
+            Some(stop) => format!("{name} ({start} to {})", moment(stop)),
             None => format!("{name} (since {start})"),
         }
     }
@@ -114,7 +113,7 @@ fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String
             Some(last) => vec![format!(
                 "No fault was active; the most recent one ({}) had ended at {}.",
                 last.name(),
-                seconds(last.stop_ns.unwrap_or_default())
+                moment(last.stop_ns.unwrap_or_default())
             )],
             None if events.iter().any(|event| matches!(event, Event::Nemesis(_))) => {
                 vec!["No fault had been injected yet.".to_owned()]
@@ -131,7 +130,7 @@ fn describe_faults(events: &[Event], from_ns: u64, moment_ns: u64) -> Vec<String
     let mut parts = Vec::new();
     if !now.is_empty() {
         let faults = if now.len() == 1 { "fault" } else { "faults" };
-        parts.push(format!("Active {faults} at {}: {}.", seconds(moment_ns), list(now)));
+        parts.push(format!("Active {faults} at {}: {}.", moment(moment_ns), list(now)));
     }
     if !earlier.is_empty() {
         let faults = if earlier.len() == 1 { "fault" } else { "faults" };
@@ -165,14 +164,14 @@ fn describe_leaders(events: &[Event], from_ns: u64, moment_ns: u64) -> Option<St
         return Some(format!(
             "The leader had been {} since {}.",
             name(first),
-            seconds(first.time_ns)
+            moment(first.time_ns)
         ));
     }
     let mut text = String::new();
     let mut leader = *first;
     let mut has_moved = false;
     for next in later {
-        let time = seconds(next.time_ns);
+        let time = moment(next.time_ns);
         let is_move = next.node != leader.node;
         text += &match (is_move, has_moved) {
             (true, true) => format!(", then to {} at {time}", name(next)),

@@ -304,9 +304,7 @@ pub(crate) fn phrase_if_nonzero(count: usize, phrase: impl FnOnce(usize) -> Stri
     if count == 0 { String::new() } else { phrase(count) }
 }
 
-/// Formats a time since the start of the run.
 pub use fault_context::context;
-pub use tribunal_history::time::moment as seconds;
 
 impl AnomalyPattern {
     /// Returns the usual name of the anomaly.
@@ -380,3 +378,8 @@ impl AnomalyPattern {
         Some(case.operations[id].invoked_ns)
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use tribunal_history::time::moment as seconds;

@@ -3,10 +3,11 @@
 use itertools::Itertools;
 use tribunal_history::text::plural;
 use tribunal_history::time::distance;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Blocked, Ending, Operation, Value};
 
 use super::patterns::{AnomalyPattern, NewerValueFate};
-use super::{ErasedCase, describe_client, phrase_if_nonzero, seconds};
+use super::{ErasedCase, describe_client, phrase_if_nonzero};
 use crate::engines::linearizability::elements::Missing;
 use crate::spec::erased::Entry;
 use crate::spec::{Class, Erased, Spec};
@@ -120,7 +121,7 @@ pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: 
             format!(
                 "{} read {key} at {} without {token:?}, which {} had {how} {} earlier. {what}",
                 capitalize(&describe_client(late)),
-                seconds(late.invoked_ns),
+                moment(late.invoked_ns),
                 describe_client(early),
                 format_time_between(early, late),
             )
@@ -138,7 +139,7 @@ pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: 
                 Some(Blocked { operation, why }) => {
                     let operation = &case.operations[ids[*operation]];
                     let label = case.reader.label(operation);
-                    let when = seconds(operation.invoked_ns);
+                    let when = moment(operation.invoked_ns);
                     format!(
                         "{no_order}. The operation `{label}` by {} at {when} is impossible: {why}.",
                         describe_client(operation)
@@ -154,7 +155,7 @@ pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: 
 fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let cause = operation.cause.iter().map(|cause| format!(" ({})", cause.text));
-    let at = operation.completed_ns.map(|time| format!(" at {}", seconds(time)));
+    let at = operation.completed_ns.map(|time| format!(" at {}", moment(time)));
     let label = case.reader.label(operation);
     let client = describe_client(operation);
     format!(
@@ -167,7 +168,7 @@ fn describe_failure(case: &ErasedCase<'_>, id: usize) -> String {
 fn describe_unwritten_value(case: &ErasedCase<'_>, value: &Value, later: Option<usize>) -> String {
     if let Some(later) = later.map(|id| &case.operations[id]) {
         let who = describe_client(later);
-        let when = seconds(later.invoked_ns);
+        let when = moment(later.invoked_ns);
         return format!("no client had tried to write {value} by then; {who} was the first to do so, at {when}");
     }
     match same_value_of_other_type(case, value) {
@@ -185,7 +186,7 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
     let recorded = |index: usize| case.recorded_operation(case.partition.entries[index]);
     let acknowledged = |index: usize| {
         let add = recorded(index);
-        seconds(add.completed_ns.unwrap_or(add.invoked_ns))
+        moment(add.completed_ns.unwrap_or(add.invoked_ns))
     };
     let read = recorded(missing.read);
     let of = case
@@ -196,7 +197,7 @@ fn describe_missing_elements(case: &ErasedCase<'_>, missing: &Missing) -> String
     let begin = format!(
         "{} read {of} at {}",
         capitalize(&describe_client(read)),
-        seconds(read.invoked_ns)
+        moment(read.invoked_ns)
     );
     let ((Some((first, added)), Some((_, last))), count) =
         ((missing.parts.first(), missing.parts.last()), missing.parts.len())
@@ -227,9 +228,9 @@ fn list_operations(case: &ErasedCase<'_>) -> String {
     let entries = &case.minimal.entries;
     let mut listed = entries.iter().take(LISTED_MAX).map(|entry| {
         let operation = case.recorded_operation(entry);
-        let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), seconds);
+        let end = operation.completed_ns.map_or_else(|| "no response".to_owned(), moment);
         let label = case.reader.label(operation);
-        let begin = seconds(operation.invoked_ns);
+        let begin = moment(operation.invoked_ns);
         format!("{label} by {} ({begin} to {end})", describe_client(operation))
     });
     listed.join(", ") + &phrase_if_nonzero(entries.len().saturating_sub(LISTED_MAX), |n| format!(" and {n} more"))
@@ -240,7 +241,7 @@ fn describe_evidence(case: &ErasedCase<'_>, id: usize, value: &Value) -> String 
     let operation = &case.operations[id];
     let who = describe_client(operation);
     let key = case.describe_key();
-    let when = seconds(operation.completed_ns.unwrap_or(operation.invoked_ns));
+    let when = moment(operation.completed_ns.unwrap_or(operation.invoked_ns));
     match class_of(case, id) {
         Some(class) if class.made() == Some(value) => format!("{who} wrote {value} to {key} (acknowledged at {when})"),
         Some(Class::Update { .. }) => format!("{who} found {value} in {key} with a compare-and-set at {when}"),
@@ -301,7 +302,7 @@ fn describe_derivation(branch: &[Value], new: &Value) -> String {
 fn describe_operation(case: &ErasedCase<'_>, id: usize) -> String {
     let operation = &case.operations[id];
     let who = describe_client(operation);
-    let when = seconds(operation.invoked_ns);
+    let when = moment(operation.invoked_ns);
     let key = case.describe_key();
     let is_open = operation.ending == Ending::Info;
     match case

@@ -18,10 +18,11 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, NodeId, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explanations::explain::{capitalize, describe_client, seconds};
+use crate::explanations::explain::{capitalize, describe_client};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the bank workload.
@@ -78,7 +79,7 @@ fn check_initially_empty<'a>(reads: &[(&'a Operation, Accounts)], found: &mut In
             "The balances that {} read at {} add up to {}, but the accounts start empty, so the total must be 0. \
              Either the read mixed several states, or a transfer was only partly applied.",
             describe_client(read),
-            seconds(read.invoked_ns),
+            moment(read.invoked_ns),
             accounts.total,
         );
         found.record_violation(AnomalyClass::GSingle, &[read], sentence);
@@ -98,7 +99,7 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
                 _ => " Negative balances are allowed only if the accounts start empty, with a total of 0.",
             };
             let who = capitalize(&describe_client(read));
-            let when = seconds(read.invoked_ns);
+            let when = moment(read.invoked_ns);
             let sentence = format!("{who} read the accounts at {when} and found that {invalid}.{rule}");
             found.record_violation(AnomalyClass::WrongAnswer, &[read], sentence);
         }
@@ -113,8 +114,8 @@ fn check_initially_funded<'a>(reads: &[(&'a Operation, Accounts)], found: &mut I
         }
         let near = usual.partition_point(|(other, _)| other.invoked < read.invoked);
         let (other, others) = usual[near.min(usual.len() - 1)];
-        let when = seconds(read.invoked_ns);
-        let other_when = seconds(other.invoked_ns);
+        let when = moment(read.invoked_ns);
+        let other_when = moment(other.invoked_ns);
         let sentence = match accounts.count {
             0 => format!(
                 "{} read no accounts at {when}, but {} read {} at {other_when}.",

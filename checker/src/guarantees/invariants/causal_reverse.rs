@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Operation, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explanations::explain::{capitalize, describe_client, seconds};
+use crate::explanations::explain::{capitalize, describe_client};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the causal-reverse workload.
@@ -76,7 +77,7 @@ fn find_reversed_inserts<'a>(
     let mut last: Option<(&Value, &'a Operation)> = None;
     for value in seen {
         let who = capitalize(&describe_client(read));
-        let when = seconds(read.invoked_ns);
+        let when = moment(read.invoked_ns);
         match writes.get(value) {
             Some(write) if write.ending == Ending::Fail => found.record_violation(
                 AnomalyClass::FailedTookEffect,
@@ -122,11 +123,11 @@ fn find_reversed_inserts<'a>(
                 "{} saw {value} but not {missing} at {}, although the write of {missing} was acknowledged to {} \
                  at {}, before {} started to write {value} at {}.",
                 capitalize(&describe_client(read)),
-                seconds(read.invoked_ns),
+                moment(read.invoked_ns),
                 describe_client(write),
-                seconds(write.completed_ns.unwrap_or(write.invoked_ns)),
+                moment(write.completed_ns.unwrap_or(write.invoked_ns)),
                 describe_client(last),
-                seconds(last.invoked_ns),
+                moment(last.invoked_ns),
             ),
         );
     }

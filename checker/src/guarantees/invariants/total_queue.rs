@@ -20,10 +20,11 @@
 use std::collections::BTreeMap;
 
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Operation, Seq, Value};
 
 use super::{Invariant, InvariantResults};
-use crate::explanations::explain::{Anomaly, describe_client, seconds};
+use crate::explanations::explain::{Anomaly, describe_client};
 use crate::spec::{Fields, ParseOperation};
 
 /// The invariant of the total-queue workload.
@@ -109,7 +110,7 @@ impl Invariant for TotalQueue {
                 let sentence = format!(
                     "The queue returned {value} to {} at {}, {why}.",
                     describe_client(out),
-                    seconds(out.invoked_ns)
+                    moment(out.invoked_ns)
                 );
                 found.record_violation(class, &shown, sentence);
             }
@@ -149,9 +150,9 @@ impl Invariant for TotalQueue {
                     "The value {value} was enqueued by {} and acknowledged at {}, but it was never dequeued, and \
                      the drain by {} at {} did not return it.",
                     describe_client(enqueue),
-                    seconds(enqueue.completed_ns.unwrap_or(enqueue.invoked_ns)),
+                    moment(enqueue.completed_ns.unwrap_or(enqueue.invoked_ns)),
                     describe_client(drain),
-                    seconds(drain.completed_ns.unwrap_or(drain.invoked_ns)),
+                    moment(drain.completed_ns.unwrap_or(drain.invoked_ns)),
                 ),
             );
         }

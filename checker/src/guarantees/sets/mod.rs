@@ -6,10 +6,11 @@ mod sessions;
 use std::collections::HashSet;
 
 use tribunal_history::operation::pair;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Outcome, Value};
 
 use crate::consistency::Consistency;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
 use crate::guarantees::objects::check_objects;
 use crate::spec::Set;
 use crate::spec::erased::reader;
@@ -34,7 +35,7 @@ pub(crate) fn check_set_history(events: &[Event], options: &Options) -> Result<H
         return Ok(verdict);
     };
     let who = capitalize(&describe_client(operation));
-    let at = seconds(operation.invoked_ns);
+    let at = moment(operation.invoked_ns);
     let sentence = format!("{who} read the set at {at} and found {element} in it more than once.");
     let key = operation.input.get("key").and_then(Value::as_text);
     let anomaly = Anomaly::new(AnomalyClass::DuplicateElements, [index], sentence)

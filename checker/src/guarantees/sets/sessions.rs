@@ -14,11 +14,12 @@ use std::collections::{BTreeMap, HashMap, HashSet};
 
 use itertools::Itertools as _;
 use tribunal_history::operation::pair;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Operation, Outcome, ProcessId, Value};
 
 use crate::consistency::Consistency::{self, MonotonicReads, MonotonicWrites, ReadYourWrites, WritesFollowReads};
 use crate::engines::entries::parse_erased_entries;
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, seconds, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, capitalize, describe_client, to_drawn_operation};
 use crate::guarantees::maelstrom::find_phantom_elements;
 use crate::guarantees::weaker::{first_undecided_key, untested_reason};
 use crate::spec::erased::reader;
@@ -171,8 +172,8 @@ fn find_violation(operations: &[IndexedOperation<'_>], model: Consistency) -> Op
             let (element, earlier) = required.find(|(element, _)| !present.contains(element))?;
             let who = capitalize(&describe_client(earlier.op));
             let verb = if lists_reads { "read" } else { "added" };
-            let first = seconds(earlier.op.invoked_ns);
-            let at = seconds(read.op.invoked_ns);
+            let first = moment(earlier.op.invoked_ns);
+            let at = moment(read.op.invoked_ns);
             let sentence = match later.op.input.get("value").filter(|_| later.id != read.id) {
                 Some(next) => format!(
                     "{who} {verb} {element} at {first} and then added {next}, but the read by {} at {at} has {next} \

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 
 use itertools::Itertools;
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Operation, Value};
 
 use super::parse::{ObjectKind, Transactions};
 use crate::consistency::Consistency;
-use crate::explanations::explain::{describe_client, phrase_if_nonzero, seconds};
+use crate::explanations::explain::{describe_client, phrase_if_nonzero};
 
 /// An anomaly without a cycle.
 #[derive(Clone, Debug)]
@@ -170,12 +171,12 @@ pub(super) fn describe_transaction(parsed: &Transactions<'_>, operation: u32) ->
 
 /// Returns `transaction 17`, if the history has such numbers in place of times.
 fn transaction_number_label(operation: &Operation) -> Option<String> {
-    Some(seconds(operation.invoked_ns)).filter(|moment| moment.starts_with("transaction"))
+    Some(moment(operation.invoked_ns)).filter(|moment| moment.starts_with("transaction"))
 }
 
 /// Says when a transaction began or, if the history has no times, where its file has it.
 pub(super) fn describe_position(operation: &Operation) -> String {
-    let moment = seconds(operation.invoked_ns);
+    let moment = moment(operation.invoked_ns);
     match moment.split(' ').next() {
         Some("transaction") => format!("in {moment}"),
         Some("line") => format!("on {moment}"),

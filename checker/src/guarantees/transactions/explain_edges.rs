@@ -4,6 +4,7 @@
 //! edge is proved a second time.
 
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{Ending, Operation, Value};
 
 use super::direct_anomalies::{describe_transaction, format_value};
@@ -94,8 +95,8 @@ impl<'a> EdgeExplainer<'a, '_> {
             return (completion_position(earlier) < later.invoked.0).then(|| {
                 EdgeExplanation::new(format!(
                     "{a} completed at {}, before {b} started at {}",
-                    crate::explanations::explain::seconds(end),
-                    crate::explanations::explain::seconds(begin)
+                    moment(end),
+                    moment(begin)
                 ))
             });
         }
@@ -298,7 +299,7 @@ impl<'a> EdgeExplainer<'a, '_> {
             words: format!(
                 "{a} read {name} as {value}, which {b} overwrote with {written} (the write of {value} completed \
                  at {}, before {b} started)",
-                crate::explanations::explain::seconds(end)
+                moment(end)
             ),
             shown_by: Some(writer),
         })

@@ -5,6 +5,7 @@ use tribunal_history::phantom::{self, Phantom};
 use tribunal_history::reason::Dependency;
 use tribunal_history::text::{grouped, listed};
 use tribunal_history::time::is_time;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Ending, Finding, Value};
 
 use super::cycles::{self, Cycle};
@@ -16,7 +17,7 @@ use super::parse::Step;
 use super::versions::Counterexample;
 use super::visibility::{self, VisibilityViolation, VisibleWrite};
 use crate::consistency::{Consistency, ConsistencyModel};
-use crate::explanations::explain::{Anomaly, capitalize, describe_client, labelled, phrase_if_nonzero, seconds};
+use crate::explanations::explain::{Anomaly, capitalize, describe_client, labelled, phrase_if_nonzero};
 
 /// Maximum number of transactions without a legal order that a sentence spells out.
 const DESCRIBED_MAX: usize = 12;
@@ -186,7 +187,7 @@ impl TransactionCheck<'_, '_> {
         // In a file that only lists sessions, a transaction has one place, and no separate completion.
         let completed = match early.completed_ns? {
             same if same == early.invoked_ns && !is_time(same) => format!("came earlier, {}", describe_position(early)),
-            completed_ns => format!("had completed at {}", seconds(completed_ns)),
+            completed_ns => format!("had completed at {}", moment(completed_ns)),
         };
         Some(format!(
             "{} read {} as {read} {}, although the {what} of {} by {who} {completed}. This is a stale read.",

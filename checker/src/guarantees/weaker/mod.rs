@@ -11,12 +11,13 @@ use std::slice;
 use itertools::Itertools;
 use tribunal_history::operation::pair;
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Event, Finding, Operation, Outcome, Value};
 
 use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::rounds::{Decision, decide};
-use crate::explanations::explain::{self, Anomaly, describe_client, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
 use crate::guarantees::transactions;
 use crate::spec::erased::{Partition, Reader};
 use crate::support::budget::Budget;
@@ -449,7 +450,7 @@ impl WeakModelCheck<'_> {
     fn describe_operation(&self, id: usize) -> String {
         let operation = &self.operations[id];
         let client = describe_client(operation);
-        let at = explain::seconds(operation.invoked_ns);
+        let at = moment(operation.invoked_ns);
         format!("{} by {client} at {at}", self.specification.label(operation))
     }
 

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 
 use itertools::Itertools as _;
 use tribunal_history::text::plural;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, Operation, Outcome, Value};
 
 use super::WeakModelCheck;
@@ -17,7 +18,7 @@ use super::state_search::{self, SearchResult};
 use crate::consistency::Consistency;
 use crate::engines::entries::parse_erased_entries;
 use crate::engines::linearizability::{FastHashMap, initial};
-use crate::explanations::explain::{Anomaly, describe_client, seconds, to_drawn_operation};
+use crate::explanations::explain::{Anomaly, describe_client, to_drawn_operation};
 use crate::spec::erased::{Entry, Partition, Reader};
 use crate::spec::{Class, Erased, Spec as _};
 use crate::support::budget::Budget;
@@ -205,7 +206,7 @@ fn client_order_anomaly(
             "{} by {} at {}{}",
             reader.label(operation),
             describe_client(operation),
-            seconds(operation.invoked_ns),
+            moment(operation.invoked_ns),
             after.unwrap_or_default()
         )
     };

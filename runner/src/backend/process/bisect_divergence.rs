@@ -59,13 +59,6 @@ pub const PAST_REVISION: i64 = 3;
 /// A request, and the member that it is sent to.
 pub type NodeRequest = (NodeId, Call);
 
-/// Former name of [`NodeRequest`].
-#[deprecated(note = "renamed to `NodeRequest`")]
-pub type Asked = NodeRequest;
-
-#[doc(hidden)]
-pub use MinimalRepro as Small;
-
 /// Narrows a difference down; none if it does not occur again or the time is over.
 pub async fn narrow(system: &System, dir: &Path, events: &[Event], agreement: &Agreement) -> Option<MinimalRepro> {
     narrow_with(system, dir, events, agreement, &|_, _| {}).await
@@ -407,6 +400,15 @@ impl FreshCluster {
         })
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::MinimalRepro as Small;
+
+/// Former name of [`NodeRequest`].
+#[deprecated(note = "renamed to `NodeRequest`")]
+pub type Asked = NodeRequest;
 
 #[cfg(test)]
 mod tests {

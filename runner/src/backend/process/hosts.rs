@@ -3,7 +3,7 @@
 use anyhow::ensure;
 use tribunal_history::FaultKind;
 use tribunal_world_process::network::try_private_network;
-use tribunal_world_process::ssh::Survey;
+use tribunal_world_process::ssh::SshFleet;
 use tribunal_world_process::{NetworkMode, System, compose, helper, try_own_disks};
 
 use crate::config::RunConfig;
@@ -47,7 +47,7 @@ pub(super) fn probe(system: &System, config: &RunConfig) -> anyhow::Result<HostC
             ..probe_local_host(None)?.without_volatile_disks(error.to_owned())
         });
     }
-    if let Some(survey) = Survey::of(system)? {
+    if let Some(survey) = SshFleet::of(system)? {
         let mut hosts = probe_local_host(network.map(|mode| survey.network(mode)).transpose()?)?;
         let mode = hosts.network.unwrap_or_default();
         let lack = survey.lacks(FaultKind::Isolate, mode);
@@ -67,7 +67,7 @@ pub(super) fn concurrent_runs_conflict(system: &System) -> bool {
     let compose = system.details().ok().and_then(|details| details.compose);
     system.is_running()
         || compose.is_some_and(|settings| compose::may_fix_its_subnet(&settings.file))
-        || Survey::of(system).is_ok_and(|survey| survey.is_some())
+        || SshFleet::of(system).is_ok_and(|survey| survey.is_some())
 }
 
 /// Inspects this machine.

@@ -25,9 +25,6 @@ pub struct EtcdBinary<'a> {
     pub program: &'a Path,
 }
 
-#[doc(hidden)]
-pub use EtcdBinary as Tested;
-
 impl<'a> From<&'a str> for EtcdBinary<'a> {
     fn from(name: &'a str) -> Self {
         Self {
@@ -246,6 +243,11 @@ fn format_txn_condition(condition: &pb::Compare) -> String {
     };
     format!("{target}({}) {sign} {}", go_string(&condition.key), go_string(&operand))
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::EtcdBinary as Tested;
 
 #[cfg(test)]
 mod tests {

@@ -58,9 +58,6 @@ pub struct Comparison<'a> {
     pub policy: &'a ExitPolicy,
 }
 
-#[doc(hidden)]
-pub use Comparison as Against;
-
 impl<'p> Tally<'p> {
     /// Creates a tally without runs.
     pub fn new(plan: &'p CampaignPlan) -> Self {
@@ -352,3 +349,8 @@ pub fn system_of(flags: &[String]) -> &str {
 pub fn today() -> String {
     jiff::Timestamp::now().strftime("%Y-%m-%d").to_string()
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::Comparison as Against;

@@ -3,14 +3,14 @@
 use std::collections::BTreeMap;
 
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::ssh::Survey;
+use tribunal_world_process::ssh::SshFleet;
 use tribunal_world_process::{NetworkMode, System, helper};
 
 use super::Status;
 
 /// Connects to the system's SSH hosts, if it has any, and reports what they allow.
 pub(super) fn check_ssh_hosts(system: &System, on_step: &dyn Fn(Status, &str)) -> anyhow::Result<()> {
-    let Some(survey) = Survey::of(system)? else {
+    let Some(survey) = SshFleet::of(system)? else {
         return Ok(());
     };
     for host in survey.descriptions() {

@@ -18,8 +18,8 @@ use tribunal_history::{Fault, NodeId, ProcessId, Select, Value};
 use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
 use tribunal_workload::definition::Protocol;
 use tribunal_workload::{
-    Client as _, Completion, Failure, Generator, Lane, MessageSettings, Messages, Next, Op, Reply, Settings, Worker,
-    Workload,
+    Client as _, ClientIndex, Completion, Failure, Generator, MessageSettings, Messages, Next, Op, Reply, Settings,
+    Worker, Workload,
 };
 use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::network::try_private_network;
@@ -358,7 +358,7 @@ impl SystemCheck<'_> {
     }
 
     fn new_client_with_prefix(&mut self, workload: Workload, node: NodeId, prefix: &str) -> TestClient {
-        let lane = Lane {
+        let lane = ClientIndex {
             index: self.clients,
             count: 1_000,
         };
@@ -457,7 +457,7 @@ impl SystemCheck<'_> {
                 client: &mut probe.client,
                 recorder: &recorder,
                 process: ProcessId(0),
-                lane: Lane { index: 0, count: 1 },
+                lane: ClientIndex { index: 0, count: 1 },
                 settings: Settings {
                     operation_timeout: probe.within,
                     ..Settings::at_rate(0.0, 1)

@@ -66,9 +66,6 @@ pub struct TrialRun {
     pub clients: Vec<u32>,
 }
 
-#[doc(hidden)]
-pub use TrialRun as Tried;
-
 /// A way in which a run fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct FailureMode<'a> {
@@ -77,10 +74,6 @@ pub struct FailureMode<'a> {
     /// The class of the finding; none for a property without findings.
     pub class: Option<AnomalyClass>,
 }
-
-/// Former name of [`FailureMode`].
-#[deprecated(note = "renamed to `FailureMode`")]
-pub type Way<'a> = FailureMode<'a>;
 
 /// The size of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -92,9 +85,6 @@ pub struct RunSize {
     /// Number of operations that were issued.
     pub operations: usize,
 }
-
-#[doc(hidden)]
-pub use RunSize as Size;
 
 /// The result of shrinking.
 #[derive(Clone, Debug)]
@@ -110,9 +100,6 @@ pub struct ShrinkResult {
     /// Number of runs that it took.
     pub runs: u32,
 }
-
-#[doc(hidden)]
-pub use ShrinkResult as Shrunk;
 
 /// Returns every way in which a run fails, worst first.
 pub fn failure_modes(report: &Report) -> Vec<FailureMode<'_>> {
@@ -137,12 +124,6 @@ pub fn failure_modes(report: &Report) -> Vec<FailureMode<'_>> {
     }
     failure_modes.dedup();
     failure_modes
-}
-
-/// Former name of [`failure_modes`].
-#[deprecated(note = "renamed to `failure_modes`")]
-pub fn ways(report: &Report) -> Vec<FailureMode<'_>> {
-    failure_modes(report)
 }
 
 /// Returns the failure for which a run is shrunk: the one with the earliest finding, since later ones may follow from
@@ -413,3 +394,18 @@ const PARTS: [fn(&SimulatedPlan, &mut SimulatedPlan); 9] = [
         to.weather.skew_max_ms = from.weather.skew_max_ms;
     },
 ];
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{RunSize as Size, ShrinkResult as Shrunk, TrialRun as Tried};
+
+/// Former name of [`FailureMode`].
+#[deprecated(note = "renamed to `FailureMode`")]
+pub type Way<'a> = FailureMode<'a>;
+
+/// Former name of [`failure_modes`].
+#[deprecated(note = "renamed to `failure_modes`")]
+pub fn ways(report: &Report) -> Vec<FailureMode<'_>> {
+    failure_modes(report)
+}

@@ -76,9 +76,6 @@ impl ShrinkResult {
     }
 }
 
-#[doc(hidden)]
-pub use ShrinkResult as Shrunk;
-
 /// Shrinks the faults of the failing run in `dir`. `system` replaces its system, as with `tribunal run --from`.
 /// Returns `None` if it was interrupted.
 ///
@@ -353,3 +350,8 @@ pub fn is_process_run(dir: &Path) -> bool {
     manifest.is_ok_and(|manifest| manifest.config.get("world").is_none_or(|world| world != "simulation"))
         && !dir.join(record::PLAN_FILE).exists()
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::ShrinkResult as Shrunk;

@@ -12,7 +12,7 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_checker::model::{self, Model};
 use tribunal_checker::spec::ParseOperation;
-use tribunal_checker::{Consistency, JudgeError, Judgement, Options};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options};
 use tribunal_history::operation::pair;
 use tribunal_history::{Ending, Event, Operation, Outcome, Value};
 
@@ -104,7 +104,7 @@ impl ExternalModel {
         events: &[Event],
         options: &Options,
         measures_sensitivity: bool,
-    ) -> Result<ModelResult, JudgeError> {
+    ) -> Result<ModelResult, CheckError> {
         require_linearizability(options)?;
         let operations = pair(events)?;
         let mut cache = ResponseCache::new(options);
@@ -125,7 +125,7 @@ impl ExternalModel {
             memory_bytes: options.memory_bytes / 2,
             ..options.clone()
         };
-        let judgement = Judgement::from(model::check_with(&remote, &history, &search_options));
+        let judgement = HistoryVerdict::from(model::check_with(&remote, &history, &search_options));
         let mut stop = remote.verify_determinism();
         if stop.is_none() && judgement.outcome == Outcome::Fail {
             stop = remote.describe_bare_outputs().map(StopReason::Failed);
@@ -160,7 +160,7 @@ fn stopped_model_result(operations: &[Operation], stop: StopReason) -> ModelResu
         ),
     };
     let count = |ending| operations.iter().filter(|operation| operation.ending == ending).count();
-    let judgement = Judgement {
+    let judgement = HistoryVerdict {
         outcome,
         consistency: Consistency::Linearizable,
         specification: NAME.to_owned(),

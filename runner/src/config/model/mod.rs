@@ -3,7 +3,7 @@
 use std::fmt;
 
 use tribunal_checker::model::{self, Model};
-use tribunal_checker::{Consistency, JudgeError, Judgement, Options};
+use tribunal_checker::{CheckError, Consistency, HistoryVerdict, Options};
 use tribunal_history::{Operation, Property};
 
 use crate::config::check::{Check, CheckResult, History};
@@ -23,7 +23,7 @@ const ABOUT: &str = "The history is linearizable with respect to your model";
 #[non_exhaustive]
 pub struct ModelResult {
     /// The verdict. If the model misbehaved, the outcome is an error and there are no findings.
-    pub judgement: Judgement,
+    pub judgement: HistoryVerdict,
     /// How many injected errors the model detects, if that was measured.
     pub sensitivity: Option<Property>,
 }
@@ -86,7 +86,7 @@ impl<M: Model> Check for ModelCheck<M> {
         let judge = || {
             require_linearizability(options)?;
             let parsed = model::History::parse(history.events().to_vec(), &self.parse)?;
-            let judgement = Judgement::from(model::check_with(&self.model, &parsed, options));
+            let judgement = HistoryVerdict::from(model::check_with(&self.model, &parsed, options));
             let measure = || measure_sensitivity(&self.model, &parsed, &judgement, options);
             let sensitivity = history.measures_sensitivity.then(measure).flatten();
             Ok(ModelResult { judgement, sensitivity })
@@ -96,10 +96,10 @@ impl<M: Model> Check for ModelCheck<M> {
 }
 
 /// Rejects a request for a weaker consistency model, which would otherwise be checked too strictly.
-fn require_linearizability(options: &Options) -> Result<(), JudgeError> {
+fn require_linearizability(options: &Options) -> Result<(), CheckError> {
     match options.consistency {
         None | Some(Consistency::Linearizable) => Ok(()),
-        Some(other) => Err(JudgeError::NoSuchConsistency {
+        Some(other) => Err(CheckError::NoSuchConsistency {
             specification: "your model".to_owned(),
             consistency: other.to_string(),
             known: Consistency::Linearizable.to_string(),
@@ -110,14 +110,14 @@ fn require_linearizability(options: &Options) -> Result<(), JudgeError> {
 fn measure_sensitivity<M: Model>(
     model: &M,
     history: &model::History<M::Op, M::Ret>,
-    judgement: &Judgement,
+    judgement: &HistoryVerdict,
     options: &Options,
 ) -> Option<Property> {
     let inject = |each, options: &Options| model::sensitivity(model, history, each, options);
     sensitivity::measure_with_injector(judgement, options.time, inject)
 }
 
-fn to_check_result(result: Result<ModelResult, JudgeError>) -> CheckResult {
+fn to_check_result(result: Result<ModelResult, CheckError>) -> CheckResult {
     match result {
         Ok(ModelResult { judgement, sensitivity }) => CheckResult {
             sensitivity,

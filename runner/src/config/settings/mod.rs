@@ -21,8 +21,6 @@ pub use tribunal_clients::without_secrets;
 use tribunal_workload::Lie;
 use tribunal_world_process::Snapshots;
 
-#[doc(hidden)]
-pub use self::RunConfig as Settings;
 pub use self::groups::{CoverageFlags, CrashTestFlags, SimulationFlags};
 #[cfg(feature = "bundled")]
 pub(crate) use self::recorded::is_switch;
@@ -393,3 +391,8 @@ pub fn draw_seed() -> anyhow::Result<u64> {
     // Short enough to be read aloud.
     Ok(u64::from_le_bytes(bytes) % 1_000_000_000)
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::RunConfig as Settings;

@@ -48,9 +48,6 @@ pub struct ReportDraft {
     pub interrupted: bool,
 }
 
-#[doc(hidden)]
-pub use ReportDraft as Draft;
-
 impl ReportDraft {
     /// Starts a report, with the faults and leaders in `events` until `end_ns`.
     pub fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
@@ -246,3 +243,8 @@ impl ReportWithoutHistory {
         Ok((report, dir.path().to_owned()))
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::ReportDraft as Draft;

@@ -160,6 +160,7 @@ async fn transfer_leadership(
 // Names from earlier releases.
 
 impl<H: AdminApi> Operator<H> {
+    #[cfg(not(without_aliases))]
     #[doc(hidden)]
     pub fn look_after(self: &Arc<Self>, fault: &Fault, nodes: &[NodeId]) -> PendingEffect {
         self.start_maintenance(fault, nodes)

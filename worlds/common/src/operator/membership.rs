@@ -47,12 +47,6 @@ impl Membership {
         self.lock().hosts.iter().copied().collect()
     }
 
-    /// Deprecated alias of [`Membership::hosts`].
-    #[deprecated(note = "use `hosts`")]
-    pub fn places(&self) -> Vec<NodeId> {
-        self.hosts()
-    }
-
     /// Returns the nodes that have a member, in order, with the members' ids.
     pub fn members(&self) -> BTreeMap<NodeId, MemberId> {
         self.lock().members.clone()
@@ -133,6 +127,16 @@ impl Membership {
         let mut state = self.lock();
         state.members.remove(&node);
         state.voters.remove(&node);
+    }
+}
+
+// Names from earlier releases.
+
+impl Membership {
+    /// Deprecated alias of [`Membership::hosts`].
+    #[deprecated(note = "use `hosts`")]
+    pub fn places(&self) -> Vec<NodeId> {
+        self.hosts()
     }
 }
 

@@ -19,16 +19,6 @@ pub use changes::{Change, ChangeHandle, Operator, settled_within};
 pub use membership::Membership;
 pub use requests::{AdminError, PendingEffect};
 
-#[doc(hidden)]
-pub use {
-    AdminApi as Hands, AdminError as Refusal, ChangeHandle as Order, PendingEffect as Answer,
-    RemovalPermit as Departure,
-};
-
-/// Deprecated alias of [`Membership`].
-#[deprecated(note = "use `Membership`")]
-pub type Roster = Membership;
-
 /// Timeout of one request.
 pub const ANSWER_WITHIN: Duration = Duration::from_millis(1_000);
 
@@ -116,3 +106,15 @@ fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{
+    AdminApi as Hands, AdminError as Refusal, ChangeHandle as Order, PendingEffect as Answer,
+    RemovalPermit as Departure,
+};
+
+/// Deprecated alias of [`Membership`].
+#[deprecated(note = "use `Membership`")]
+pub type Roster = Membership;

@@ -30,7 +30,7 @@ use tribunal_proto::etcdserverpb::lease_client::LeaseClient;
 use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::v3lockpb::lock_client::LockClient;
 use tribunal_workload::watch::listen;
-use tribunal_workload::{Call, Client, Failure, Response, Served, Service, Watching};
+use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse, WatchRequests};
 
 use tribunal_world::operator::Membership;
 
@@ -196,7 +196,12 @@ impl TonicClient {
         }
     }
 
-    async fn send_service(&self, channel: &Channel, service: Service, within: Duration) -> Result<Served, Status> {
+    async fn send_service(
+        &self,
+        channel: &Channel,
+        service: Service,
+        within: Duration,
+    ) -> Result<ServiceResponse, Status> {
         let mut maintenance = MaintenanceClient::new(channel.clone());
         let mut lease = LeaseClient::new(channel.clone());
         match service {
@@ -204,27 +209,27 @@ impl TonicClient {
                 let answer = KvClient::new(channel.clone())
                     .compact(self.build_request(message, within))
                     .await?;
-                Ok(Served::Compact(answer.into_inner()))
+                Ok(ServiceResponse::Compact(answer.into_inner()))
             }
             Service::Defragment(message) => {
                 let answer = maintenance.defragment(self.build_request(message, within)).await?;
-                Ok(Served::Defragment(answer.into_inner()))
+                Ok(ServiceResponse::Defragment(answer.into_inner()))
             }
             Service::Status(message) => {
                 let answer = maintenance.status(self.build_request(message, within)).await?;
-                Ok(Served::Status(answer.into_inner()))
+                Ok(ServiceResponse::Status(answer.into_inner()))
             }
             Service::HashKv(message) => {
                 let answer = maintenance.hash_kv(self.build_request(message, within)).await?;
-                Ok(Served::HashKv(answer.into_inner()))
+                Ok(ServiceResponse::HashKv(answer.into_inner()))
             }
             Service::LeaseGrant(message) => {
                 let answer = lease.lease_grant(self.build_request(message, within)).await?;
-                Ok(Served::LeaseGrant(answer.into_inner()))
+                Ok(ServiceResponse::LeaseGrant(answer.into_inner()))
             }
             Service::LeaseRevoke(message) => {
                 let answer = lease.lease_revoke(self.build_request(message, within)).await?;
-                Ok(Served::LeaseRevoke(answer.into_inner()))
+                Ok(ServiceResponse::LeaseRevoke(answer.into_inner()))
             }
             Service::LeaseKeepAlive(message) => {
                 // One request on a stream of its own; there are no further renewals on it.
@@ -235,20 +240,20 @@ impl TonicClient {
                     .into_inner();
                 let answer = answers.message().await?;
                 answer
-                    .map(Served::LeaseKeepAlive)
+                    .map(ServiceResponse::LeaseKeepAlive)
                     .ok_or_else(|| Status::internal("Missing response message."))
             }
             Service::Lock(message) => {
                 let answer = LockClient::new(channel.clone())
                     .lock(self.build_request(message, within))
                     .await?;
-                Ok(Served::Lock(answer.into_inner()))
+                Ok(ServiceResponse::Lock(answer.into_inner()))
             }
             Service::Unlock(message) => {
                 let answer = LockClient::new(channel.clone())
                     .unlock(self.build_request(message, within))
                     .await?;
-                Ok(Served::Unlock(answer.into_inner()))
+                Ok(ServiceResponse::Unlock(answer.into_inner()))
             }
             other => Err(Status::unimplemented(format!(
                 "{other:?} is not supported by this client"
@@ -257,7 +262,7 @@ impl TonicClient {
     }
 
     /// Watches on a stream of the connection, which is kept if the stream did not break.
-    async fn watch(&mut self, mut watching: Watching, within: Duration) -> Result<Served, Failure> {
+    async fn watch(&mut self, mut watching: WatchRequests, within: Duration) -> Result<ServiceResponse, Failure> {
         let channel = self.take_connection()?;
         watching.listens = watching.listens.min(within);
         let mut stream = GrpcWatchStream::new(channel.clone());
@@ -265,7 +270,7 @@ impl TonicClient {
         if watched.broken.is_none() {
             self.connection = Some(channel);
         }
-        Ok(Served::Watch(watched))
+        Ok(ServiceResponse::Watch(watched))
     }
 }
 
@@ -303,7 +308,7 @@ impl Client for TonicClient {
         self.finish_request(channel, answer)
     }
 
-    async fn serve(&mut self, service: Service, within: Duration) -> Result<Served, Failure> {
+    async fn serve(&mut self, service: Service, within: Duration) -> Result<ServiceResponse, Failure> {
         let service = match service {
             Service::Watch(watching) => return self.watch(watching, within).await,
             service => service,

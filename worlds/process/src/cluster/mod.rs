@@ -325,18 +325,6 @@ impl Cluster {
         Arc::clone(&self.layout.membership)
     }
 
-    /// Deprecated alias of [`Cluster::hosts`].
-    #[deprecated(note = "use `hosts`")]
-    pub fn places(&self) -> Vec<NodeId> {
-        self.hosts()
-    }
-
-    /// Deprecated alias of [`Cluster::membership`].
-    #[deprecated(note = "use `membership`")]
-    pub fn roster(&self) -> Arc<Membership> {
-        self.membership()
-    }
-
     /// Returns the protocol errors of client processes so far.
     pub fn troubles(&self) -> ProtocolErrors {
         self.target.monitor.probes.clients.errors.clone()
@@ -513,4 +501,20 @@ async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
 
 fn fault_error(cause: impl ToString) -> FaultError {
     FaultError(cause.to_string())
+}
+
+// Names from earlier releases.
+
+impl Cluster {
+    /// Deprecated alias of [`Cluster::hosts`].
+    #[deprecated(note = "use `hosts`")]
+    pub fn places(&self) -> Vec<NodeId> {
+        self.hosts()
+    }
+
+    /// Deprecated alias of [`Cluster::membership`].
+    #[deprecated(note = "use `membership`")]
+    pub fn roster(&self) -> Arc<Membership> {
+        self.membership()
+    }
 }

@@ -33,11 +33,6 @@ impl LinkConfig {
         *self == Self::default()
     }
 
-    #[doc(hidden)]
-    pub fn is_usual(&self) -> bool {
-        self.is_healthy()
-    }
-
     /// Adds an effect; of two effects on the same property the worse one counts. Returns false if a byte stream cannot
     /// have the effect: no byte of it is duplicated or reordered.
     pub fn add(&mut self, effect: LinkEffect) -> bool {
@@ -88,6 +83,16 @@ impl LinkConfig {
 /// Returns a random number in [0, 1).
 fn random_fraction(rng: &mut ChaCha8Rng) -> f64 {
     f64::from(rng.next_u32()) / (f64::from(u32::MAX) + 1.0)
+}
+
+// Names from earlier releases.
+
+impl LinkConfig {
+    #[cfg(not(without_aliases))]
+    #[doc(hidden)]
+    pub fn is_usual(&self) -> bool {
+        self.is_healthy()
+    }
 }
 
 #[cfg(test)]

@@ -40,8 +40,6 @@ use super::procfs::Process;
 pub use config::LinkConfig;
 pub use table::BlockedTraffic;
 use table::{LinkTable, Route};
-#[doc(hidden)]
-pub use {BlockedTraffic as Blocked, LinkConfig as Terms};
 
 pub use tribunal_nemesis::links::Pair;
 
@@ -155,11 +153,6 @@ impl Links {
         self.state.table.set_configs(config);
     }
 
-    #[doc(hidden)]
-    pub fn set_terms(&self, configs: BTreeMap<Pair, LinkConfig>) {
-        self.set_configs(configs);
-    }
-
     /// Returns what a degraded link has affected since it was degraded: bytes that were late, and connections that were
     /// refused or reset.
     pub fn touched(&self, from: NodeId, to: NodeId) -> BlockedTraffic {
@@ -190,5 +183,18 @@ impl Drop for Links {
             // It ends soon, since none of its tasks blocks. A panic has been reported.
             let _ = thread.join();
         }
+    }
+}
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::{BlockedTraffic as Blocked, LinkConfig as Terms};
+
+impl Links {
+    #[cfg(not(without_aliases))]
+    #[doc(hidden)]
+    pub fn set_terms(&self, configs: BTreeMap<Pair, LinkConfig>) {
+        self.set_configs(configs);
     }
 }

@@ -24,11 +24,6 @@ impl BlockedTraffic {
     pub fn is_empty(self) -> bool {
         self == Self::default()
     }
-
-    #[doc(hidden)]
-    pub fn is_nothing(self) -> bool {
-        self.is_empty()
-    }
 }
 
 /// The state of all links, which connections watch.
@@ -146,6 +141,16 @@ impl LinkTable {
 
     fn blocked_counts(&self) -> MutexGuard<'_, BTreeMap<Route, BlockedTraffic>> {
         self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+// Names from earlier releases.
+
+impl BlockedTraffic {
+    #[cfg(not(without_aliases))]
+    #[doc(hidden)]
+    pub fn is_nothing(self) -> bool {
+        self.is_empty()
     }
 }
 

@@ -28,9 +28,6 @@ const PROTOCOL_ERRORS_MAX: usize = 20;
 #[derive(Clone, Debug, Default)]
 pub struct ProtocolErrors(Arc<Mutex<BTreeMap<String, u64>>>);
 
-#[doc(hidden)]
-pub use ProtocolErrors as Troubles;
-
 impl ProtocolErrors {
     /// Counts an error.
     pub fn note(&self, what: String) {
@@ -204,3 +201,8 @@ impl Client for MessageClient {
         tribunal_workload::classify::of_message(response?)
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::ProtocolErrors as Troubles;

@@ -41,9 +41,6 @@ pub struct SshFleet {
     hosts: Vec<(InstalledHost, HostCapabilities)>,
 }
 
-#[doc(hidden)]
-pub use SshFleet as Survey;
-
 impl SshFleet {
     /// Connects to the hosts of a system; none if it has no `hosts`. A success is remembered for the life of the process.
     ///
@@ -170,3 +167,8 @@ pub(crate) fn map_concurrently<T: Sync, R: Send>(
         results.collect::<Vec<_>>().into_iter().collect()
     })
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub use self::SshFleet as Survey;

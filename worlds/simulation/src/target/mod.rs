@@ -27,10 +27,6 @@ use super::audit::Audit;
 use super::lifecycle::{Lifecycle, Lifecycles};
 pub use admin::SimAdmin;
 
-/// Deprecated alias of [`SimAdmin`].
-#[deprecated(note = "use `SimAdmin`")]
-pub type SimHands = SimAdmin;
-
 use links::LinkState;
 use members::may_lose_durable_data;
 use tribunal_world::operator::{Change, ChangeHandle, Membership, Operator, PendingEffect};
@@ -460,3 +456,9 @@ fn format_nodes(nodes: &[NodeId]) -> String {
     let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
     names.join(" ")
 }
+
+// Names from earlier releases.
+
+/// Deprecated alias of [`SimAdmin`].
+#[deprecated(note = "use `SimAdmin`")]
+pub type SimHands = SimAdmin;
