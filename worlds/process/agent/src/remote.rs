@@ -11,6 +11,7 @@ use std::os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _};
 use std::path::{Component, Path, PathBuf};
 use std::process;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError, SyncSender};
 use std::thread;
 
@@ -76,6 +77,7 @@ pub(crate) fn serve() -> io::Result<u8> {
             }
         }
     });
+    let is_muted = Arc::clone(&agent.is_muted);
     thread::spawn(move || agent.serve_orders(inbox));
 
     // This thread waits for nothing else, so neither a blocked order nor a full connection delays the cleanup.
@@ -84,6 +86,8 @@ pub(crate) fn serve() -> io::Result<u8> {
             break expiry;
         }
     };
+    // The connection may still work in this direction, and these kills must not look like failures of a node.
+    is_muted.store(true, Ordering::SeqCst);
     kill_descendants();
     drop(directory);
     // The other threads may hold locks or be blocked in a write.

@@ -8,6 +8,7 @@ use std::os::unix::fs::{MetadataExt as _, fchown};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::{Path, PathBuf};
 use std::process::{self, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
@@ -103,18 +104,24 @@ pub(crate) struct Agent {
     jobs: Jobs,
     pub(crate) replies: mpsc::SyncSender<(Id, Reply)>,
     pub(crate) remote: Option<RemoteState>,
+    /// Once this is set, no further reply is sent.
+    pub(crate) is_muted: Arc<AtomicBool>,
 }
 
 impl Agent {
     pub(crate) fn new(method: SpawnMethod, mut output: impl Write + Send + 'static) -> io::Result<Self> {
         let (replies, outbox) = mpsc::sync_channel(QUEUE_MAX);
-        thread::Builder::new().spawn(move || outbox.iter().try_for_each(|reply| wire::write(&mut output, &reply)))?;
+        let is_muted = Arc::new(AtomicBool::new(false));
+        let muted = Arc::clone(&is_muted);
+        let mut unmuted = outbox.into_iter().filter(move |_| !muted.load(Ordering::SeqCst));
+        thread::Builder::new().spawn(move || unmuted.try_for_each(|reply| wire::write(&mut output, &reply)))?;
         Ok(Self {
             method,
             sandbox: None,
             jobs: Jobs::default(),
             replies,
             remote: None,
+            is_muted,
         })
     }
 
