@@ -133,10 +133,16 @@ impl<C: Client> Members<C> {
     }
 
     /// Returns the compacted revision of each member, and its hash of the keys from there up to `revision`.
-    async fn fetch_hashes(&mut self, revision: i64) -> BTreeMap<NodeId, (i64, u32)> {
+    /// Returns `None` if there are no such hashes. etcd has none at the revision of a compaction, which it can still read.
+    async fn fetch_hashes(&mut self, revision: i64) -> Option<BTreeMap<NodeId, (i64, u32)>> {
         let answers = self
             .request_from_all(&Service::HashKv(pb::HashKvRequest { revision }))
             .await;
+        let is_compacted = |answer| matches!(answer, &Err(Failure::Status { code: 11, .. }));
+        if !answers.is_empty() && answers.values().all(is_compacted) {
+            return None;
+        }
+
         let mut hashes = BTreeMap::new();
         for (node, answer) in answers {
             match answer {
@@ -148,7 +154,7 @@ impl<C: Client> Members<C> {
                 _ => {}
             }
         }
-        hashes
+        self.has_hashes.then_some(hashes)
     }
 
     /// Returns the contents of each member at a revision; 0 for the newest.
@@ -180,12 +186,14 @@ impl<C: Client> Members<C> {
     /// Compares the members at a revision; none if fewer than two can be compared.
     async fn compare(&mut self, revision: i64) -> Option<ComparisonResult> {
         let mut hashes = BTreeMap::new();
-        if self.has_hashes {
-            hashes = self.fetch_hashes(revision).await;
-            if self.has_hashes && hashes.len() < 2 {
+        if self.has_hashes
+            && let Some(fetched) = self.fetch_hashes(revision).await
+        {
+            hashes = fetched;
+            if hashes.len() < 2 {
                 return None;
             }
-            if self.has_hashes && hashes.values().all_equal() {
+            if hashes.values().all_equal() {
                 return Some(ComparisonResult::Same);
             }
         }
