@@ -92,7 +92,7 @@ pub struct RunVerdict {
     pub headline: String,
 }
 
-/// Outcomes of a run, with the exit codes of `docs/guide/ci.md`.
+/// Outcomes of a run, with the exit codes of `docs/reference/exit-codes.md`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum RunOutcome {
