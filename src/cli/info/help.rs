@@ -232,7 +232,10 @@ pub const EXAMPLES: &[(&str, &[(&str, &str)])] = &[
 pub const EXIT_CODES: [(u8, &str); 7] = [
     (0, "PASS: no violation was found"),
     (1, "FAIL: a property was violated"),
-    (2, "INCONCLUSIVE: the checker ran out of time, memory or steps"),
+    (
+        2,
+        "INCONCLUSIVE: a check reached a limit, or the machine was overloaded",
+    ),
     (3, "INSUFFICIENT COVERAGE: the run tested too little"),
     (4, "HARNESS ERROR: Tribunal or the system could not run the test"),
     (64, "invalid arguments or malformed input"),
