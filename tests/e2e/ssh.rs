@@ -60,7 +60,7 @@ fn bad_hosts_are_reported_before_anything_starts() {
     scenario("reports_bad_hosts_before_anything_starts");
 }
 
-/// One fault of each mechanism; `.ci/evidence/ssh-hosts` does this for every fault.
+/// One fault of each mechanism.
 #[test]
 #[ignore = "full tier: starts a cluster for each fault"]
 fn hosts_are_cleaned_up_after_tribunal_is_killed() {
