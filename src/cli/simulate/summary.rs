@@ -8,7 +8,6 @@ use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
-use tribunal_runner::record::PLAN_FILE;
 use tribunal_runner::sweep::{SLOW_LINKS_HEADLINE, ineffective_faults};
 use tribunal_runner::verdict::grouped;
 
@@ -48,6 +47,9 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
         took.as_secs_f64(),
         seeds_per_second(summary, took)
     )];
+    let is_scenario = |failing: &FailingSeed| {
+        failing.headline.starts_with(SLOW_LINKS_HEADLINE) || words.iter().any(|word| word == OLD_COPIES)
+    };
     for (what, seeds) in [("violated", &summary.failing), ("undecided", &summary.undecided)] {
         for failing in seeds {
             let doubt = match failing.confirmed {
@@ -61,8 +63,7 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
             lines.push(match &failing.dir {
                 Some(dir) => format!("             report: {dir}/report.html"),
                 None => {
-                    let is_slow_links = failing.headline.starts_with(SLOW_LINKS_HEADLINE);
-                    let verb = match is_slow_links || words.iter().any(|word| word == OLD_COPIES) {
+                    let verb = match is_scenario(failing) {
                         true => "simulate",
                         false => "run --world simulation",
                     };
@@ -77,8 +78,8 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
         }
     }
     lines.push(format!("statistics: {}", file.display()));
-    let mut dirs = summary.failing.iter().filter_map(|failing| failing.dir.as_deref());
-    if let Some(dir) = dirs.find(|dir| Path::new(dir).join(PLAN_FILE).exists()) {
+    let mut shrinkable = summary.failing.iter().filter(|failing| !is_scenario(failing));
+    if let Some(dir) = shrinkable.find_map(|failing| failing.dir.as_deref()) {
         lines.push(format!("shrink: {} shrink {}", program(), shell_word(dir)));
     }
     if summary.outcome == RunOutcome::Pass && words.iter().any(|word| word.starts_with("--defect=")) {
