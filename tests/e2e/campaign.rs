@@ -349,6 +349,7 @@ fn run_job(folder: &TempDir, job: &str, number: u32, shard: u32) -> (i32, String
 }
 
 #[test]
+#[ignore = "full tier: simulates many campaigns"]
 fn shipped_workflow_follows_a_bug_through_its_life() {
     let folder = tempfile::tempdir().expect("a folder");
     fs::create_dir(folder.path().join("campaigns")).expect("created");

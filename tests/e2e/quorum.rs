@@ -104,6 +104,7 @@ fn only_the_declared_promise_is_checked() {
 }
 
 #[test]
+#[ignore = "full tier: probes through every node"]
 fn run_probes_a_store_without_a_leader_command() {
     let Some(dir) = store_with_disks("") else { return };
     edit_system_file(dir.path(), "leader = \"@client\"", "");

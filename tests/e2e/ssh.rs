@@ -41,6 +41,7 @@ fn declared_client_passes() {
 }
 
 #[test]
+#[ignore = "full tier: starts several clusters on SSH hosts"]
 fn taken_port_is_an_error_only_without_private_network() {
     scenario("reports_taken_port");
 }
