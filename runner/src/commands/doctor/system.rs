@@ -425,12 +425,14 @@ impl SystemCheck<'_> {
     async fn check_first_requests(&mut self, workload: Workload, nodes: &[NodeId]) -> anyhow::Result<()> {
         let details = self.file.details()?;
         let on_step = self.on_step;
+        let extensions = Extensions::load(self.file, &crate::config::Registry::default())?;
         let requests = FirstRequests {
             workload: workload.name(),
             protocol: Protocol::Messages,
             is_declared: details.has_declared_client(),
             is_routed: details.route == Route::Leader,
             starts_empty: matches!(self.file.nodes, Nodes::Started(_)),
+            has_own_model: extensions.model(workload.name()).is_some(),
             timeout: self.timeouts.start,
             cluster: Some(self.cluster),
             notice: &|line| on_step(Status::Waiting, line),

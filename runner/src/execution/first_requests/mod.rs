@@ -47,6 +47,8 @@ pub(crate) struct FirstRequests<'a> {
     pub is_routed: bool,
     /// True if any data must be left over from an earlier run.
     pub starts_empty: bool,
+    /// True if the user's model decides what a read may return, also for a key that was never written.
+    pub has_own_model: bool,
     pub timeout: Duration,
     pub cluster: Option<&'a Cluster>,
     pub notice: &'a dyn Fn(&str),
@@ -105,6 +107,7 @@ impl<'a> FirstRequests<'a> {
             is_declared: system.has_declared_client,
             is_routed: system.routes_to_leader,
             starts_empty: system.has_configured_client && !system.may_hold_old_data,
+            has_own_model: spec.checks.specification().is_none(),
             timeout: system.start_timeout,
             cluster,
             notice,

@@ -77,7 +77,9 @@ impl<'a> ResponseExaminer<'a> {
         let is_collection = matches!(self.settings.workload, "set" | "listing" | "counter" | "queue");
         let is_old = is_unwritten_number || is_collection && !self.may_have_written();
 
-        if !is_value {
+        if self.settings.has_own_model {
+            None
+        } else if !is_value {
             Some(Problem::NotAValue(output.clone()))
         } else if is_old && request.step == Step::ReadMissing && self.settings.starts_empty {
             Some(Problem::OldData(output.clone()))
@@ -126,12 +128,23 @@ mod tests {
 
     /// Returns the first error for these outputs of the reads before and after a write of 7.
     fn first_error(workload: &str, missing: Json, written: Json, response: &str) -> Option<String> {
+        first_error_under(false, workload, missing, written, response)
+    }
+
+    fn first_error_under(
+        has_own_model: bool,
+        workload: &str,
+        missing: Json,
+        written: Json,
+        response: &str,
+    ) -> Option<String> {
         let settings = FirstRequests {
             workload,
             protocol: Protocol::Messages,
             is_declared: true,
             is_routed: false,
             starts_empty: true,
+            has_own_model,
             timeout: Duration::ZERO,
             cluster: None,
             notice: &|_| {},
@@ -176,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn misread_response_is_a_setup_error() {
+    fn misread_response_is_a_setup_error_except_under_an_own_model() {
         for (workload, missing, written, words) in [
             ("register", json!(""), json!(7), "`absent`"),
             ("register", json!(0), json!(7), "`absent`"),
@@ -187,6 +200,10 @@ mod tests {
             ("register", json!(3), json!(7), "did not start empty"),
             ("counter", json!(3), json!(4), "did not start empty"),
         ] {
+            assert_eq!(
+                first_error_under(true, workload, missing.clone(), written.clone(), "k9 7"),
+                None
+            );
             let error = first_error(workload, missing, written, "k9 7").expect(words);
             assert!(error.contains(words), "{error}");
         }
