@@ -273,7 +273,7 @@ fn unknown_peer_is_blocked_while_any_link_is_partitioned() {
     eventually("all of it is held", || net.links.blocked_unidentified(N2) == held);
     assert_receives_nothing(&near);
     assert_receives_nothing(&far);
-    assert!(net.links.blocked(N3, N2).is_empty(), "nobody knows whose they are");
+    assert!(net.links.blocked(N3, N2).is_empty(), "their sender is not known");
     net.links.heal(&[(N3, N2)]);
     is_reset(&mut new);
     is_reset(&mut near);
