@@ -26,6 +26,9 @@ struct Store {
 struct State {
     failover_ms: u64,
     needs_first_node: bool,
+    /// Network faults have no effect, and only the leader serves.
+    bypasses_network: bool,
+    is_walk_proved: bool,
     exclusion: Option<Exclusion>,
     stop_after: Option<Duration>,
     active: Vec<(FaultKind, Vec<NodeId>)>,
@@ -37,11 +40,16 @@ struct State {
 }
 
 impl State {
+    fn has_effect(&self, kind: FaultKind) -> bool {
+        !self.bypasses_network || matches!(kind, FaultKind::Kill | FaultKind::Pause)
+    }
+
     fn connected_nodes(&self) -> Vec<NodeId> {
         let disabling = || {
             self.active
                 .iter()
                 .filter(|(kind, _)| kind.group() != "link" || *kind == FaultKind::LinkHold)
+                .filter(|(kind, _)| self.has_effect(*kind))
         };
         NODES
             .into_iter()
@@ -66,10 +74,11 @@ impl StoreObserver for Store {
         self.state().connected_nodes().first().copied()
     }
 
-    fn has_acknowledged(&self, _: Duration, _: &[NodeId]) -> bool {
+    fn has_acknowledged(&self, _: Duration, except: &[NodeId]) -> bool {
         let state = self.state();
         let connected = state.connected_nodes();
         connected.len() > 1
+            && !(state.bypasses_network && except.contains(&connected[0]))
             && (!state.needs_first_node || connected[0] == NODES[0])
             && self.world.now() >= state.changed + Duration::from_millis(state.failover_ms)
     }
@@ -82,7 +91,9 @@ impl StoreObserver for Store {
 }
 
 impl NemesisRecorder for Store {
-    fn nemesis(&self, _: u32, _: NemesisAction, _: &Fault, _: &[NodeId], _: &str) {}
+    fn nemesis(&self, step: u32, action: NemesisAction, _: &Fault, _: &[NodeId], _: &str) {
+        self.state().is_walk_proved |= step == 0 && action == NemesisAction::Effective;
+    }
 }
 
 impl Target for Store {
@@ -114,8 +125,11 @@ impl Target for Store {
         Ok(())
     }
 
-    async fn effect(&mut self, _: &Fault, _: &[NodeId]) -> Effect {
-        Effect::Proved(String::new())
+    async fn effect(&mut self, fault: &Fault, _: &[NodeId]) -> Effect {
+        match self.state().has_effect(fault.kind()) {
+            true => Effect::Proved(String::new()),
+            false => Effect::NotYet(String::new()),
+        }
     }
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
@@ -198,6 +212,15 @@ fn walk_kills_the_leader_and_then_moves_without_healing() {
 fn pace_follows_the_failover_time() {
     let faults = |ms| walk_with(|state| state.failover_ms = ms).0.started.len();
     assert!(faults(150) > 3 * faults(900));
+}
+
+#[test]
+fn bypassed_cuts_show_no_outage_and_do_not_prove_the_walk() {
+    for bypasses_network in [false, true] {
+        let (state, result) = walk_with(|state| state.bypasses_network = bypasses_network);
+        assert_eq!(result.outage, None);
+        assert_eq!(state.is_walk_proved, !bypasses_network);
+    }
 }
 
 #[test]

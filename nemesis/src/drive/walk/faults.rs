@@ -28,6 +28,10 @@ pub(super) struct InnerFault {
 }
 
 impl InnerFault {
+    pub fn is_proved(&self) -> bool {
+        matches!(self.effect, Effect::Proved(_))
+    }
+
     pub fn is_one_way(&self) -> bool {
         matches!(
             self.fault,
@@ -242,20 +246,28 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     /// Looks for proof once, unless the fault has some. The first cut that is proved also proves the walk.
     async fn check_effect(&mut self, inner: &mut InnerFault) {
-        if let Effect::Proved(_) = inner.effect {
+        if inner.is_proved() {
             return;
         }
         let effect = E::Runtime::timeout(TARGET_TIMEOUT, self.driver.target.effect(&inner.fault, &inner.nodes)).await;
         inner.effect = effect.unwrap_or_else(|_| Effect::NotYet(timeout_message("looking for proof", TARGET_TIMEOUT)));
 
         let kind = inner.fault.kind();
-        let decides_walk = self.proof.is_err() && (CUTS.contains(&kind) || kind == FaultKind::LinkHold);
+        let decides_walk = match kind {
+            FaultKind::Isolate | FaultKind::LinkHold => {
+                !std::mem::replace(&mut self.has_cut_network, true) || self.proof.is_err()
+            }
+            FaultKind::Pause => !self.has_cut_network && self.proof.is_err(),
+            _ => false,
+        };
         match &inner.effect {
             Effect::Proved(proof) => {
                 self.record(inner, NemesisAction::Effective, proof);
-                if decides_walk {
+                if decides_walk && self.has_cut_network {
                     self.driver
                         .record_nemesis_event(self.number, NemesisAction::Effective, &[], proof);
+                }
+                if decides_walk {
                     self.proof = Ok(proof.clone());
                 }
             }

@@ -73,6 +73,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             failovers: Vec::new(),
             moves: 0,
             proof: Err("the exclusions rule out every move".to_owned()),
+            has_cut_network: false,
             error: healed.err(),
         };
         walker.run().await;
@@ -81,13 +82,15 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             deadline,
             next_step,
             proof,
+            has_cut_network,
             error,
             ..
         } = walker;
         let (end, action, detail) = match (error, proof) {
             (Some(FaultError(reason)), _) => (StepEnd::Error, Some(NemesisAction::Error), reason),
             (None, Err(reason)) => (StepEnd::NoEffect, Some(NemesisAction::NoEffect), reason),
-            (None, Ok(proof)) => (StepEnd::Effective, None, proof),
+            (None, Ok(proof)) if has_cut_network => (StepEnd::Effective, None, proof),
+            (None, Ok(proof)) => (StepEnd::Effective, Some(NemesisAction::Effective), proof),
         };
         if let Some(action) = action {
             self.record_nemesis_event(number, action, &[], &detail);
@@ -120,6 +123,8 @@ struct Walker<'w, 'a, 't, E, T, R> {
     moves: u32,
     /// The proof that a move has cut nodes off, or the reason why there is none.
     proof: Result<String, String>,
+    /// True once a move has cut the network. From then on, a pause is no proof: it also works if the nodes bypass every cut.
+    has_cut_network: bool,
     /// A fault that could not be undone. It ends the walk.
     error: Option<FaultError>,
 }
@@ -275,7 +280,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let began = self.now();
         let has_served = self.await_write(self.failover_bound.unwrap_or(otherwise)).await;
         if !has_served && self.failover_bound.is_some() && !self.is_stopped() {
-            self.link.result().outage = Some((self.cut_off(), began));
+            // A leader that was not really cut off keeps serving, and gives the others no reason to take over.
+            self.check_effects().await;
+            if self.cut.as_ref().is_none_or(InnerFault::is_proved) || !self.link.store.has_acknowledged(began, &[]) {
+                self.link.result().outage = Some((self.cut_off(), began));
+            }
         }
         has_served
     }
