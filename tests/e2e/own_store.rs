@@ -231,6 +231,21 @@ fn reports_client_protocol_violations() {
     ]);
 }
 
+#[test]
+fn doctor_repeats_a_step_whose_request_failed() {
+    if !is_installed("python3") {
+        return;
+    }
+    for (keys, expected) in [("== 'doctor-n2'", 0), (".startswith('doctor-n2')", 1)] {
+        let folder = toy("python");
+        let lost = format!("    if kind == 'write' and body['key']{keys}:\n        said = 'unknown'\n    if said.");
+        change(folder.path(), "client.py", "    if said.", &lost);
+        let (code, said) = tribunal(folder.path(), &["doctor", "toy/store.toml"]);
+        assert_eq!(code, expected, "{said}");
+        assert_eq!(said.contains("write failed"), expected == 1, "{said}");
+    }
+}
+
 /// Returns the report of the latest run in a folder.
 fn report(folder: &Path) -> Report {
     Report::load(&folder.join("runs/run/latest/report.json")).expect("a report")

@@ -37,7 +37,7 @@ use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
 
-/// Number of failures before its first request after which a client is given up.
+/// Number of failures after which a client or a step is given up.
 const TRIES: u32 = 3;
 
 /// Time in which a restarted node that has kept a write is expected to show it.
@@ -177,6 +177,13 @@ pub fn check_system(
             check.check_workload(*workload).await;
         }
 
+        if let Some(path) = cluster.find_proxy_bypass() {
+            let remedy = "set network = \"private\", or give the nodes the {link} addresses of their peers";
+            on_step(
+                Status::Skipped,
+                &format!("partitions will not count, because {path}; {remedy}"),
+            );
+        }
         match super::files::check_files_outside_data_dir(
             &cluster,
             &file.folder,
@@ -222,6 +229,11 @@ enum OpResult {
     Refused(String),
     Unknown(String),
 }
+
+/// A request that got an error or no response, as opposed to a wrong result.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct FailedRequest(String);
 
 /// A client and its requests.
 struct TestClient {
@@ -503,7 +515,18 @@ impl SystemCheck<'_> {
 
         for node in &nodes {
             let mut probe = self.new_test_client(workload, *node);
-            let result = check_functions(&mut probe, workload, self.file, *node).await;
+            let mut result = check_functions(&mut probe, workload, self.file, &format!("doctor-{node}")).await;
+
+            // An election fails the requests of a correct store too. Such a write may still take effect, so the next
+            // attempt needs another key or element, which only these workloads have.
+            for attempt in 2..=TRIES {
+                let has_failed = result.as_ref().is_err_and(|error| error.is::<FailedRequest>());
+                let is_client_sound = self.cluster.troubles().all().is_empty();
+                if has_failed && is_client_sound && matches!(workload, Workload::Register | Workload::Set) {
+                    let key = format!("doctor-{node}-{attempt}");
+                    result = check_functions(&mut probe, workload, self.file, &key).await;
+                }
+            }
 
             let step = match probe.client.node() {
                 leader if leader != *node => {
@@ -681,27 +704,29 @@ async fn check_functions(
     probe: &mut TestClient,
     workload: Workload,
     file: &SystemFile,
-    node: NodeId,
+    key: &str,
 ) -> anyhow::Result<()> {
-    let key = format!("doctor-{node}");
     let done = |op: &Op, answer: OpResult| match answer {
         OpResult::Done(output) => Ok(output),
-        OpResult::Refused(why) | OpResult::Unknown(why) => Err(anyhow!("{} failed: {why}", op.function)),
+        OpResult::Refused(why) | OpResult::Unknown(why) => Err(FailedRequest(format!("{} failed: {why}", op.function))),
     };
     let has = |name: &str| {
         file.functions()
             .get(&workload)
             .is_some_and(|functions| functions.contains(name))
     };
-    let read = probe.messages.read(&key);
+    let read = probe.messages.read(key);
 
     // A routed client may have to find the leader first.
     let before = probe
         .retry_until_ok(&read)
         .await
         .map_err(|why| anyhow!("{} failed: {why}", read.function))?;
-    let write = probe.messages.write(&key);
-    done(&write, probe.retry_while_rejected(&write).await)?;
+    let write = probe.messages.write(key);
+    match probe.retry_while_rejected(&write).await {
+        OpResult::Refused(why) => bail!("{} failed: {why}", write.function),
+        result => done(&write, result)?,
+    };
     let value = written_value(&write);
     let number = |value: &Value| value.as_int().unwrap_or_default();
     let is_right = |after: &Value| match workload {
@@ -732,27 +757,23 @@ async fn check_functions(
             ..Reply::default()
         };
         probe.messages.observe(&read, &Completion::Ok(reply));
-        let ack = probe.messages.read(&key);
+        let ack = probe.messages.read(key);
         done(&ack, probe.perform(&ack).await)?;
     }
     if !has("cas") {
         return Ok(());
     }
     let expect = number(value);
-    let swap = probe.messages.swap(&key, expect);
+    let swap = probe.messages.swap(key, expect);
     done(&swap, probe.perform(&swap).await)?;
     // The register holds another value after the first swap, so the same comparison must fail.
-    let again = probe.messages.swap(&key, expect);
+    let again = probe.messages.swap(key, expect);
+    let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
+    let rule = format!("a cas whose `from` is not the value must {expected}");
     match probe.perform(&again).await {
         OpResult::Refused(_) => {}
-        answer => {
-            let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
-            let actual = match &answer {
-                OpResult::Unknown(why) => why,
-                _ => "it succeeded",
-            };
-            bail!("a cas whose `from` is not the value must {expected}, but {actual}");
-        }
+        OpResult::Unknown(why) => bail!(FailedRequest(format!("{rule}, but {why}"))),
+        OpResult::Done(_) => bail!("{rule}, but it succeeded"),
     }
     let held = probe.read_until(&read, allowed_staleness(file, workload), |held| {
         held == written_value(&swap)

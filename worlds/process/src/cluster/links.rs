@@ -257,6 +257,7 @@ impl ClusterNetwork {
 
     /// Returns whether a fault has affected traffic on its links. A cut with a path around its proxies is never proved.
     async fn effect_on_links(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
+        let is_hold = degradation(fault) == Some(LinkEffect::Hold);
         let (effect, processes, pairs) = {
             let (links, faults) = (lock(&self.links), self.faults.lock());
             let Some(active) = faults.iter().find(|active| active.matches(fault, nodes)) else {
@@ -269,7 +270,10 @@ impl ClusterNetwork {
                 BypassSearch::Unchecked => true,
                 BypassSearch::NotFound => matches!(effect, Effect::Proved(_)),
             };
-            match links.proxies().filter(|_| needs_check && degradation(fault).is_none()) {
+            match links
+                .proxies()
+                .filter(|_| needs_check && (is_hold || degradation(fault).is_none()))
+            {
                 Some(proxies) => (effect, proxies.processes(), active.state.pairs.clone()),
                 None => return effect,
             }
@@ -280,14 +284,31 @@ impl ClusterNetwork {
         else {
             return unverified_effect("cannot read the sockets of the nodes");
         };
-        let at = &self.layout.addresses;
-        let ports = |node| [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port());
-        let path = bypass::find_bypass(&sockets, &pairs, ports);
+        // A hold also serves as a long delay, so a path that is merely possible does not count against it.
+        let path = match is_hold {
+            true => bypass::find_direct_connection(&sockets, &pairs),
+            false => bypass::find_bypass(&sockets, &pairs, |node| self.known_ports(node)),
+        };
         let path = path.map(|path| format!("{path}; use --network private to cut all traffic"));
         self.faults.with_oldest_match(fault, nodes, |active| {
             active.state.bypass = path.clone().map_or(BypassSearch::NotFound, BypassSearch::Found)
         });
         path.map_or(effect, |path| unverified_effect(&path))
+    }
+
+    pub(super) fn find_proxy_bypass(&self) -> Option<String> {
+        let processes = lock(&self.links).proxies()?.processes();
+        let nodes = &self.layout.nodes;
+        let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));
+        let pairs = pairs.filter(|(from, to)| from != to).collect();
+        bypass::find_bypass(&bypass::list_node_sockets(&processes), &pairs, |node| {
+            self.known_ports(node)
+        })
+    }
+
+    fn known_ports(&self, node: NodeId) -> [u16; 3] {
+        let at = &self.layout.addresses;
+        [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port())
     }
 }
 

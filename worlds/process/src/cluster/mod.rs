@@ -419,6 +419,12 @@ impl Cluster {
         self.target.unexpected_exits()
     }
 
+    /// Describes a path between two nodes that avoids the proxies. It blocks while it reads their sockets.
+    #[doc(hidden)]
+    pub fn find_proxy_bypass(&self) -> Option<String> {
+        self.target.supervisor.network.find_proxy_bypass()
+    }
+
     /// Describes the first exit that followed a call which the simulated disk lacks. It is not the system's fault.
     #[doc(hidden)]
     pub fn exit_caused_by_disk(&self) -> Option<String> {

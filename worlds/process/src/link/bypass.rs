@@ -63,13 +63,8 @@ pub(crate) fn list_node_sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<So
     sockets
 }
 
-/// Describes a path around the cut of these links, if there is one. `ports` returns the ports of a node that are meant
-/// for clients or have a proxy.
-pub(crate) fn find_bypass(
-    sockets: &[Socket],
-    cut: &BTreeSet<Pair>,
-    ports: impl Fn(NodeId) -> [u16; 3],
-) -> Option<String> {
+/// Describes an open connection that avoids the proxies of these links, if there is one.
+pub(crate) fn find_direct_connection(sockets: &[Socket], cut: &BTreeSet<Pair>) -> Option<String> {
     let of_kind = |kind| sockets.iter().filter(move |socket| socket.kind == kind);
     for listener in of_kind(SocketKind::Listener) {
         let to = listener.node;
@@ -81,6 +76,19 @@ pub(crate) fn find_bypass(
                 return Some(format!("{from} is connected to {to} at {remote} without a proxy"));
             }
         }
+    }
+    None
+}
+
+/// Describes a path around the cut of these links, if there is one. `ports` returns the ports of a node that are meant
+/// for clients or have a proxy.
+pub(crate) fn find_bypass(
+    sockets: &[Socket],
+    cut: &BTreeSet<Pair>,
+    ports: impl Fn(NodeId) -> [u16; 3],
+) -> Option<String> {
+    if let Some(connection) = find_direct_connection(sockets, cut) {
+        return Some(connection);
     }
     let is_separated = |socket: &&Socket| cut.iter().any(|(from, to)| [from, to].contains(&&socket.node));
     sockets.iter().filter(is_separated).find_map(|socket| {
