@@ -57,7 +57,7 @@ pub enum DiskError {
     #[error("cannot create a mount namespace ({0}); the volatile disk needs root or unprivileged user namespaces")]
     Namespace(io::Error),
     /// The file system could not be mounted.
-    #[error("the file system cannot be mounted on {}: {source}; it needs /dev/fuse", folder.display())]
+    #[error("the file system cannot be mounted on {}: {source}; it needs /dev/fuse{}", folder.display(), device_remedy())]
     Mount {
         /// The mount point.
         folder: PathBuf,
@@ -75,6 +75,16 @@ pub enum DiskError {
     /// The program ended, but its unsynced writes could not be kept.
     #[error("cannot keep the last writes of the program: {0}")]
     Keep(io::Error),
+}
+
+/// Mounting has the same error codes for the device and the directory, so this tries the device alone.
+fn device_remedy() -> &'static str {
+    let device = File::options().read(true).write(true).open("/dev/fuse");
+    match device.err().and_then(|error| error.raw_os_error()) {
+        None => "",
+        Some(nix::libc::EACCES) => ", so run as root, or restore its usual permissions with `sudo chmod 666 /dev/fuse`",
+        Some(_) => ", so run `sudo modprobe fuse`, or start the container with `--device /dev/fuse`",
+    }
 }
 
 /// A volatile disk that threads of this process serve. Dropping it does not unmount it: it ends with the process, and
