@@ -298,6 +298,23 @@ fn cas_on_overwritten_value_reveals_lost_write() {
     assert_eq!(finding.context, "Earlier fault: kill n1 n2 n3 (0.006 s to 0.007 s).");
 }
 
+#[test]
+fn empty_reads_on_all_nodes_are_stale_if_the_last_value_returns() {
+    for (last, class) in [
+        (2.into(), AnomalyClass::StaleRead),
+        (Value::Null, AnomalyClass::LostWrite),
+    ] {
+        let mut history = History::default();
+        history.write(0, "a", 1).write(0, "a", 2);
+        for client in 0..3 {
+            history.invoke(client, "read", read("a")).ok(client, Value::Null);
+        }
+        history.invoke(0, "read", read("a")).ok(0, last);
+        let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+        assert_eq!(verdict.findings[0].class, class, "{:#?}", verdict.findings);
+    }
+}
+
 /// Two values were written concurrently, and each was seen after the other.
 #[test]
 fn alternating_values_are_stale_read() {

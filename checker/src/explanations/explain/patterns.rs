@@ -388,7 +388,22 @@ fn classify_missed_write(
         _ => false,
     };
     let came_back = nodes.len() > 1 || (!overwritten && reverted.len() > 1);
-    if by_compare || by_revision || (came_back && !is_one_stale_read(case, branch, new)) {
+    // A later value that outlasts the observer shows that the store had kept its writes.
+    let successors: BTreeSet<Value> = required()
+        .filter(|entry| newer.precedes(entry) && entry.precedes(observer))
+        .filter_map(|entry| entry.class().made().cloned())
+        .filter(|value| !branch.contains(value))
+        .collect();
+    let first_later_value = required().filter(|entry| observer.precedes(entry)).find_map(|entry| {
+        entry
+            .class()
+            .observed()
+            .filter(|value| successors.contains(value))
+            .cloned()
+    });
+    let has_caught_up =
+        first_later_value.is_some_and(|value| whole.iter().filter(|entry| writes_value(entry, &value)).count() == 1);
+    if by_compare || by_revision || (came_back && !has_caught_up && !is_one_stale_read(case, branch, new)) {
         NewerValueFate::Lost
     } else {
         otherwise

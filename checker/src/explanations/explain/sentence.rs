@@ -64,6 +64,7 @@ pub fn describe_anomaly(case: &ErasedCase<'_>, story: &AnomalyPattern, blocked: 
             match fate {
                 NewerValueFate::Lost => {
                     let lineage = match branch.as_slice() {
+                        [Value::Null] => String::new(),
                         [old] => format!(" The value {old} was written before {new}."),
                         _ => lineage,
                     };
