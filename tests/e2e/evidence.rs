@@ -57,6 +57,23 @@ fn lost_write_names_unsynced_file_without_secrets() {
 }
 
 #[test]
+fn late_replay_after_final_restart_loses_no_write() {
+    let Some(dir) = store() else { return };
+    let system = read(&dir, "toy.toml") + r#"leader = { send = "leader", ok = '^(n1)' }"#;
+    fs::write(dir.path().join("toy.toml"), system).expect("written");
+    tribunal(
+        dir.path(),
+        1,
+        &format!("run --system toy.toml:mode=late --final-restart {LIGHT}"),
+    );
+    let summary = read(&dir, "runs/run/latest/summary.md");
+    assert!(
+        summary.contains("Stale read") && !summary.to_lowercase().contains("lost write"),
+        "{summary}"
+    );
+}
+
+#[test]
 fn differing_replicas_keep_their_dumps_and_saved_test_pins_no_network() {
     let Some(dir) = store() else { return };
     tribunal(

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, NemesisAction, Select};
 use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target as _};
 use tribunal_workload::Workload;
 use tribunal_world::World;
 
-use super::PhaseRunner;
+use super::{CATCH_UP_TIME, POLL_INTERVAL, PhaseRunner, unless_stopped};
 use crate::checks::observations::Observations;
 use crate::config::nemesis::trigger_set::KILL;
 
@@ -35,6 +36,7 @@ impl<W: World> PhaseRunner<'_, W> {
             return;
         }
 
+        let names_leader = self.cluster.is_some() && self.has_leader().await;
         if let Err(error) = self.kill_and_restart().await {
             return seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));
         }
@@ -46,6 +48,26 @@ impl<W: World> PhaseRunner<'_, W> {
                 progress.read_after = None;
             }
         }
+
+        // A store that serves reads without a leader may not have replayed its log yet. This round shows its stale
+        // reads, and the wait keeps the final reads from counting those writes as lost.
+        if names_leader && !keys.is_empty() && !seen.has_unrecovered_node() && !self.has_leader().await {
+            self.read_on_each_node(keys.clone(), false, seen).await;
+            self.await_replay().await;
+        }
+    }
+
+    async fn has_leader(&self) -> bool {
+        self.world.target().leader().await.is_some()
+    }
+
+    async fn await_replay(&self) {
+        let clock = self.world.env().clock();
+        let deadline = clock.monotonic().saturating_add(self.spec.checks.liveness_bound);
+        while !self.is_stopped() && clock.monotonic() < deadline && !self.has_leader().await {
+            <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+        }
+        unless_stopped(self.stop, <W::Env as Env>::Runtime::sleep(CATCH_UP_TIME)).await;
     }
 
     async fn kill_and_restart(&self) -> Result<(), FaultError> {

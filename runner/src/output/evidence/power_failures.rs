@@ -147,10 +147,17 @@ fn describe_lost_write(
     let node = failure.node;
     match files[..] {
         _ if !is_lost => None,
-        [_, ..] => Some(format!(
-            " The acknowledged write was lost: when the power failed at {time}, {node} had not synced {}.",
-            listed(files)
-        )),
-        [] => is_only_node.then(|| format!(" The acknowledged write was lost when {node} was killed at {time}.")),
+        // The discarded changes may belong to later writes, which were not yet acknowledged.
+        [_, ..] => {
+            let cause = match is_only_node {
+                true => "The write was probably lost",
+                false => "Either the read came from a node that had not caught up, or the write was lost",
+            };
+            Some(format!(
+                " {cause}: when the power failed at {time}, {node} had not synced {}.",
+                listed(files)
+            ))
+        }
+        [] => is_only_node.then(|| format!(" The write was probably lost when {node} was killed at {time}.")),
     }
 }
