@@ -148,6 +148,8 @@ fn rejects_unreplayable_run_with_name_and_version() {
         text(&output)
     };
     assert!(refused("replay").contains("is not a run directory"));
+    std::fs::write(folder.path().join("report.json"), "{}").expect("written");
+    assert!(refused("replay").contains("has no schedule of faults"));
     let manifest = Manifest {
         argv: Vec::new(),
         config: BTreeMap::new(),

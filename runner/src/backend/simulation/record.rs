@@ -183,6 +183,12 @@ pub fn load(dir: &Path) -> anyhow::Result<SimulatedPlan> {
     if let Err(RecordError::Read { source, .. }) = &saved
         && source.kind() == io::ErrorKind::NotFound
     {
+        if !dir.join("run.json").exists() && dir.join("report.json").exists() {
+            bail!(
+                "{} has no schedule of faults to replay or shrink; its report.html has the command that repeats it",
+                dir.display()
+            );
+        }
         let manifest = Manifest::load_within(dir, "run.json")
             .with_context(|| format!("{} is not a run directory", dir.display()))?;
         let name = dir.display();

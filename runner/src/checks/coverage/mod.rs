@@ -211,9 +211,7 @@ impl RunCoverage<'_> {
     fn explain_untested_fault(&self, miss: UntestedFaultReason) -> String {
         match miss {
             UntestedFaultReason::NotApplicable => "cannot be injected into this cluster; raise --nodes".to_owned(),
-            UntestedFaultReason::NoEffect => {
-                "had no effect; raise --time-limit, or see the reason among the faults of the report".to_owned()
-            }
+            UntestedFaultReason::NoEffect => "had no effect; see the reason among the faults of the report".to_owned(),
             UntestedFaultReason::NoTurn => "had no turn; raise --time-limit".to_owned(),
             UntestedFaultReason::Unavailable => {
                 let mut unavailable = self.spec.unavailable.iter();
