@@ -305,6 +305,8 @@ fn empty_reads_on_all_nodes_are_stale_if_the_last_value_returns() {
         (Value::Null, AnomalyClass::LostWrite),
     ] {
         let mut history = History::default();
+        // With this read, the counterexample has the first write, whose value never returns.
+        history.invoke(0, "read", read("a")).ok(0, Value::Null);
         history.write(0, "a", 1).write(0, "a", 2);
         for client in 0..3 {
             history.invoke(client, "read", read("a")).ok(client, Value::Null);
