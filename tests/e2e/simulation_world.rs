@@ -148,7 +148,7 @@ fn rejects_unreplayable_run_with_name_and_version() {
         text(&output)
     };
     assert!(refused("replay").contains("is not a run directory"));
-    std::fs::write(folder.path().join("report.json"), "{}").expect("written");
+    fs::write(folder.path().join("report.json"), "{}").expect("written");
     assert!(refused("replay").contains("has no schedule of faults"));
     let manifest = Manifest {
         argv: Vec::new(),
