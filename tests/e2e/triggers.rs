@@ -156,8 +156,6 @@ fn side_by_side(seeds: &[u64], run: impl Fn(u64) -> Run + Sync) -> Vec<(u64, Run
 #[test]
 #[ignore = "full tier: starts 21 clusters"]
 fn crash_points_find_bug_that_random_kills_miss() {
-    /// An undisturbed search kills the toy more often than this in 30 s.
-    const KILLS_MIN: usize = 10;
     const AIMED: [&str; 2] = ["--nemesis=none", "--trigger=crash-points"];
     let (Some(broken), Some(correct)) = (toy("early-delete", ""), toy("none", "")) else {
         return;
@@ -169,30 +167,16 @@ fn crash_points_find_bug_that_random_kills_miss() {
         let allowed = "--allow-untested=crash-points,power-failure";
         Run::of_toy(toy, &name, &[&seed, "--time-limit=30s", allowed, faults[0], faults[1]])
     };
-    let found = |runs: &[(u64, Run)]| runs.iter().filter(|(_, run)| run.lost_writes()).count();
-    let seeds: Vec<u64> = (1..=10).collect();
-    let (aimed, random, fixed) = std::thread::scope(|scope| {
-        let aimed = scope.spawn(|| side_by_side(&seeds, |seed| run(&broken, "aimed", seed, AIMED)));
-        let fixed = scope.spawn(|| run(&correct, "fixed", 1, AIMED));
-        let random = side_by_side(&seeds, |seed| {
-            run(&broken, "random", seed, ["--nemesis=kill", "--trigger=none"])
-        });
-        (aimed.join().expect("runs"), random, fixed.join().expect("a run"))
-    });
-
-    // A seed that missed the bug because the other runs starved it gets one more run, with less company.
-    let is_starved = |run: &Run| run.code != 1 && run.report().faults.len() < KILLS_MIN;
-    let (starved, mut aimed): (Vec<_>, Vec<_>) = aimed.into_iter().partition(|(_, run)| is_starved(run));
-    let starved: Vec<u64> = starved.into_iter().map(|(seed, _)| seed).collect();
-    for few in starved.chunks(5) {
-        if found(&aimed) < 9 {
-            aimed.extend(side_by_side(few, |seed| run(&broken, "again", seed, AIMED)));
-        }
-    }
-    let aimed = found(&aimed);
-    let random = found(&random);
-    let starved = starved.len();
-    println!("found by crash points in {aimed} of 10 seeds ({starved} starved at first), by random kills in {random}");
+    // More runs at once would starve each other, and then neither method finds the bug.
+    let found = |name: &str, faults: [&str; 2]| {
+        let batches = [[1, 2, 3, 4, 5], [6, 7, 8, 9, 10]].iter();
+        let runs = batches.flat_map(|seeds| side_by_side(seeds, |seed| run(&broken, name, seed, faults)));
+        runs.filter(|(_, run)| run.lost_writes()).count()
+    };
+    let aimed = found("aimed", AIMED);
+    let random = found("random", ["--nemesis=kill", "--trigger=none"]);
+    let fixed = run(&correct, "fixed", 1, AIMED);
+    println!("found by crash points in {aimed} of 10 seeds, by random kills in {random}");
     assert!(
         aimed >= 9 && random <= 2,
         "crash points: {aimed}, random kills: {random}"
