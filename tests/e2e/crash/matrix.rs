@@ -84,8 +84,8 @@ macro_rules! rows {
 
 rows! {
     correct: 0, "PASS";
-    lost_write: 1, "linearizable";
-    stale_read: 1, "linearizable";
+    lost_write: 1, " from k";
+    stale_read: 1, " from k";
     false_mismatch: 1, "condition was true";
     crash: 1, "exit";
     stuck: 1, "did not complete a write";
