@@ -51,9 +51,10 @@ def execute(verb: str, key: str, *arguments: str) -> str:
 
     # A recovery writes only once, so it takes a workload to see these.
     match behavior if requests["write"] > 3 else "correct", verb:
-        case "lost-write", "write":
+        # Only the numbered keys misbehave, so that every command reports the same kind of key.
+        case "lost-write", "write" if key.startswith("k"):
             return "OK"
-        case "stale-read", "read":
+        case "stale-read", "read" if key.startswith("k"):
             return "VALUE " + previous.get(key, "none")
         case "false-mismatch", "cas":
             return "DIFFERS"
