@@ -18,6 +18,6 @@ if fetch "$name.tar.gz"; then
   (cd "$download" && sha256sum --check --quiet "$name.tar.gz.sha256" && tar -xzf "$name.tar.gz")
   install -D "$download/$name/tribunal" "$prefix/bin/tribunal"
 else
-  echo "There is no $name.tar.gz at $url. Building from source takes about ten minutes." >&2
+  echo "There is no $name.tar.gz at $url. Building from source, which takes many minutes." >&2
   cargo install --locked --path "$source" --root "$prefix"
 fi
