@@ -1,7 +1,8 @@
 //! The `tribunal` command.
 
-/// A simulation allocates constantly, and the system's allocator takes a fifth of its time; see
-/// docs/internals/simulator.md.
+/// A simulation allocates constantly, and the system's allocator takes a fifth of its time. The manifest selects
+/// mimalloc 2 without huge pages. With version 3 or huge pages, the kernel clears 2 MB for each buffer of a starting
+/// node, which is slower.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 

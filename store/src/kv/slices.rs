@@ -6,6 +6,13 @@
 //! thread. An operation that fits into one slice never pauses.
 //!
 //! The synchronous methods of [`Kv`] run the same functions without pauses.
+//!
+//! | Work | How it runs |
+//! |---|---|
+//! | Ranges, transaction conditions, hashes, watch events, snapshots | In slices, on a view. |
+//! | Large deletes, transactions and lease revocations | In slices. The new revision is visible after the last one. |
+//! | Freeing compacted versions | In the background. A `physical` compaction waits for it. |
+//! | Sorting, encoding and freeing large responses; decoding and exporting snapshots | Through `Env::offload`. |
 
 use std::future::Future;
 use std::ops::Bound;

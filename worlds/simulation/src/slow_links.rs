@@ -4,6 +4,9 @@
 //! links between the nodes have a limited bandwidth to the end, and some seeds add latency or slow syncs. Clients write
 //! values that take many heartbeats to transmit, or a follower returns after it has missed them. Every node must then
 //! acknowledge a write and serve a linearizable read, within a bound that follows from the bandwidth.
+//!
+//! This is a separate test, so that normal seeds keep their fault schedules. The size of its values follows from the
+//! bandwidth, which keeps it cheap.
 
 use std::fmt;
 use std::time::Duration;

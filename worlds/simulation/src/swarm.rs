@@ -3,6 +3,9 @@
 //!
 //! A seed that draws three nodes on a perfect network is as useful as one that draws five on a bad one. Each aspect has
 //! its own stream of random numbers, so that a value given by hand changes no other.
+//!
+//! The load and the heartbeats determine the cost of a run. A higher load finds hardly more bugs, and openraft polls
+//! its timers five times per heartbeat. Most seeds take frequent snapshots, or crashes during one would be very rare.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;

@@ -12,6 +12,9 @@
 //! **Too many configurations** are reduced to the likeliest ones, which needed the fewest and latest indeterminate
 //! operations. While one of them continues, the object holds. When none does, the object is given up, since the right
 //! one may have been dropped.
+//!
+//! This search cannot finish long histories of sets, FIFO queues or registers with repeated values, so those have their
+//! own engines.
 
 use std::collections::{HashMap, VecDeque};
 

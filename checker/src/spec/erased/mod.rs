@@ -16,6 +16,8 @@
 //! assert_eq!(state.value(), 3.into());
 //! assert!(state.is_valid_step(&Op::new::<Counter>(counter::Op::Read), &Ret::new(counter::Ret::Sum(3))));
 //! ```
+//!
+//! Registers, `kv` and `etcd-kv` have their own copies of the engines, because erasure makes them measurably slower.
 
 use std::any::{Any, TypeId};
 use std::collections::BTreeSet;

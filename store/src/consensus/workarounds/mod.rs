@@ -1,6 +1,35 @@
 //! Workarounds for bugs of the pinned version of openraft, all of which its release 0.10.2 fixes.
 //!
-//! `docs/store/openraft.md` lists those fixes. No workaround changes the format of a message or a file.
+//! `docs/store/openraft.md` lists the bugs that they prevent, and those that remain. No workaround changes the format
+//! of a message or a file.
+//!
+//! The store cannot reach the other fixed bugs, as long as each reason in italics holds:
+//!
+//! - With pipelined appends, a response confirms the wrong request, an old error or stream disturbs a new one, or a
+//!   backoff is skipped. *Each stream has one request at a time, on its own task.*
+//! - Stale acknowledgments count after a follower's log is reset. *`allow_log_reversion` is off.*
+//! - A restarted leader resumes without an election. *`enable_leader_restore` is off.*
+//! - Replication ignores the quiet periods after a quorum loss. *`quorum_loss_probe_interval` is not set.*
+//! - Slow responses to heartbeats and votes are dropped. *The store extends openraft's timeouts, and sets its own.*
+//! - A canceled snapshot transfer continues. *The store stops it at its first pending call.*
+//! - `change_membership` skips a new leader's first commit, and mishandles joint memberships. *The store uses it only
+//!   for URLs. Voters change one at a time, through `append_membership`.*
+//! - A stream keeps a member's old address. *The transport looks up the address for each call.*
+//! - A transfer to a learner goes wrong, or a readmitted leader steps down. *Only voters are targets, and removed IDs
+//!   never return.*
+//! - `initialize` returns before its entry is synced, and invalid memberships are accepted. *Every later vote syncs
+//!   that entry too, and the store builds each membership itself.*
+//! - A member starts with a state or snapshot that is behind its purged log. *The store rejects such a data
+//!   directory.*
+//! - A write that a snapshot covers still waits when later entries are applied. *In this version, the purge that ends
+//!   the write always comes first.*
+//! - Indices, terms and timeouts overflow, or a setting is zero. *Counters have 64 bits, and the flags have ranges.*
+//! - Bugs in `as_leader`, `on_leader_change`, `await_ready`, `is_granted_to`, `add_learner`, `client_write_many`,
+//!   `Raft::stream_append`, extensions, statistics, backtraces and serialized metrics. *The store does not use them.*
+//! - Server metrics omit the shutdown, and watchers or heartbeats repeat an event. *The store waits for the channel
+//!   to close, and tolerates duplicates.*
+//! - Runtime bugs in `lock_owned`, `DeterministicRng`, `task_local!`, the default `spawn_blocking` and the feature
+//!   `single-threaded`. *The store does not use them.*
 
 mod follower;
 mod purge;

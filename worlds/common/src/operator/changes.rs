@@ -7,6 +7,8 @@
 //! The nemesis does not wait; a task of the harness does the work. A change that is cancelled is given up if it is
 //! certain that nothing of it was appended. An indeterminate or partly applied change is completed, at the latest after
 //! the heal.
+//!
+//! A removal waits until a majority of the remaining members is reachable, so no quorum is lost permanently.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
