@@ -32,13 +32,19 @@ fn finding(dir: &Path, bug: &str) -> String {
 /// Gives the test more time for as long as it has covered too little, and returns the output.
 #[track_caller]
 fn pass(dir: &TempDir, system: &str) -> String {
-    let attempt = |seconds| {
+    pass_within(dir, system, &[Some(60), Some(180), Some(480)])
+}
+
+/// Like [`pass`], with these time limits in seconds. Without one, a test goes on until it has covered enough.
+#[track_caller]
+fn pass_within(dir: &TempDir, system: &str, limits: &[Option<u32>]) -> String {
+    let mut attempts = limits.iter().map(|limit| {
+        let flag = limit.map_or_else(String::new, |seconds| format!(" --time-limit {seconds}s"));
         super::tribunal(
             dir,
-            &format!("crash-test --system {system} --nodes 3 --seed 1 -v --time-limit {seconds}s"),
+            &format!("crash-test --system {system} --nodes 3 --seed 1 -v{flag}"),
         )
-    };
-    let mut attempts = [60, 180, 480].into_iter().map(attempt);
+    });
     let (code, output) = attempts.find(|(code, _)| *code != 3).expect("enough coverage");
     assert_eq!(code, 0, "{output}");
     output
@@ -49,7 +55,8 @@ fn correct_store_passes() {
     // A sequence that isolates a node allows the tour's partitions too.
     let faults = "nemesis.faults = ['cut']\nsequence.cut.steps = [{ fault = 'isolate', for = '1s' }]";
     let Some(dir) = store(faults) else { return };
-    let output = pass(&dir, "store.toml");
+    // A debug build rarely covers enough in a minute, and starting again costs more than going on.
+    let output = pass_within(&dir, "store.toml", &[None, Some(480)]);
     assert!(!output.contains("skipped"), "{output}");
     assert!(
         output.contains("at level ext4") && output.contains("bare quorums served"),

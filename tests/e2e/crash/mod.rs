@@ -80,14 +80,12 @@ fn assert_found(directory: &TempDir, system: &str, words: &str) {
     assert!(code == 1 && output.contains(words), "{system}: {output}");
 }
 
-/// Gives the test more time for as long as it has covered too little.
+/// Gives the test more time for as long as it has covered too little. Without a time limit, it goes on until it has
+/// covered enough, which costs less than starting again.
 fn assert_passes(directory: &TempDir, flags: &str) {
-    let attempt = |ms| tribunal(directory, &format!("crash-test --seed 1 --time-limit {ms}ms {flags}"));
-    let attempts = [4_000, 15_000, 60_000, 180_000].into_iter().map(attempt);
-    let (code, output) = attempts
-        .into_iter()
-        .find(|(code, _)| *code != 3)
-        .expect("enough coverage");
+    let attempt = |limit| tribunal(directory, &format!("crash-test --seed 1 {flags}{limit}"));
+    let mut attempts = [" --time-limit 4s", "", " --time-limit 5m"].into_iter().map(attempt);
+    let (code, output) = attempts.find(|(code, _)| *code != 3).expect("enough coverage");
     assert!(code == 0 && output.contains("crash points"), "{flags}: {output}");
 }
 
