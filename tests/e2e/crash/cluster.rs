@@ -35,7 +35,7 @@ fn pass(dir: &TempDir, system: &str) -> String {
     pass_within(dir, system, &[Some(60), Some(180), Some(480)])
 }
 
-/// Like [`pass`], with these time limits in seconds. Without one, a test goes on until it has covered enough.
+/// Like [`pass`], with these time limits in seconds. `None` is the default, which grows with missing coverage.
 #[track_caller]
 fn pass_within(dir: &TempDir, system: &str, limits: &[Option<u32>]) -> String {
     let mut attempts = limits.iter().map(|limit| {
@@ -55,7 +55,7 @@ fn correct_store_passes() {
     // A sequence that isolates a node allows the tour's partitions too.
     let faults = "nemesis.faults = ['cut']\nsequence.cut.steps = [{ fault = 'isolate', for = '1s' }]";
     let Some(dir) = store(faults) else { return };
-    // A debug build rarely covers enough in a minute, and starting again costs more than going on.
+    // A minute is too short on a slow machine, and starting again costs more than going on.
     let output = pass_within(&dir, "store.toml", &[None, Some(480)]);
     assert!(!output.contains("skipped"), "{output}");
     assert!(

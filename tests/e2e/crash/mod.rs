@@ -81,10 +81,10 @@ fn assert_found(directory: &TempDir, system: &str, words: &str) {
 }
 
 /// Gives the test more time for as long as it has covered too little. Without a time limit, it goes on until it has
-/// covered enough, which costs less than starting again.
+/// covered enough, for up to three minutes. That costs less than starting again.
 fn assert_passes(directory: &TempDir, flags: &str) {
     let attempt = |limit| tribunal(directory, &format!("crash-test --seed 1 {flags}{limit}"));
-    let mut attempts = [" --time-limit 4s", "", " --time-limit 5m"].into_iter().map(attempt);
+    let mut attempts = [" --time-limit 4s", "", " --time-limit 3m"].into_iter().map(attempt);
     let (code, output) = attempts.find(|(code, _)| *code != 3).expect("enough coverage");
     assert!(code == 0 && output.contains("crash points"), "{flags}: {output}");
 }
