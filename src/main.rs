@@ -1,6 +1,6 @@
 //! The `tribunal` command.
 
-/// A simulation allocates constantly, and the system's allocator takes a fifth of its time. The manifest selects
+/// A simulation allocates constantly, and the system's allocator takes a fifth of its time. `Cargo.toml` selects
 /// mimalloc 2 without huge pages. With version 3 or huge pages, the kernel clears 2 MB for each buffer of a starting
 /// node, which is slower.
 #[global_allocator]
