@@ -91,6 +91,40 @@ fn detects_lost_adds_in_sets_and_counters() {
 }
 
 #[test]
+fn pass_claims_only_the_writes_whose_keys_were_read() {
+    for (specification, write, read) in [
+        (
+            "register",
+            r#"write {"key":"KEY","value":1} null"#,
+            r#"read {"key":"x"} 1"#,
+        ),
+        ("set", r#"add {"key":"KEY","value":1} null"#, r#"read {"key":"x"} [1]"#),
+        (
+            "rw-register",
+            r#"txn [["w","KEY",1]] [["w","KEY",1]]"#,
+            r#"txn [["r","x",null]] [["r","x",1]]"#,
+        ),
+    ] {
+        for (keys, verdict, detail) in [
+            (&["x"][..], Outcome::Pass, "every acknowledged write (1)"),
+            (&["x", "y", "z"], Outcome::Pass, "to their keys (1 of 3 writes)"),
+            (&["y"], Outcome::Vacuous, "no key with an acknowledged write"),
+        ] {
+            let writes: Vec<_> = keys
+                .iter()
+                .map(|key| format!("0 {}", write.replace("KEY", key)))
+                .collect();
+            let events = history(&format!("{}\n--\n1 {read}", writes.join("\n")));
+            let property = durability::check(specification, &events)
+                .expect("there are final reads")
+                .property;
+            assert_eq!(property.verdict, verdict, "{specification}: {keys:?}");
+            assert!(property.detail.contains(detail), "{specification}: {}", property.detail);
+        }
+    }
+}
+
+#[test]
 fn final_read_of_overwritten_value_is_lost_write() {
     let writes = r#"
         0 write {"key":"x","value":1} null

@@ -38,7 +38,7 @@ const FINDINGS_MAX: usize = 3;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Durability {
-    /// The property. It is vacuous if no write was acknowledged.
+    /// The property. It is vacuous if the final reads cover no acknowledged write.
     pub property: Property,
     /// The first lost writes.
     pub findings: Vec<Finding>,
@@ -50,14 +50,26 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     let rule = loss_finder_for(specification)?;
     let phases = RunPhases::from_events(events)?;
     let operations = pair(events).ok()?;
-    let LostWrites { due, lost, mut shown } = rule(&operations, phases)?;
+    let LostWrites {
+        due,
+        unread,
+        lost,
+        mut shown,
+    } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
-        (0, _) => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
+        (0, _) if unread == 0 => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
+        (0, _) => (
+            Outcome::Vacuous,
+            "no key with an acknowledged write has a final read".to_owned(),
+        ),
         (_, None) => (
             Outcome::Pass,
             format!(
-                "the final reads reflect every acknowledged write ({due}){limit}",
-                due = grouped(due),
+                "the final reads reflect every acknowledged write {scope}{limit}",
+                scope = match unread {
+                    0 => format!("({})", grouped(due)),
+                    _ => format!("to their keys ({} of {} writes)", grouped(due), grouped(due + unread)),
+                },
                 limit = match specification {
                     "register" | "rw-register" => ", if real-time order between clients is ignored",
                     _ => "",
@@ -163,6 +175,8 @@ impl RunPhases {
 struct LostWrites {
     /// The number of writes that must be present.
     due: usize,
+    /// The number of further acknowledged writes, whose keys have no final read.
+    unread: usize,
     /// A lower bound on the number of lost writes.
     lost: usize,
     /// One example for each key.
@@ -189,6 +203,7 @@ fn find_lost_elements(operations: &[Operation], phases: RunPhases) -> Option<Los
     {
         for (key, element) in element_accesses(write, true) {
             let Some((read, elements)) = present.get(key) else {
+                losses.unread += 1;
                 continue;
             };
             losses.due += 1;
@@ -236,6 +251,14 @@ fn element_accesses(operation: &Operation, writes: bool) -> Vec<(&Value, &Value)
 /// Checks registers. Real time does not order the writes of different clients under every model, so a write counts as
 /// newer only than the value that its own client had seen.
 fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Option<LostWrites> {
+    let mut by_key: BTreeMap<&str, Vec<(usize, &Operation)>> = BTreeMap::new();
+    for (index, read) in phases.final_reads(operations) {
+        by_key
+            .entry(fields::operation_key(read))
+            .or_default()
+            .push((index, read));
+    }
+
     let mut losses = LostWrites::default();
     let mut last_seen = HashMap::new();
     let mut overwritten_by: HashMap<(&str, &Value), usize> = HashMap::new();
@@ -254,7 +277,9 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
             continue;
         };
         let before = last_seen.insert((operation.process, key), seen);
-        if written.is_some() {
+        if written.is_some() && !by_key.contains_key(key) {
+            losses.unread += 1;
+        } else if written.is_some() {
             losses.due += 1;
             let older = [Some(&Value::Null), before, operation.input.get("expect")];
             // A value that is written twice does not replace itself.
@@ -262,13 +287,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
             overwritten_by.extend(older.map(|older| ((key, older), index)));
         }
     }
-    let mut by_key: BTreeMap<&str, Vec<(usize, &Operation)>> = BTreeMap::new();
-    for (index, read) in phases.final_reads(operations) {
-        by_key
-            .entry(fields::operation_key(read))
-            .or_default()
-            .push((index, read));
-    }
+
     for (key, reads) in by_key.iter().filter(|(key, _)| !deleted.contains(*key)) {
         let newer = |(index, read): &(usize, &Operation)| Some((*overwritten_by.get(&(*key, &read.output))?, *index));
         let stale: Option<Vec<(usize, usize)>> = reads.iter().map(newer).collect();
@@ -307,7 +326,9 @@ fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -
             let before = last_seen
                 .insert(key, value)
                 .filter(|seen| attempted.contains(&(key, *seen)));
-            if function != "r" && final_values.contains_key(key) {
+            if function != "r" && !final_values.contains_key(key) {
+                losses.unread += 1;
+            } else if function != "r" {
                 losses.due += 1;
                 let older = before.into_iter().chain([&Value::Null]).filter(|older| *older != value);
                 overwritten_by.extend(older.map(|older| ((key, older), (index, value))));
