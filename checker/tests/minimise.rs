@@ -142,6 +142,26 @@ fn repeated_values_give_small_counterexample() {
     assert!(verdict.findings[0].minimised.proved_again);
 }
 
+/// A delete hides the value that it found, so the counterexample is taken from the operations after a later write.
+#[test]
+fn stale_read_after_a_delete_keeps_the_newer_write() {
+    let mut history = History::default();
+    history.write(0, "k", 1);
+    let deleted = Value::map([("deleted", true.into())]);
+    history
+        .invoke(0, "delete", Value::map([("key", "k".into())]))
+        .ok(0, deleted);
+    history.write(0, "k", 2);
+    history.write(0, "k", 3);
+    history.read(1, "k", 2);
+
+    let verdict = check("register", &history.events, &Options::default()).expect("registers");
+    let finding = &verdict.findings[0];
+    assert!(finding.minimised.proved_again);
+    assert_eq!(finding.operations.len(), 2, "{finding:#?}");
+    assert!(finding.sentence.contains("was 3, not 2"), "{}", finding.sentence);
+}
+
 /// Twenty clients on one key: a search takes millions of steps to refute the whole history, but shrinking must not.
 #[test]
 fn shrinks_highly_concurrent_history() {

@@ -130,6 +130,8 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
     if !values_are_known(&entries) {
         entries = strings::drop_unobserved_writes(&mut prover, entries);
         entries = strings::drop_tokens(&mut prover, entries);
+        // The state at a later moment stands for the first write too.
+        prover.begins_with = None;
         let mut late = late::suffix_starting_points(&entries, LATE_LEAST).into_iter();
         // A few operations explain more than a state does.
         if entries.len() > READABLE
@@ -177,6 +179,13 @@ impl IllegalityProver {
         let left = self.steps_max.saturating_sub(self.steps.saturating_add(indexing));
         if left == 0 || self.budget.reached(0).is_some() {
             self.steps = self.steps_max;
+            return false;
+        }
+        if self
+            .begins_with
+            .is_some_and(|id| entries.iter().all(|entry| entry.id != id))
+        {
+            self.steps += indexing;
             return false;
         }
         if self.start != self.fresh {

@@ -27,7 +27,7 @@ pub fn drop_unobserved_writes(prover: &mut IllegalityProver, entries: Vec<Entry>
     let reads = entries.iter().positions(|entry| entry.class().is_read()).collect();
     let entries = prover.smallest_illegal_subset(reads, |kept| restrict_to_reads(&entries, kept));
     let strings: Vec<String> = entries.iter().filter_map(read_result).collect();
-    let can_go = |entry: &Entry| Some(entry.id) != prover.begins_with && is_unobserved_write(entry, &strings);
+    let can_go = |entry: &Entry| is_unobserved_write(entry, &strings);
     let unseen = entries.iter().positions(can_go).collect();
     drop_removable_entries(prover, entries, unseen)
 }
