@@ -172,7 +172,8 @@ struct IllegalityProver {
 }
 
 impl IllegalityProver {
-    /// Returns whether `entries` are proved to be illegal. An undecided search counts as no.
+    /// Returns whether `entries` are proved to be illegal. An undecided search counts as no, and so do entries without
+    /// the write `begins_with`.
     fn proves_illegal(&mut self, entries: &[Entry]) -> bool {
         // Copying and indexing an entry costs about as much as this many steps.
         let indexing = 8 * entries.len() as u64;
