@@ -52,23 +52,23 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     let operations = pair(events).ok()?;
     let LostWrites {
         due,
-        unread,
+        unchecked,
         lost,
         mut shown,
     } = rule(&operations, phases)?;
     let (verdict, detail) = match (due, shown.first()) {
-        (0, _) if unread == 0 => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
+        (0, _) if unchecked == 0 => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         (0, _) => (
             Outcome::Vacuous,
-            "no key with an acknowledged write has a final read".to_owned(),
+            "each key with an acknowledged write has a delete or no final read".to_owned(),
         ),
         (_, None) => (
             Outcome::Pass,
             format!(
                 "the final reads reflect every acknowledged write {scope}{limit}",
-                scope = match unread {
+                scope = match unchecked {
                     0 => format!("({})", grouped(due)),
-                    _ => format!("to their keys ({} of {} writes)", grouped(due), grouped(due + unread)),
+                    _ => format!("that they can show ({} of {})", grouped(due), grouped(due + unchecked)),
                 },
                 limit = match specification {
                     "register" | "rw-register" => ", if real-time order between clients is ignored",
@@ -175,8 +175,8 @@ impl RunPhases {
 struct LostWrites {
     /// The number of writes that must be present.
     due: usize,
-    /// The number of further acknowledged writes, whose keys have no final read.
-    unread: usize,
+    /// The number of further acknowledged writes, whose keys have no final read, or a delete.
+    unchecked: usize,
     /// A lower bound on the number of lost writes.
     lost: usize,
     /// One example for each key.
@@ -203,7 +203,7 @@ fn find_lost_elements(operations: &[Operation], phases: RunPhases) -> Option<Los
     {
         for (key, element) in element_accesses(write, true) {
             let Some((read, elements)) = present.get(key) else {
-                losses.unread += 1;
+                losses.unchecked += 1;
                 continue;
             };
             losses.due += 1;
@@ -258,16 +258,20 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
             .or_default()
             .push((index, read));
     }
+    let has_final_reads = !by_key.is_empty();
+
+    // A delete can explain an empty final read, whenever it was sent.
+    for operation in operations {
+        if matches!(operation.function.as_str(), "delete" | "remove") {
+            by_key.remove(fields::operation_key(operation));
+        }
+    }
 
     let mut losses = LostWrites::default();
     let mut last_seen = HashMap::new();
     let mut overwritten_by: HashMap<(&str, &Value), usize> = HashMap::new();
-    let mut deleted = HashSet::new();
     for (index, operation) in operations.iter().enumerate() {
         let key = fields::operation_key(operation);
-        if matches!(operation.function.as_str(), "delete" | "remove") {
-            deleted.insert(key);
-        }
         if !phases.must_be_in_final_reads(operation) {
             continue;
         }
@@ -278,7 +282,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         };
         let before = last_seen.insert((operation.process, key), seen);
         if written.is_some() && !by_key.contains_key(key) {
-            losses.unread += 1;
+            losses.unchecked += 1;
         } else if written.is_some() {
             losses.due += 1;
             let older = [Some(&Value::Null), before, operation.input.get("expect")];
@@ -288,7 +292,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         }
     }
 
-    for (key, reads) in by_key.iter().filter(|(key, _)| !deleted.contains(*key)) {
+    for (key, reads) in &by_key {
         let newer = |(index, read): &(usize, &Operation)| Some((*overwritten_by.get(&(*key, &read.output))?, *index));
         let stale: Option<Vec<(usize, usize)>> = reads.iter().map(newer).collect();
         let Some((write, read)) = stale.into_iter().flatten().max() else {
@@ -300,7 +304,7 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
         losses.shown.push(anomaly.with_key(Some(key)));
     }
-    (!by_key.is_empty()).then_some(losses)
+    has_final_reads.then_some(losses)
 }
 
 /// Checks the registers of transactions. Most isolation levels do not even order the transactions of one client, so a
@@ -327,7 +331,7 @@ fn find_lost_transactional_writes(operations: &[Operation], phases: RunPhases) -
                 .insert(key, value)
                 .filter(|seen| attempted.contains(&(key, *seen)));
             if function != "r" && !final_values.contains_key(key) {
-                losses.unread += 1;
+                losses.unchecked += 1;
             } else if function != "r" {
                 losses.due += 1;
                 let older = before.into_iter().chain([&Value::Null]).filter(|older| *older != value);
