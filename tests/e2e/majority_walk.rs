@@ -1,7 +1,10 @@
 //! The walk between majorities, and the failover that a system file promises. `.ci/full/62-search` has the rarer bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
-use tribunal_history::{Outcome, Record as _, Report};
+use std::collections::{BTreeMap, BTreeSet};
+
+use tribunal_history::operation::pair;
+use tribunal_history::{Ending, Event, Outcome, Phase, Record as _, Report, jsonl};
 
 use crate::reference_store::{copy_store, edit_system_file, tribunal};
 
@@ -60,6 +63,31 @@ fn store_without_failover_passes_only_if_it_promises_none() {
         let has_missed = matches!(verdict_of(&report, "followers"), Some(Outcome::Fail | Outcome::Unknown));
         assert!(has_missed && output.contains(words), "{output}");
     }
+}
+
+#[test]
+fn final_reads_cover_every_key_of_a_walk_through_every_node() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let run = "run --world simulation --nodes 3 --nemesis majority-walk --time-limit 8s --seed 1";
+    tribunal(dir.path(), 0, run);
+
+    let events = jsonl::read(&dir.path().join("runs/run/latest/history.jsonl.gz")).expect("a history");
+    let begins = events.iter().find_map(|event| match event {
+        Event::Phase(event) if event.phase == Phase::FinalReads => Some(event.seq),
+        _ => None,
+    });
+    let mut final_readers = BTreeMap::<_, BTreeSet<_>>::new();
+    for operation in pair(&events).expect("a well-formed history") {
+        let key = operation.input.get("key").expect("a key").clone();
+        let is_final = operation.ending == Ending::Ok && operation.invoked > begins.expect("final reads");
+        let readers = final_readers.entry(key).or_default();
+        readers.extend(is_final.then_some(operation.node));
+    }
+
+    // A sample has at most 120 keys.
+    assert!(final_readers.len() > 200, "{} keys", final_readers.len());
+    final_readers.retain(|_, nodes| nodes.len() != 3);
+    assert_eq!(final_readers, BTreeMap::new());
 }
 
 #[test]

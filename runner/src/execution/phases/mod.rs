@@ -108,7 +108,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         self.start_clients(&mut clients).await;
 
         let (mut keys, walk) = self.run_safety_phase(clients, schedule, seen).await;
-        keys.extend(first_keys);
+        keys.main.extend(first_keys);
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
         let followers = if self.has_workload_ended() {
@@ -122,7 +122,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             Some(_) => None,
         };
         if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {
-            self.final_restart(&keys, seen).await;
+            self.final_restart(&keys.main, seen).await;
         }
         if !self.is_stopped() {
             self.run_final_reads(keys, seen).await;
@@ -243,7 +243,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
     }
 
     /// Reads each key through each node, and compares the replicas.
-    async fn run_final_reads(&self, keys: BTreeSet<String>, seen: &mut Observations) {
+    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
 
@@ -255,7 +255,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             .specification()
             .filter(|name| convergence::applies_to(name));
         if let Some(specification) = converging {
-            self.await_convergence(specification, &keys, seen).await;
+            let all = keys.main.iter().chain(&keys.rest_of_walk).cloned().collect();
+            self.await_convergence(specification, &all, seen).await;
         }
 
         let needs_fixed_wait = converging.is_none() && self.spec.checks.allows_stale_reads();
@@ -265,7 +266,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             Duration::ZERO
         };
         let read_at = clock.monotonic().saturating_add(profile.recovery_time.max(catch_up));
-        while !keys.is_empty() && !self.is_stopped() && clock.monotonic() < read_at {
+        while !keys.main.is_empty() && !self.is_stopped() && clock.monotonic() < read_at {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
         if self.is_stopped() {
@@ -274,7 +275,9 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
         self.progress.stage(Stage::FinalReads);
         self.begin_phase(Phase::FinalReads);
-        seen.final_reads = Some(self.read_on_each_node(keys, true, seen).await);
+        let mut reads = self.read_on_each_node(keys.main, true, seen).await;
+        self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        seen.final_reads = Some(reads);
         self.compare_replicas(seen).await;
     }
 
@@ -286,10 +289,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         is_final: bool,
         seen: &mut Observations,
     ) -> Vec<NodeReads> {
-        let bound = match self.has_given_up(seen) {
-            true => self.spec.config.op_timeout() * 2,
-            false => self.spec.checks.liveness_bound,
-        };
+        let bound = self.final_reads_bound(seen);
 
         // Client numbers go to the workload first, then to the liveness phase (one per node), then to these reads.
         let first = self.spec.clients.count + self.spec.nodes_max();
@@ -305,6 +305,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             }
         });
         reads.await
+    }
+
+    /// Returns the time after which a client that reads no further key gives up.
+    fn final_reads_bound(&self, seen: &Observations) -> Duration {
+        match self.has_given_up(seen) {
+            true => self.spec.config.op_timeout() * 2,
+            false => self.spec.checks.liveness_bound,
+        }
     }
 
     /// Compares the replicas while there are no writes. If they differ, that takes the whole liveness bound, so in real
@@ -394,7 +402,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         mut clients: Vec<ClientState<W::Env, W::Client>>,
         schedule: &Schedule,
         seen: &mut Observations,
-    ) -> (BTreeSet<String>, WalkResult) {
+    ) -> (UsedKeys, WalkResult) {
         self.progress.stage(Stage::Safety);
         self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {
@@ -457,7 +465,11 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             self.run_walk_clients(&link, &is_quiet, &workload_done),
         )
         .await;
-        keys.extend(pile_up_keys.into_iter().chain(walk.keys));
+        keys.extend(pile_up_keys.into_iter().chain(walk.sampled_keys));
+        let keys = UsedKeys {
+            main: keys,
+            rest_of_walk: walk.other_keys,
+        };
         seen.holdings = walk.divergence;
         seen.harness_errors.extend(walk.lost_task.map(|lost| lost.to_string()));
         if let Some(comparison) = comparison {
@@ -682,6 +694,13 @@ async fn join_tasks<T>(tasks: Vec<impl Future<Output = Result<T, TaskLost>>>, se
         }
     }
     results
+}
+
+/// The keys that the clients have used.
+struct UsedKeys {
+    /// The keys of the workload and a sample of those of a walk. One client reads them at each node.
+    main: BTreeSet<String>,
+    rest_of_walk: Vec<String>,
 }
 
 /// A client with everything that it needs to work.

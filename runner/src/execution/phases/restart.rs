@@ -1,7 +1,8 @@
 //! Restarts all nodes at the end of a run, because some bugs leave memory right and the disk wrong.
 //!
-//! A restart can also repair what was wrong in memory, so every key is read and the replicas are compared on both sides of
-//! it. Only the later reads are marked as final: a store that allows stale reads may fall behind while it recovers.
+//! A restart can also repair what was wrong in memory, so the keys are read and the replicas are compared on both sides of
+//! it. Only the later reads are marked as final: a store that allows stale reads may fall behind while it recovers. The
+//! earlier ones take only a sample of the keys of a walk, which its audits have read.
 
 use std::collections::BTreeSet;
 

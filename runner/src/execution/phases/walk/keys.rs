@@ -19,9 +19,11 @@ const INDETERMINATE_STRIDE: u64 = 3;
 /// The number of keys that a node must show again after a restart.
 const AUDITED_AGAIN: usize = 100;
 
-/// The most keys that one audit reads, and that the final reads do.
+/// The most keys that one audit reads.
 const AUDIT_MAX: usize = 400;
-const FINAL_READS_MAX: usize = 60;
+
+/// The most acknowledged keys in the sample, and the most overwritten ones.
+const SAMPLE_MAX: usize = 60;
 
 /// The most writes that are followed up after one move.
 const INTERRUPTED_MAX: usize = 6;
@@ -39,6 +41,8 @@ impl Key {
 #[derive(Default)]
 pub(super) struct FreshKeys {
     last: u64,
+    /// The keys that appear in the history.
+    used: BTreeSet<Key>,
     acknowledged: Vec<Key>,
     /// The keys that may have a value, in the order in which their writes ended.
     to_audit: Vec<Key>,
@@ -71,6 +75,10 @@ impl FreshKeys {
         };
         let key = self.acknowledged.iter().rev().nth(age);
         key.copied().unwrap_or(self.contended())
+    }
+
+    pub fn note_used(&mut self, key: Key) {
+        self.used.insert(key);
     }
 
     pub fn note_sent(&mut self, key: Key) {
@@ -120,12 +128,16 @@ impl FreshKeys {
         *audited = self.to_audit.len().saturating_sub(AUDITED_AGAIN).min(*audited);
     }
 
-    /// Returns keys from the whole walk. The final reads go through every node, one key at a time.
-    pub fn for_final_reads(&self) -> BTreeSet<String> {
-        let stride = self.acknowledged.len().div_ceil(FINAL_READS_MAX).max(1);
-        let sample = self.acknowledged.iter().rev().step_by(stride);
-        let overwritten = self.overwritten.iter().rev().take(FINAL_READS_MAX);
-        sample.chain(overwritten).map(|key| key.name()).collect()
+    /// Returns the names of a sample from the whole walk, and those of all other keys.
+    pub fn sample_and_rest(&self) -> (BTreeSet<String>, Vec<String>) {
+        let stride = self.acknowledged.len().div_ceil(SAMPLE_MAX).max(1);
+        let acknowledged = self.acknowledged.iter().rev().step_by(stride);
+        let overwritten = self.overwritten.iter().rev().take(SAMPLE_MAX);
+        let sample: BTreeSet<Key> = acknowledged.chain(overwritten).copied().collect();
+        (
+            sample.iter().map(|key| key.name()).collect(),
+            self.used.difference(&sample).map(|key| key.name()).collect(),
+        )
     }
 }
 
@@ -137,6 +149,7 @@ mod tests {
         for _ in 0..count {
             let key = keys.fresh();
             assert_ne!(key, keys.contended());
+            keys.note_used(key);
             keys.note_write(
                 key,
                 Counts {
@@ -189,14 +202,15 @@ mod tests {
             [open, open, acknowledged].map(|key| keys.note_read(key)),
             [true, false, false]
         );
-        assert!(keys.for_final_reads().contains(&open.name()));
+        assert!(keys.sample_and_rest().0.contains(&open.name()));
     }
 
     #[test]
-    fn reads_are_bounded_in_a_long_walk() {
+    fn audit_and_sample_are_bounded_in_a_long_walk() {
         let keys = &mut FreshKeys::default();
         write(keys, 30_000, 1);
         assert_eq!(audit(keys, 1), AUDIT_MAX);
-        assert_eq!(keys.for_final_reads().len(), FINAL_READS_MAX);
+        let (sample, rest) = keys.sample_and_rest();
+        assert_eq!((sample.len(), rest.len()), (SAMPLE_MAX, 30_000 - SAMPLE_MAX));
     }
 }

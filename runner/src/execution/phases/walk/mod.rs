@@ -3,6 +3,7 @@
 //! Ordinary clients spend most of a walk waiting for a node that is cut off. These send each request at its time instead,
 //! on a connection of its own if necessary. Most writes go to a fresh key, so that no later write can hide their loss.
 
+mod final_reads;
 mod keys;
 mod pool;
 
@@ -40,8 +41,9 @@ const PATIENCE_MAX: Duration = Duration::from_secs(5);
 /// What the clients of a walk leave behind.
 #[derive(Default)]
 pub(super) struct WalkRemains {
-    /// The keys for the final reads.
-    pub keys: BTreeSet<String>,
+    /// The keys that are read together with those of the workload.
+    pub sampled_keys: BTreeSet<String>,
+    pub other_keys: Vec<String>,
     pub divergence: Option<NodeDumps>,
     pub lost_task: Option<TaskLost>,
 }
@@ -112,8 +114,10 @@ impl<W: World> PhaseRunner<'_, W> {
             clients.tick().await;
         }
 
+        let (sampled_keys, other_keys) = clients.keys.sample_and_rest();
         WalkRemains {
-            keys: clients.keys.for_final_reads(),
+            sampled_keys,
+            other_keys,
             divergence: clients.divergence,
             lost_task: clients.pool.lost_task,
         }
@@ -306,6 +310,9 @@ impl<W: World> WalkClients<'_, W> {
     async fn tick(&mut self) {
         <W::Env as Env>::Runtime::sleep(if self.load.is_some() { TICK } else { POLL_INTERVAL }).await;
         while let Some((request, counts)) = self.pool.take_finished() {
+            if counts.total() > 0 {
+                self.keys.note_used(request.key);
+            }
             if request.kind != RequestKind::Read {
                 self.keys.note_write(request.key, counts);
             } else if counts.ok > 0 && self.is_writing() && self.keys.note_read(request.key) {

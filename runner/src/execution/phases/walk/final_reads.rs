@@ -1,0 +1,65 @@
+//! Reads the keys of a walk that are not in its sample. They are too many for one client per node.
+//!
+//! Keys whose writes failed or have no result are read too: a store may have applied a write that it rejected, or
+//! applied an interrupted one on only some nodes.
+
+use std::collections::BTreeSet;
+
+use tribunal_workload::{NodeReads, Recorder as _};
+use tribunal_world::World;
+
+use crate::checks::observations::Observations;
+use crate::execution::phases::{PhaseRunner, join_tasks};
+
+/// The most clients at one node. Some servers have a small pool of threads, with one for each connection.
+const CLIENTS_MAX: u32 = 4;
+
+/// The fewest keys that are worth the start of another client.
+const KEYS_MIN: usize = 50;
+
+impl<W: World> PhaseRunner<'_, W> {
+    /// Reads `keys` through each node of `reads`, and adds the results to them.
+    pub(in crate::execution::phases) async fn read_rest_of_walk(
+        &self,
+        keys: &[String],
+        reads: &mut [NodeReads],
+        seen: &mut Observations,
+    ) {
+        let clients_per_node = self.spec.walk_request_limits().reads.clamp(1, CLIENTS_MAX) as usize;
+        let shares = keys.chunks(keys.len().div_ceil(clients_per_node).max(KEYS_MIN));
+
+        // A node that has already missed a key would cost another wait.
+        let mut assignments = Vec::new();
+        for node in reads.iter_mut() {
+            if node.unread.is_empty() && !self.is_stopped() {
+                assignments.extend(shares.clone().map(|share| (node.node, share)));
+            }
+            node.unread.extend(keys.iter().cloned());
+        }
+
+        // The clients of the walk have ended, so their numbers are free.
+        let mut clients: Vec<_> = (self.spec.clients_without_walk()..)
+            .zip(&assignments)
+            .map(|(number, (node, _))| self.new_client_state(*node, number))
+            .collect();
+        self.start_clients(&mut clients).await;
+
+        let bound = self.final_reads_bound(seen);
+        let tasks = clients.into_iter().zip(assignments).map(|(mut state, (node, share))| {
+            let share = BTreeSet::from_iter(share.iter().cloned());
+            state.process = state.recorder.new_process();
+            self.world.spawn(state.lane.index, async move {
+                let (worker, generator) = state.worker_and_generator();
+                let ended = tribunal_workload::final_reads(worker, generator, &share, bound).await;
+                NodeReads { node, ..ended }
+            })
+        });
+        for share in join_tasks(tasks.collect(), seen).await {
+            if let Some(node) = reads.iter_mut().find(|node| node.node == share.node) {
+                node.unread.retain(|key| !share.read.contains(key));
+                node.read.extend(share.read);
+                node.counts += share.counts;
+            }
+        }
+    }
+}
