@@ -108,7 +108,7 @@ fn pass_claims_only_the_writes_whose_keys_were_read() {
         for (keys, verdict, detail) in [
             (&["x"][..], Outcome::Pass, "every acknowledged write (1)"),
             (&["x", "y", "z"], Outcome::Pass, "that they can show (1 of 3)"),
-            (&["y"], Outcome::Vacuous, "or no final read"),
+            (&["y"], Outcome::Vacuous, "no key with an acknowledged write"),
         ] {
             let writes: Vec<_> = keys
                 .iter()
@@ -129,18 +129,14 @@ fn pass_does_not_claim_writes_to_a_key_with_a_delete() {
     let deleted = r#"0 write {"key":"x","value":1} null
         0 delete {"key":"x"} {"deleted":true}
         0 write {"key":"x","value":2} null"#;
-    for (other, verdict, detail) in [
-        (r#"0 read {"key":"y"} 1"#, Outcome::Vacuous, "has a delete"),
-        (r#"0 write {"key":"y","value":1} null"#, Outcome::Pass, "(1 of 3)"),
-    ] {
-        let reads = "1 read {\"key\":\"x\"} null\n1 read {\"key\":\"y\"} 1";
-        let events = history(&format!("{deleted}\n{other}\n--\n{reads}"));
-        let property = durability::check("register", &events)
-            .expect("there are final reads")
-            .property;
-        assert_eq!(property.verdict, verdict, "{other}");
-        assert!(property.detail.contains(detail), "{}", property.detail);
-    }
+    let reads = r#"1 read {"key":"x"} null
+        1 read {"key":"y"} 1"#;
+    let check = |other| durability::check("register", &history(&format!("{deleted}\n{other}\n--\n{reads}")));
+    assert_eq!(check(r#"0 read {"key":"y"} 1"#), None);
+
+    let property = check(r#"0 write {"key":"y","value":1} null"#).expect("y").property;
+    assert_eq!(property.verdict, Outcome::Pass);
+    assert!(property.detail.contains("(1 of 3)"), "{}", property.detail);
 }
 
 #[test]

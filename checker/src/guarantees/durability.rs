@@ -44,8 +44,8 @@ pub struct Durability {
     pub findings: Vec<Finding>,
 }
 
-/// Checks a history by the rule for its specification. Returns `None` if there is no such rule, or if the history has no
-/// successful final read.
+/// Checks a history by the rule for its specification. Returns `None` if there is no such rule, if the history has no
+/// successful final read, or if every written register also has a delete.
 pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
     let rule = loss_finder_for(specification)?;
     let phases = RunPhases::from_events(events)?;
@@ -60,7 +60,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
         (0, _) if unchecked == 0 => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         (0, _) => (
             Outcome::Vacuous,
-            "each key with an acknowledged write has a delete or no final read".to_owned(),
+            "no key with an acknowledged write has a final read".to_owned(),
         ),
         (_, None) => (
             Outcome::Pass,
@@ -258,12 +258,15 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
             .or_default()
             .push((index, read));
     }
-    let has_final_reads = !by_key.is_empty();
+    if by_key.is_empty() {
+        return None;
+    }
 
     // A delete can explain an empty final read, whenever it was sent.
+    let mut has_deletes = false;
     for operation in operations {
         if matches!(operation.function.as_str(), "delete" | "remove") {
-            by_key.remove(fields::operation_key(operation));
+            has_deletes |= by_key.remove(fields::operation_key(operation)).is_some();
         }
     }
 
@@ -304,7 +307,10 @@ fn find_lost_register_writes(operations: &[Operation], phases: RunPhases) -> Opt
         let anomaly = Anomaly::new(AnomalyClass::LostWrite, [write, read], sentence);
         losses.shown.push(anomaly.with_key(Some(key)));
     }
-    has_final_reads.then_some(losses)
+
+    // If deletes leave no write to check, the rule does not apply. That is no gap in the test.
+    let applies = !has_deletes || losses.due > 0 || losses.unchecked == 0;
+    applies.then_some(losses)
 }
 
 /// Checks the registers of transactions. Most isolation levels do not even order the transactions of one client, so a
