@@ -254,6 +254,7 @@ fn simulate(
         + spec.checks.liveness_bound * 2
         + tribunal_world::operator::settled_within(spec.cluster.election_timeout)
         + SLACK;
+    let mut time_for_walk_keys = None;
     let mut seen = loop {
         let slice = match reseed {
             Some((at, seed)) if simulator.now() >= at => {
@@ -280,6 +281,14 @@ fn simulate(
                 ..Observations::default()
             };
         }
+
+        // The final reads of a walk grow with its operations, whose number is known only now.
+        if spec.has_walk() && simulator.now() >= limit {
+            let counts = recorder.counts();
+            let operations = u32::try_from(counts.ok + counts.fail + counts.info).unwrap_or(u32::MAX);
+            time_for_walk_keys.get_or_insert(spec.config.op_timeout().saturating_mul(operations));
+        }
+        let limit = limit.saturating_add(time_for_walk_keys.unwrap_or_default());
         let error = match stopped {
             StopReason::NotInTime { .. } if simulator.now() < limit => match recorder.flush() {
                 Ok(()) => continue,
