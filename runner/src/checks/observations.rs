@@ -37,6 +37,8 @@ pub struct Observations {
     pub progress: Option<Vec<NodeProgress>>,
     /// Results of the final reads, node by node; none if the run did not get there.
     pub final_reads: Option<Vec<NodeReads>>,
+    /// The number of those that succeeded on the keys of a walk outside its sample.
+    pub extra_final_reads: u64,
     /// Longest time in which the test machine did not let this process run.
     pub stall_max: Duration,
     /// Descriptions of the nodes that exited unexpectedly.

@@ -23,6 +23,8 @@ const KEYS_MAX: usize = 10_000;
 pub(crate) struct Responses {
     functions: BTreeMap<String, ResponseCounts>,
     reads: ResponseCounts,
+    /// The reads before the final ones. Those can be many, and no fault accompanies them.
+    earlier_reads: ResponseCounts,
     /// The reads that found no value.
     absent_reads: u64,
     /// The unusable responses to reads of a key that had an acknowledged write.
@@ -48,6 +50,10 @@ impl ResponseCounts {
         self.example = self.example.take().or_else(|| unusable.cloned());
     }
 
+    fn has_many_unusable(&self) -> bool {
+        self.unusable > 0 && self.unusable * DISREGARDED_ONE_IN >= self.unusable + self.succeeded
+    }
+
     fn add(&mut self, other: Self) {
         self.attempts += other.attempts;
         self.succeeded += other.succeeded;
@@ -63,6 +69,7 @@ pub(crate) struct ResponseCounter {
     pub counts: Responses,
     open: BTreeMap<ProcessId, OpenRequest>,
     written_keys: BTreeSet<Value>,
+    is_in_final_reads: bool,
 }
 
 #[derive(Debug)]
@@ -98,7 +105,8 @@ impl ResponseCounter {
                     ..Responses::default()
                 };
             }
-            Event::Phase(_) | Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
+            Event::Phase(event) => self.is_in_final_reads = event.phase == Phase::FinalReads,
+            Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) => {}
         }
     }
 
@@ -118,6 +126,9 @@ impl ResponseCounter {
 
         if !request.role.is_write() {
             counts.reads.count(is_ok, unusable);
+            if !self.is_in_final_reads {
+                counts.earlier_reads.count(is_ok, unusable);
+            }
             counts.absent_reads += u64::from(is_ok && end.output.is_null());
             counts.unusable_after_write += u64::from(unusable.is_some() && request.follows_write);
         } else if is_ok && self.written_keys.len() < KEYS_MAX {
@@ -133,6 +144,7 @@ impl Responses {
             self.functions.entry(function).or_default().add(counts);
         }
         self.reads.add(other.reads);
+        self.earlier_reads.add(other.earlier_reads);
         self.absent_reads += other.absent_reads;
         self.unusable_after_write += other.unusable_after_write;
     }
@@ -183,7 +195,7 @@ impl Responses {
 
         // Every key is absent at first. A client that has never seen that would not recognize a lost value either.
         let may_hide_loss = self.unusable_after_write > 0 && self.absent_reads == 0;
-        let are_many = unusable * DISREGARDED_ONE_IN >= unusable + succeeded;
+        let are_many = self.reads.has_many_unusable() || self.earlier_reads.has_many_unusable();
         Some(BuiltInProperty::ResponseRules.property(gap.fail_if_required_and_untested(are_many || may_hide_loss)))
     }
 }
@@ -211,6 +223,18 @@ mod tests {
         let [many, few] = [8, 9].map(|reads| after_reads("read 0, write 1, garbage", reads));
         assert_eq!([many.verdict, few.verdict], [Outcome::Fail, Outcome::Vacuous]);
         BuiltInProperty::ResponseRules.assert_expected_outcomes([after_reads("write 1", 1), many]);
+    }
+
+    #[test]
+    fn final_reads_do_not_dilute_unusable_ones() {
+        assert_eq!(
+            after_reads("read 0, write 1, garbage, final", 50).verdict,
+            Outcome::Fail
+        );
+        assert_eq!(
+            after_reads("write 1, final, read 0, garbage", 50).verdict,
+            Outcome::Vacuous
+        );
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use itertools::Itertools as _;
 use tribunal_checker::ConsistencyModel;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
+use tribunal_history::text::plural;
 use tribunal_history::{FaultKind, Outcome, Phase, Property, Schedule};
 use tribunal_nemesis::Coverage;
 
@@ -106,7 +107,17 @@ impl<'a> LiveRun<'a> {
         properties.push(self.run.final_reads_property(self.checked));
         properties.push(BuiltInProperty::FaultsEffective.property(effective));
         properties.extend(seen.snapshots.map(Snapshots::property));
-        properties.push(tested(self.successes(), spec.checks.ok_min));
+        properties.push(self.enough_operations_property());
+    }
+
+    /// A write of a walk earns a final read at each node even if it fails, so those reads prove no load.
+    fn enough_operations_property(&self) -> Property {
+        let extra = self.run.seen.extra_final_reads;
+        let mut property = tested(self.successes().saturating_sub(extra), self.run.spec.checks.ok_min);
+        if extra > 0 {
+            property.detail += &format!(", not counting {} of the walk's keys", plural(extra, "final read"));
+        }
+        property
     }
 
     /// Adds the properties that the run had the faults and the concurrency that it was asked for.

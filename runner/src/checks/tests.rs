@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribunal_history::{
     Completion, Event, Fault, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent, NodeId,
-    NodeState, Phase, PhaseEvent, ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
+    NodeState, Outcome, Phase, PhaseEvent, ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
 };
 use tribunal_workload::{Counts, NodeProgress, NodeReads};
 
@@ -206,6 +206,18 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
 }
 
 #[test]
+fn final_reads_of_a_walk_do_not_count_as_load() {
+    let steps = "timeout 1, kill, heal, final, read 0, read 0";
+    let reports = [1, 2].map(|extra| run(steps, |run| run.seen.extra_final_reads = extra));
+    let [enough, too_few] = each("enough-operations", reports);
+    assert_eq!([enough.verdict, too_few.verdict], [Outcome::Pass, Outcome::Fail]);
+    assert_eq!(
+        enough.detail,
+        "1 operation succeeded (minimum 1), not counting 1 final read of the walk's keys"
+    );
+}
+
+#[test]
 fn history_checks_pass_only_with_reads_and_acknowledged_writes() {
     let lost = "write 1, kill, heal, final, read 0";
     BuiltInProperty::Consistency
@@ -400,6 +412,6 @@ fn empty_history_is_vacuous_for_every_specification() {
     for specification in tribunal_checker::specifications() {
         let judgement = tribunal_checker::check(specification.name, &[], &Default::default());
         let property = crate::verdict::consistent(specification.consistency, judgement, &mut Vec::new());
-        assert_eq!(property.verdict, tribunal_history::Outcome::Vacuous, "{property:?}");
+        assert_eq!(property.verdict, Outcome::Vacuous, "{property:?}");
     }
 }

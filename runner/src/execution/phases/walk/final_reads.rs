@@ -55,6 +55,7 @@ impl<W: World> PhaseRunner<'_, W> {
             })
         });
         for share in join_tasks(tasks.collect(), seen).await {
+            seen.extra_final_reads += share.counts.ok;
             if let Some(node) = reads.iter_mut().find(|node| node.node == share.node) {
                 node.unread.retain(|key| !share.read.contains(key));
                 node.read.extend(share.read);
