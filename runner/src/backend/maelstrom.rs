@@ -217,6 +217,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
             return (seen, Measurements::default());
         }
     };
+    let mut extra_final_reads = 0;
     match unless_stopped(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
@@ -228,7 +229,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
                 std::future::pending().await
             };
             tokio::select! {
-                _ = phases.run(run.schedule, &mut seen) => {}
+                measured = phases.run(run.schedule, &mut seen) => extra_final_reads = measured.extra_final_reads,
                 () = supervised => {}
             }
             seen.unexpected_exits = world.failures();
@@ -244,6 +245,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
         statistics.map(|statistics| network_properties(&statistics, counts.ok + counts.fail + counts.info));
     let measured = Measurements {
         properties: properties.unwrap_or_default(),
+        extra_final_reads,
         ..Measurements::default()
     };
     (seen, measured)

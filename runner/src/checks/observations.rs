@@ -37,8 +37,6 @@ pub struct Observations {
     pub progress: Option<Vec<NodeProgress>>,
     /// Results of the final reads, node by node; none if the run did not get there.
     pub final_reads: Option<Vec<NodeReads>>,
-    /// The number of those that succeeded on the keys of a walk outside its sample.
-    pub extra_final_reads: u64,
     /// Longest time in which the test machine did not let this process run.
     pub stall_max: Duration,
     /// Descriptions of the nodes that exited unexpectedly.
@@ -110,6 +108,8 @@ pub(crate) struct Measurements {
     pub files_outside_data: BTreeSet<PathBuf>,
     /// The number of transactions that began while the server had another one open, if the client can tell.
     pub overlapping_transactions: Option<u64>,
+    /// The number of successful final reads of the keys of a walk that are not in its sample.
+    pub extra_final_reads: u64,
 }
 
 /// The result of making a majority depend on each follower.

@@ -112,7 +112,7 @@ impl<'a> LiveRun<'a> {
 
     /// A write of a walk earns a final read at each node even if it fails, so those reads prove no load.
     fn enough_operations_property(&self) -> Property {
-        let extra = self.run.seen.extra_final_reads;
+        let extra = self.run.measured.extra_final_reads;
         let mut property = tested(self.successes().saturating_sub(extra), self.run.spec.checks.ok_min);
         if extra > 0 {
             property.detail += &format!(", not counting {} of the walk's keys", plural(extra, "final read"));

@@ -208,7 +208,7 @@ fn with_clients(run: &mut Run, served_after: Option<Duration>) {
 #[test]
 fn final_reads_of_a_walk_do_not_count_as_load() {
     let steps = "timeout 1, kill, heal, final, read 0, read 0";
-    let reports = [1, 2].map(|extra| run(steps, |run| run.seen.extra_final_reads = extra));
+    let reports = [1, 2].map(|extra| run(steps, |run| run.measured.extra_final_reads = extra));
     let [enough, too_few] = each("enough-operations", reports);
     assert_eq!([enough.verdict, too_few.verdict], [Outcome::Pass, Outcome::Fail]);
     assert_eq!(

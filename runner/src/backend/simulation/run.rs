@@ -227,7 +227,7 @@ fn simulate(
     let stop = Arc::new(AtomicBool::new(false));
     progress.stage(Stage::Start);
     let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), observer);
-    let followers = Cell::new(None);
+    let measured = Cell::new(Measurements::default());
     let running = async {
         let mut seen = Observations::default();
         match world.ready().await {
@@ -243,7 +243,7 @@ fn simulate(
                     ends_workload: &stop,
                     progress,
                 };
-                followers.set(phases.run(schedule, &mut seen).await.followers);
+                measured.set(phases.run(schedule, &mut seen).await);
             }
             Err(error) => seen.harness_errors.push(format!("the system did not start: {error}")),
         }
@@ -321,11 +321,7 @@ fn simulate(
         },
         trace: simulation.trace(),
     };
-    let measured = Measurements {
-        followers: followers.take(),
-        ..Measurements::default()
-    };
-    (result, measured)
+    (result, measured.take())
 }
 
 fn faulty_code(finding: &tribunal_simulation::Finding) -> FaultyCode {

@@ -124,13 +124,15 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {
             self.final_restart(&keys.main, seen).await;
         }
-        if !self.is_stopped() {
-            self.run_final_reads(keys, seen).await;
-        }
+        let extra_final_reads = match self.is_stopped() {
+            true => 0,
+            false => self.run_final_reads(keys, seen).await,
+        };
 
         Measurements {
             followers,
             quorum,
+            extra_final_reads,
             properties: Vec::from_iter(self.recall_majorities(seen).await),
             ..Measurements::default()
         }
@@ -242,8 +244,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
     }
 
-    /// Reads each key through each node, and compares the replicas.
-    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) {
+    /// Reads each key through each node, and compares the replicas. Returns [`Measurements::extra_final_reads`].
+    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) -> u64 {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
 
@@ -270,15 +272,16 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
         if self.is_stopped() {
-            return;
+            return 0;
         }
 
         self.progress.stage(Stage::FinalReads);
         self.begin_phase(Phase::FinalReads);
         let mut reads = self.read_on_each_node(keys.main, true, seen).await;
-        self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        let extra_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
         seen.final_reads = Some(reads);
         self.compare_replicas(seen).await;
+        extra_reads
     }
 
     /// Reads `keys` through each node. The final reads use the client numbers as process IDs, so earlier rounds

@@ -18,13 +18,13 @@ const CLIENTS_MAX: u32 = 4;
 const KEYS_MIN: usize = 50;
 
 impl<W: World> PhaseRunner<'_, W> {
-    /// Reads `keys` through each node of `reads`, and adds the results to them.
+    /// Reads `keys` through each node of `reads`, and adds the results to them. Returns the number of successful reads.
     pub(in crate::execution::phases) async fn read_rest_of_walk(
         &self,
         keys: &[String],
         reads: &mut [NodeReads],
         seen: &mut Observations,
-    ) {
+    ) -> u64 {
         let clients_per_node = self.spec.walk_request_limits().reads.clamp(1, CLIENTS_MAX) as usize;
         let shares = keys.chunks(keys.len().div_ceil(clients_per_node).max(KEYS_MIN));
 
@@ -54,13 +54,16 @@ impl<W: World> PhaseRunner<'_, W> {
                 NodeReads { node, ..ended }
             })
         });
+
+        let mut successes = 0;
         for share in join_tasks(tasks.collect(), seen).await {
-            seen.extra_final_reads += share.counts.ok;
+            successes += share.counts.ok;
             if let Some(node) = reads.iter_mut().find(|node| node.node == share.node) {
                 node.unread.retain(|key| !share.read.contains(key));
                 node.read.extend(share.read);
                 node.counts += share.counts;
             }
         }
+        successes
     }
 }
