@@ -2,7 +2,7 @@
 //!
 //! A restart can also repair what was wrong in memory, so the keys are read and the replicas are compared on both sides of
 //! it. Only the later reads are marked as final: a store that allows stale reads may fall behind while it recovers. The
-//! earlier ones take only a sample of the keys of a walk, which its audits have read.
+//! earlier ones take only a sample of the keys of a walk, to save time.
 
 use std::collections::BTreeSet;
 
