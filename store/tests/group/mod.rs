@@ -107,10 +107,18 @@ pub struct Network {
     deaths: Mutex<BTreeMap<MemberId, u64>>,
     /// Calls of these methods to these members are refused.
     withheld: Mutex<BTreeSet<(Method, MemberId)>>,
+    /// Calls of these methods take this long to arrive.
+    delays: Mutex<BTreeMap<Method, Duration>>,
     /// Points at which all members linger.
     slow_points: Mutex<BTreeSet<&'static str>>,
     /// Number of computations that the members have offloaded.
     offloads: Mutex<usize>,
+}
+
+impl Network {
+    fn deaths_of(&self, member: MemberId) -> u64 {
+        lock(&self.deaths).get(&member).copied().unwrap_or_default()
+    }
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -121,6 +129,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[derive(Clone)]
 pub struct MemberEnv {
     own: MemberId,
+    /// Number of times that the member was killed before this start.
+    incarnation: u64,
     disk: MemoryDisk,
     network: Arc<Network>,
     clock: Began,
@@ -143,6 +153,11 @@ impl Transport for MemberEnv {
     type Stream = NoPeers;
 
     async fn call(&self, to: MemberId, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+        // Some tasks of a killed member keep running here, which those of a killed process do not.
+        if self.network.deaths_of(self.own) != self.incarnation {
+            return Err(CallError::Refused("the caller was killed".to_owned()));
+        }
+
         lock(&self.network.calls).push(method);
         let said = |who: &MemberId, said: Bytes| {
             let is_old = method == "member/meet" && lock(&self.network.old).contains(who);
@@ -152,7 +167,7 @@ impl Transport for MemberEnv {
         if ["raft/append-piece", "kv/log-end"].contains(&method) && lock(&self.network.old).contains(&to) {
             return Err(CallError::Refused(format!("there is no method {method:?}")));
         }
-        let deaths = || lock(&self.network.deaths).get(&to).copied();
+        let deaths = || self.network.deaths_of(to);
         let deaths_before = deaths();
         if lock(&self.network.withheld).contains(&(method, to)) {
             return Err(CallError::Refused("it is withheld".to_owned()));
@@ -172,7 +187,13 @@ impl Transport for MemberEnv {
             (Some(Cut::Refused), _) | (None, None) => return Err(CallError::Refused("it is cut off".to_owned())),
         };
         // In a separate task, as in a server.
-        let answer = TokioRuntime::spawn(async move { handler.call(method, body).await });
+        let delay = lock(&self.network.delays).get(method).copied();
+        let answer = TokioRuntime::spawn(async move {
+            if let Some(delay) = delay {
+                TokioRuntime::sleep(delay).await;
+            }
+            handler.call(method, body).await
+        });
         match TokioRuntime::timeout(within, answer).await {
             // The answer may promise what is not on the disk that the member left.
             _ if deaths() != deaths_before => Err(silent()),
@@ -354,6 +375,7 @@ impl Group {
     fn env(&self, own: MemberId) -> MemberEnv {
         MemberEnv {
             own,
+            incarnation: self.network.deaths_of(own),
             disk: MemoryDisk::default(),
             network: self.network.clone(),
             clock: Began(self.began),
@@ -412,6 +434,7 @@ impl Group {
     /// Starts a killed member, on this disk.
     pub async fn revive(&mut self, place: usize, disk: MemoryDisk) -> Result<(), StartError> {
         self.envs[place].disk = disk;
+        self.envs[place].incarnation = self.network.deaths_of(self.envs[place].own);
         let name = self.peers[place].name.clone();
         let env = self.envs[place].clone();
         lock(&self.network.cuts).remove(&env.own);
@@ -570,6 +593,11 @@ impl Group {
     /// Refuses the calls of one method to a member.
     pub fn withhold(&self, method: Method, member: MemberId) {
         lock(&self.network.withheld).insert((method, member));
+    }
+
+    /// Delays all calls of one method from now on.
+    pub fn delay(&self, method: Method, by: Duration) {
+        lock(&self.network.delays).insert(method, by);
     }
 
     /// Undoes every cut, and withholds nothing any more.
