@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Group, NEVER, Options};
+use crate::group::{Cut, Group, NEVER, Options};
 use crate::support::MemoryDisk;
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
@@ -111,6 +111,39 @@ fn member_stops_if_majority_was_restored_from_older_copy() {
                 assert!(has(&group, place, 109).await && !has(&group, place, 39).await);
             }
         }
+    });
+}
+
+/// The leader's first append reveals the divergence while the member still waits for the responses to its handshakes.
+#[test]
+fn late_handshake_does_not_undo_refusal() {
+    crate::group::in_virtual_time(async {
+        let election = Duration::from_secs(2);
+        let mut group = Group::with(3, Options { election, ..quick() }).await;
+        put(&group, 0, 0..1).await;
+        TokioRuntime::sleep(election).await;
+        let copies = [group.copy_disk(0), group.copy_disk(1)];
+        put(&group, 2, 1..10).await;
+
+        let ahead = group.kill(2).await;
+        for place in 0..2 {
+            group.kill(place).await;
+        }
+        for (place, copy) in copies.into_iter().enumerate() {
+            group.revive(place, copy).await.expect("starts");
+        }
+        put(&group, 0, 100..101).await;
+
+        let handshake = election * 9 / 10;
+        group.delay("member/introduce", handshake);
+        group.revive(2, ahead).await.expect("starts");
+        let refused = TokioRuntime::timeout(handshake / 2, group.nodes[2].failed()).await;
+        names_the_way_back(&refused.expect("refuses during the handshakes"));
+
+        // Another append would make it refuse again.
+        group.cut(group.nodes[2].id(), Cut::Refused);
+        TokioRuntime::sleep(election).await;
+        assert!(group.nodes[2].has_refused());
     });
 }
 

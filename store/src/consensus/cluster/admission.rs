@@ -71,22 +71,32 @@ impl<E: Env> AdmissionGate<E> {
     }
 
     pub(in crate::consensus) fn open(&self) {
-        *self.lock() = AdmissionState::Begun;
-        self.decided.set(DECIDED);
+        self.enter(AdmissionState::Begun);
     }
 
     /// Makes the member refuse to take part from now on; the first reason is kept.
     pub(in crate::consensus) fn refuse_participation(&self, why: String) {
-        let mut state = self.lock();
-        if !matches!(*state, AdmissionState::Refused(_)) {
-            *state = AdmissionState::Refused(why);
-        }
-        drop(state);
-        self.decided.set(REFUSED);
+        self.enter(AdmissionState::Refused(why));
     }
 
     fn set_waiting_reason(&self, what: String) {
-        *self.lock() = AdmissionState::Waits(what);
+        self.enter(AdmissionState::Waits(what));
+    }
+
+    /// Changes the state, unless the member has refused. It can do so at any time, also during a handshake that would
+    /// admit it.
+    fn enter(&self, next: AdmissionState) {
+        let mut state = self.lock();
+        if matches!(*state, AdmissionState::Refused(_)) {
+            return;
+        }
+
+        *state = next;
+        match *state {
+            AdmissionState::Waits(_) => {}
+            AdmissionState::Begun => self.decided.set(DECIDED),
+            AdmissionState::Refused(_) => self.decided.set(REFUSED),
+        }
     }
 }
 
@@ -239,7 +249,7 @@ impl<E: Env> Node<E> {
                     .gate
                     .refuse_participation(format!("member {own:x} was removed. {remedy}"));
             }
-            if !self.has_begun() {
+            if self.waits_for().is_some() {
                 match results.decide(&others, founds, self.now() < grace_period_end) {
                     AdmissionDecision::Begin => {
                         if let Err(error) = self.begin_participation().await {
