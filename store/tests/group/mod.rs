@@ -186,8 +186,8 @@ impl Transport for MemberEnv {
             }
             (Some(Cut::Refused), _) | (None, None) => return Err(CallError::Refused("it is cut off".to_owned())),
         };
-        // In a separate task, as in a server.
         let delay = lock(&self.network.delays).get(method).copied();
+        // In a separate task, as in a server.
         let answer = TokioRuntime::spawn(async move {
             if let Some(delay) = delay {
                 TokioRuntime::sleep(delay).await;
