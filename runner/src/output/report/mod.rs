@@ -17,7 +17,7 @@ use crate::output::run_dir::RunDir;
 use crate::output::{RunError, write_report};
 use crate::support::{STAMP, nanos};
 use crate::verdict::outcome::{ExitPolicy, outcome};
-use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
+use crate::verdict::untested::{CoverageGap, allow_coverage_gaps, describe_untested};
 use crate::verdict::{Assessment, BuiltInProperty, severity};
 
 mod annotations;
@@ -181,6 +181,16 @@ impl ReportWithoutHistory {
 
     /// Applies `--allow-untested`. Such a task has no fault schedule, so `exercised` covers all of its gaps.
     pub fn allow_untested(&mut self, flags: &CoverageFlags) {
+        let was_insufficient = self.outcome() == RunOutcome::InsufficientCoverage;
+        self.accept_gaps(flags);
+
+        // The task wrote its headline for the earlier outcome.
+        if was_insufficient && self.outcome() == RunOutcome::Pass {
+            self.headline = format!("no violation was found{}", describe_untested(&self.properties, ""));
+        }
+    }
+
+    fn accept_gaps(&mut self, flags: &CoverageFlags) {
         allow_coverage_gaps(&flags.allow_untested, &mut self.properties);
         let has_own_gap = self
             .properties
@@ -248,3 +258,50 @@ impl ReportWithoutHistory {
 #[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use self::ReportDraft as Draft;
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+
+    #[derive(Parser)]
+    struct CommandLine {
+        #[command(flatten)]
+        coverage: CoverageFlags,
+    }
+
+    #[test]
+    fn accepted_gap_changes_the_headline() {
+        const SHORT: &str = "not enough was tested";
+        for (allowed, outcome, headline) in [
+            (CoverageGap::Faults, RunOutcome::InsufficientCoverage, SHORT),
+            (
+                CoverageGap::Quorum,
+                RunOutcome::Pass,
+                "no violation was found; not tested: the quorum",
+            ),
+        ] {
+            let gap = BuiltInProperty::QuorumProbes.property(Assessment::untested("no disk").fail_if_untested());
+            let mut held = BuiltInProperty::MajorityRecall.property(Assessment::untested(""));
+            held.verdict = Outcome::Pass;
+            let mut report = ReportWithoutHistory {
+                name: "quorum",
+                workload: String::new(),
+                system: String::new(),
+                nodes: 3,
+                defect: None,
+                started: Timestamp::UNIX_EPOCH,
+                took: Duration::ZERO,
+                headline: SHORT.to_owned(),
+                properties: vec![held, gap],
+                findings: Vec::new(),
+                traces: Vec::new(),
+                interrupted: false,
+            };
+
+            report.allow_untested(&CommandLine::parse_from(["quorum", "--allow-untested", allowed.id()]).coverage);
+            assert_eq!((report.outcome(), report.headline.as_str()), (outcome, headline));
+        }
+    }
+}
