@@ -644,7 +644,14 @@ impl SystemCheck<'_> {
         () = crashed => bail!("a node has crashed"),
         }
 
+        let is_routed = self.file.details()?.route == Route::Leader;
         for node in nodes {
+            // A routed client does not stay at its own node.
+            let server = if is_routed {
+                "a node".to_owned()
+            } else {
+                node.to_string()
+            };
             let mut probe = self.new_test_client(workload, *node);
             let read = probe.messages.read(RESTARTED_KEY);
             let output = probe
@@ -657,11 +664,11 @@ impl SystemCheck<'_> {
                 let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
                 if matches!(replayed, OpResult::Done(output) if has_write(&output)) {
                     bail!(
-                        "{node} served a stale read before it had caught up; if the store allows that, set guarantees.{workload} = \"eventual\""
+                        "{server} served a stale read before it had caught up; if the store allows that, set guarantees.{workload} = \"eventual\""
                     );
                 }
                 bail!(
-                    "an acknowledged write is missing on {node}; does the store sync before it responds, and replay its log before it serves reads? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
+                    "an acknowledged write is missing on {server}; does the store sync before it responds, and replay its log before it serves reads? If it keeps its data only in memory, this is expected; run it with --exclude kill:all"
                 );
             }
         }
