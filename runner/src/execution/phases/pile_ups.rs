@@ -43,6 +43,8 @@ struct WaitingClient<E, C> {
     home: NodeId,
     /// True if its last operation succeeded.
     is_connected: bool,
+    /// True if it cannot leave its node, although the store may route to its leader.
+    is_pinned: bool,
 }
 
 impl<E: Env, C: Client> WaitingClient<E, C> {
@@ -98,6 +100,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut next_refresh = Duration::ZERO;
         let mut next_partition_read = Duration::ZERO;
         let mut races = 0;
+        let mut leader_before_pause = self.serving_leader();
 
         while !is_over.load(Ordering::SeqCst) && !self.has_workload_ended() {
             let resuming = load.take_resuming_nodes();
@@ -113,8 +116,15 @@ impl<W: World> PhaseRunner<'_, W> {
             .await;
 
             let faults = self.recorder.active_faults();
-            let now = self.recorder.elapsed();
+            let is_paused = faults.contains(&FaultKind::Pause);
             let (racers, readers) = clients.split_at_mut(racer_count as usize);
+            if !is_paused {
+                leader_before_pause = self.serving_leader();
+            } else if let Some(leader) = leader_before_pause.take() {
+                self.ensure_reader_at(leader, readers).await;
+            }
+
+            let now = self.recorder.elapsed();
             if !faults.iter().all(|kind| SLOWDOWNS.contains(kind)) || load.is_paused() {
                 next_refresh = now + REFRESH_INTERVAL / 4;
                 let is_partitioned = faults.iter().all(|kind| kind.group() == "partition");
@@ -124,6 +134,9 @@ impl<W: World> PhaseRunner<'_, W> {
                 }
             } else if now >= next_refresh {
                 next_refresh = now + REFRESH_INTERVAL;
+                for reader in readers.iter_mut().filter(|reader| reader.is_pinned) {
+                    self.replace_connection(reader, reader.home);
+                }
                 join_all(readers.iter_mut().map(|reader| reader.connect_and_read(&keys[0]))).await;
             } else if now >= next_race && !racers.is_empty() {
                 next_race = now.saturating_add(race_interval);
@@ -132,10 +145,37 @@ impl<W: World> PhaseRunner<'_, W> {
                 race_conditional_writes(racers, &keys, races % 2 == 0).await;
             }
 
-            let is_paused = faults.contains(&FaultKind::Pause);
             <W::Env as Env>::Runtime::sleep(if is_paused { RESUME_POLL_INTERVAL } else { POLL_INTERVAL }).await;
         }
         keys.into_iter().filter(|_| races > 0).collect()
+    }
+
+    /// Connects a reader to the leader, if a fault or an election just before a pause has left none there.
+    ///
+    /// The kernel accepts the connection even if the node is paused. Followers get none, since a store that routes to
+    /// its leader promises nothing about them.
+    async fn ensure_reader_at(&self, leader: NodeId, readers: &mut [WaitingClient<W::Env, W::Client>]) {
+        let is_waiting =
+            |reader: &WaitingClient<_, W::Client>| reader.is_connected && reader.state.client.node() == leader;
+        if readers.iter().any(is_waiting) {
+            return;
+        }
+        let Some(reader) = readers.iter_mut().find(|reader| reader.home == leader) else {
+            return;
+        };
+
+        self.replace_connection(reader, leader);
+        reader.state.client.stay_at_node();
+        reader.is_pinned = true;
+        reader.is_connected = reader.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+    }
+
+    fn replace_connection(&self, client: &mut WaitingClient<W::Env, W::Client>, node: NodeId) {
+        (_, client.state.client) = self.world.client(client.state.lane.index, node);
+        // Session guarantees do not carry over to another connection.
+        client.state.process = client.state.recorder.new_process();
+        client.is_connected = false;
+        client.is_pinned = false;
     }
 
     /// Connecting would move a routed reader away from a deposed leader.
@@ -160,6 +200,7 @@ impl<W: World> PhaseRunner<'_, W> {
             state: self.new_client_state(node, number),
             home: node,
             is_connected: false,
+            is_pinned: false,
         });
         clients.collect()
     }
@@ -171,10 +212,7 @@ impl<W: World> PhaseRunner<'_, W> {
 
         for racer in racers {
             if racer.home != leader && racer.state.client.node() != leader {
-                (_, racer.state.client) = self.world.client(racer.state.lane.index, leader);
-                // Session guarantees do not carry over to another connection.
-                racer.state.process = racer.state.recorder.new_process();
-                racer.is_connected = false;
+                self.replace_connection(racer, leader);
             }
             racer.home = leader;
         }
