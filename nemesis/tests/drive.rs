@@ -529,6 +529,8 @@ struct SlowStore {
     world: World,
     fails_over_at: u64,
     serves_from: u64,
+    /// True if no write succeeds on the other nodes during a fault, even after a failover.
+    has_idle_successor: bool,
 }
 
 impl StoreObserver for SlowStore {
@@ -541,7 +543,9 @@ impl StoreObserver for SlowStore {
     }
 
     fn has_acknowledged(&self, _since: Duration, except: &[NodeId]) -> bool {
-        self.world.now().as_secs() >= self.serves_from && self.leader().is_some_and(|leader| !except.contains(&leader))
+        self.world.now().as_secs() >= self.serves_from
+            && self.leader().is_some_and(|leader| !except.contains(&leader))
+            && (except.is_empty() || !self.has_idle_successor)
     }
 
     fn is_starting(&self) -> bool {
@@ -557,16 +561,18 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
         select: Select::Leader { otherwise: NodeId(3) },
     };
     let schedule = schedule(vec![step(1000, 2000, kill_leader()), step(5000, 2000, pause)]);
-    for (fails_over_at, serves_from, failover_within, expected) in [
+    for (fails_over_at, serves_from, has_idle_successor, failover_within, expected) in [
         // A fast store keeps the schedule.
-        (2, 0, Some(30), [1, 3, 5, 7]),
-        (20, 0, Some(30), [1, 21, 23, 25]),
+        (2, 0, false, Some(30), [1, 3, 5, 7]),
+        (20, 0, false, Some(30), [1, 21, 23, 25]),
+        // A successor that has not written yet gets one more second. The pause hits n2, which no longer leads.
+        (2, 0, true, Some(30), [1, 4, 6, 8]),
         // Only the first fault waits for a failover that never comes, and none if no failover is expected.
-        (999, 0, Some(30), [1, 33, 35, 37]),
-        (999, 0, None, [1, 3, 5, 7]),
+        (999, 0, false, Some(30), [1, 33, 35, 37]),
+        (999, 0, false, None, [1, 3, 5, 7]),
         // A power failure waits for the first acknowledged write.
-        (999, 4, None, [4, 6, 8, 10]),
-        (999, 999, None, [16, 18, 20, 22]),
+        (999, 4, false, None, [4, 6, 8, 10]),
+        (999, 999, false, None, [16, 18, 20, 22]),
     ] {
         let (lines, delay) = support::run(async {
             let world = World::new(1);
@@ -583,6 +589,7 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
                 world: world.clone(),
                 fails_over_at,
                 serves_from,
+                has_idle_successor,
             };
             let seconds = Duration::from_secs;
             let mut timing = AdaptiveTiming::new(&store, seconds(15), failover_within.map(seconds));

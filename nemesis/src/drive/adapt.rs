@@ -82,6 +82,10 @@ impl<'a> AdaptiveTiming<'a> {
         self.failover_within
     }
 
+    pub(super) fn has_leader_in(&self, nodes: &[NodeId]) -> bool {
+        self.store.leader().is_some_and(|leader| nodes.contains(&leader))
+    }
+
     /// Returns the time by which the schedule was extended.
     pub fn delay(&self) -> Duration {
         self.delay
@@ -146,6 +150,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let active = &self.active[index];
         let nodes = active.nodes.clone();
         let started = active.started;
+        let hit_leader = active.hit_leader;
         let can_fail_over = matches!(kind, FaultKind::Kill | FaultKind::Pause | FaultKind::Isolate)
             && matches!(active.effect, Effect::Proved(_))
             && nodes.len() == 1
@@ -154,12 +159,21 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         // The first fault of each kind may always be held. Later ones are held only while the total delay is less than
         // a third of the run so far. `began` moves with each delay, so `schedule_time` excludes the delays.
         let schedule_time = self.now().saturating_sub(self.began);
-        let has_time = !timing.extended_kinds.contains(&kind) || timing.delay * 2 < schedule_time;
+        let has_spare_time = timing.delay * 2 < schedule_time;
+        let has_time = has_spare_time || !timing.extended_kinds.contains(&kind);
 
         // Either sign is enough. Clients may stay with a deposed leader, and an isolated one may keep naming itself.
+        let has_written_elsewhere = || store.has_acknowledged(started, &nodes);
         let has_failed_over =
-            || store.leader().is_some_and(|leader| !nodes.contains(&leader)) || store.has_acknowledged(started, &nodes);
-        if !can_fail_over || !has_time || has_failed_over() {
+            || store.leader().is_some_and(|leader| !nodes.contains(&leader)) || has_written_elsewhere();
+        if !can_fail_over || !has_time {
+            return;
+        }
+        if has_failed_over() {
+            // A successor that was elected at the last moment has no write yet that the old leader could miss.
+            if hit_leader && has_spare_time {
+                self.pause_schedule(AFTER_FAILOVER, has_written_elsewhere).await;
+            }
             return;
         }
 

@@ -215,6 +215,8 @@ struct ActiveStep {
     cause: String,
     /// The time from which it was fully applied.
     started: Duration,
+    /// True if adaptive timing knew one of its nodes as the leader at that time.
+    hit_leader: bool,
     ends: Duration,
     /// The proof, or the reason why there is none so far.
     effect: Effect,
@@ -489,6 +491,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                 self.active.push(ActiveStep {
                     number,
                     footprint: self.target.footprint(&step.fault, &nodes),
+                    hit_leader: self.timing.as_ref().is_some_and(|timing| timing.has_leader_in(&nodes)),
                     nodes,
                     cause,
                     started: self.now(),
