@@ -99,7 +99,7 @@ impl Coverage {
             }
         }
         let is_missed = |(_, is_certain, counts): &&FaultCounts<'_>| *is_certain && counts.effective == 0;
-        let missed: Vec<String> = rows.iter().filter(is_missed).map(describe_counts).collect();
+        let missed = describe_by_reason(rows.iter().filter(is_missed));
         let verdict = match (rows.is_empty(), not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
             (true, false) => Outcome::Fail,
@@ -130,15 +130,27 @@ impl Coverage {
 /// The name of a fault, whether it must take effect, and its counts.
 type FaultCounts<'a> = (&'a str, bool, KindCoverage);
 
+/// Formats the counts of faults. Those that missed for the same reason share it, since this goes into a headline.
+fn describe_by_reason<'a>(rows: impl Iterator<Item = &'a FaultCounts<'a>>) -> Vec<String> {
+    let mut groups: Vec<(Option<&String>, Vec<String>)> = Vec::new();
+    for (name, _, counts) in rows {
+        let count = format!("{name} {} of {}", counts.effective, counts.tried);
+        match groups.iter_mut().find(|(miss, _)| *miss == counts.miss.as_ref()) {
+            Some((_, group)) => group.push(count),
+            None => groups.push((counts.miss.as_ref(), vec![count])),
+        }
+    }
+
+    let describe = |(miss, group): (Option<&String>, Vec<String>)| match miss {
+        Some(miss) => format!("{} ({miss})", group.join(", ")),
+        None => group.join(", "),
+    };
+    groups.into_iter().map(describe).collect()
+}
+
 /// Formats the counts of a fault, with the reason for its last miss.
-fn describe_counts((name, _, counts): &FaultCounts<'_>) -> String {
-    let miss = counts.miss.as_ref().map(|miss| format!(" ({miss})"));
-    format!(
-        "{name} {} of {}{}",
-        counts.effective,
-        counts.tried,
-        miss.unwrap_or_default()
-    )
+fn describe_counts(row: &FaultCounts<'_>) -> String {
+    describe_by_reason(std::iter::once(row)).concat()
 }
 
 /// Returns true if a fault always takes effect when it is applied for long enough. The others depend on actions that
@@ -225,6 +237,21 @@ mod tests {
             property.detail,
             "never took effect: pause 0 of 1 (no such process) · all kinds: kill 1 of 1; pause 0 of 1 (no such process)"
         );
+    }
+
+    #[test]
+    fn kinds_that_missed_for_one_reason_share_it() {
+        let events = [
+            event(0, &kill(), NemesisAction::Start, ""),
+            event(0, &kill(), NemesisAction::Error, "no such process"),
+            event(1, &pause(), NemesisAction::Start, ""),
+            event(1, &pause(), NemesisAction::Error, "no such process"),
+        ];
+        let detail = Coverage::of(&schedule(&[kill(), pause()], &[]), &events)
+            .property()
+            .detail;
+        let expected = "never took effect: kill 0 of 1, pause 0 of 1 (no such process) ·";
+        assert!(detail.starts_with(expected), "{detail}");
     }
 
     #[test]
