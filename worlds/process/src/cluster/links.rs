@@ -284,12 +284,16 @@ impl ClusterNetwork {
         else {
             return unverified_effect("cannot read the sockets of the nodes");
         };
-        // A hold also serves as a long delay, so a path that is merely possible does not count against it.
-        let path = match is_hold {
-            true => bypass::find_direct_connection(&sockets, &pairs),
-            false => bypass::find_bypass(&sockets, &pairs, |node| self.known_ports(node)),
+        let path = match bypass::find_direct_connection(&sockets, &pairs) {
+            // Not every machine allows the private network.
+            Some(path) => Some(format!(
+                "{path}; make nodes advertise {{link}}, or use --network private"
+            )),
+            // A hold also serves as a long delay, so a path that is merely possible does not count against it.
+            None if is_hold => None,
+            None => bypass::find_bypass(&sockets, &pairs, |node| self.known_ports(node))
+                .map(|path| format!("{path}; use --network private to cut all traffic")),
         };
-        let path = path.map(|path| format!("{path}; use --network private to cut all traffic"));
         self.faults.with_oldest_match(fault, nodes, |active| {
             active.state.bypass = path.clone().map_or(BypassSearch::NotFound, BypassSearch::Found)
         });
