@@ -112,7 +112,9 @@ fn reject_system_name(path: &Path) -> anyhow::Result<()> {
 
 /// Prints a line for each kind of fault. Exits 0 if each fault that this machine allows took effect.
 fn diagnose_host(runs_dir: &Path) -> CommandResult {
+    let mut has_gaps = false;
     for step in check_network() {
+        has_gaps |= step.error.is_some();
         match step.error {
             None => answer!("ok     private network    {}", step.step),
             Some(error) => answer!("no     private network    {error}"),
@@ -129,6 +131,7 @@ fn diagnose_host(runs_dir: &Path) -> CommandResult {
             FaultStatus::Unproven => ("?", "supported, but had no visible effect this time: "),
             _ => ("no", "unavailable here: "),
         };
+        has_gaps |= word == "no";
         broken += u32::from(matches!(status, FaultStatus::Broken | FaultStatus::NotReached));
         let detail = detail.lines().next().unwrap_or_default();
         answer!("{word:<5}  {:<17}  {prefix}{detail}", kind.name());
@@ -143,8 +146,12 @@ fn diagnose_host(runs_dir: &Path) -> CommandResult {
         answer!("INSUFFICIENT COVERAGE  {broken} of the faults that this machine supports had no effect");
         return Ok(exit_code(RunOutcome::InsufficientCoverage));
     }
+    let gaps = match has_gaps || diagnosis.disk_error.is_some() {
+        true => ", but runs here cannot use what is marked `no`",
+        false => "",
+    };
     answer!(
-        "PASS  no supported fault is broken; next, run: {} run --nemesis all",
+        "PASS  no supported fault is broken{gaps}; next, run: {} run --nemesis all",
         program()
     );
     Ok(0)

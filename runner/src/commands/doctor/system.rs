@@ -146,9 +146,10 @@ pub fn check_system(
             .map_err(|error| anyhow!(file.hide_secrets(&error.to_string())))
             .with_context(|| format!("{} does not start", file.name))?;
         let took = began.elapsed().as_secs_f64();
+        let built = if file.build.is_some() { "ran `build` and " } else { "" };
         on_step(
             Status::Ok,
-            &format!("started {} in {took:.1} s", counted(nodes.into(), "node")),
+            &format!("{built}started {} in {took:.1} s", counted(nodes.into(), "node")),
         );
         let mut check = SystemCheck {
             world: ProcessWorld::new(ToolEnv::new(0), &cluster),
