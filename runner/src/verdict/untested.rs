@@ -98,7 +98,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
         (BuiltInProperty::Followers, "the followers"),
         (BuiltInProperty::PrivateNetwork, "the private network"),
         (BuiltInProperty::CrashTests, "crash states"),
-        (BuiltInProperty::Tours, "tours"),
+        (BuiltInProperty::Tours, "tours of catch-ups and leader changes"),
         (BuiltInProperty::HeavyLoad, "heavy load"),
     ];
     let all = CoverageGap::value_variants()
