@@ -52,8 +52,28 @@ fn finds_non_atomic_cas_race() {
 
 #[test]
 fn finds_stale_read_queued_at_paused_leader() {
-    let pause = r#"sequence.pause-leader.steps = [{ fault = "pause", target = "leader", for = "3s" }]"#;
-    let Some(dir) = copy_store(pause) else { return };
+    assert_finds_stale_read(
+        r#"sequence.pause-leader.steps = [{ fault = "pause", target = "leader", for = "3s" }]"#,
+        UNTIL_FOUND,
+    );
+}
+
+#[test]
+#[ignore = "full tier: its single read wins the race in about one round of four"]
+fn finds_stale_read_at_leader_paused_during_another_fault() {
+    // The isolation breaks the readers' connections, and the overlap leaves them no time to find the next leader.
+    assert_finds_stale_read(
+        r#"sequence.pause-leader.steps = [
+            { fault = "isolate", target = "leader", for = "3s" },
+            { fault = "pause", target = "leader", at = "2500ms", for = "4s" },
+        ]"#,
+        "--fail-fast --time-limit 10m",
+    );
+}
+
+#[track_caller]
+fn assert_finds_stale_read(sequence: &str, until_found: &str) {
+    let Some(dir) = copy_store(sequence) else { return };
 
     // Routed clients follow the new leader, so only the waiting ones can get a stale read.
     edit_system_file(dir.path(), "[client]", "[client]\nroute = 'leader'");
@@ -62,7 +82,7 @@ fn finds_stale_read_queued_at_paused_leader() {
         dir.path(),
         1,
         "bug=lease-ignores-pauses",
-        &format!("--nemesis pause-leader --keys 2 {UNTIL_FOUND}"),
+        &format!("--nemesis pause-leader --keys 2 {until_found}"),
     );
     assert_eq!(report.findings[0].class, AnomalyClass::StaleRead);
 }

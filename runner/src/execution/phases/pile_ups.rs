@@ -99,6 +99,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut next_race = self.recorder.elapsed().saturating_add(race_interval);
         let mut next_refresh = Duration::ZERO;
         let mut next_partition_read = Duration::ZERO;
+        let mut next_connect = Duration::ZERO;
         let mut races = 0;
         let mut leader_before_pause = self.serving_leader();
 
@@ -117,14 +118,15 @@ impl<W: World> PhaseRunner<'_, W> {
 
             let faults = self.recorder.active_faults();
             let is_paused = faults.contains(&FaultKind::Pause);
-            let (racers, readers) = clients.split_at_mut(racer_count as usize);
+            let now = self.recorder.elapsed();
             if !is_paused {
                 leader_before_pause = self.serving_leader();
-            } else if let Some(leader) = leader_before_pause.take() {
-                self.ensure_reader_at(leader, readers).await;
+            } else if let Some(leader) = leader_before_pause.filter(|_| now >= next_connect) {
+                next_connect = now + REFRESH_INTERVAL / 4;
+                self.ensure_client_at(leader, &mut clients).await;
             }
 
-            let now = self.recorder.elapsed();
+            let (racers, readers) = clients.split_at_mut(racer_count as usize);
             if !faults.iter().all(|kind| SLOWDOWNS.contains(kind)) || load.is_paused() {
                 next_refresh = now + REFRESH_INTERVAL / 4;
                 let is_partitioned = faults.iter().all(|kind| kind.group() == "partition");
@@ -150,23 +152,28 @@ impl<W: World> PhaseRunner<'_, W> {
         keys.into_iter().filter(|_| races > 0).collect()
     }
 
-    /// Connects a reader to the leader, if a fault or an election just before a pause has left none there.
+    /// Connects a reader to the leader, if a fault or an election just before a pause has left no client there.
     ///
     /// The kernel accepts the connection even if the node is paused. Followers get none, since a store that routes to
     /// its leader promises nothing about them.
-    async fn ensure_reader_at(&self, leader: NodeId, readers: &mut [WaitingClient<W::Env, W::Client>]) {
-        let is_waiting =
-            |reader: &WaitingClient<_, W::Client>| reader.is_connected && reader.state.client.node() == leader;
-        if readers.iter().any(is_waiting) {
+    async fn ensure_client_at(&self, leader: NodeId, clients: &mut [WaitingClient<W::Env, W::Client>]) {
+        if clients
+            .iter()
+            .any(|one| one.is_connected && one.state.client.node() == leader)
+        {
             return;
         }
+        let readers = &mut clients[self.spec.clients.pile_ups.racers as usize..];
         let Some(reader) = readers.iter_mut().find(|reader| reader.home == leader) else {
             return;
         };
 
-        self.replace_connection(reader, leader);
-        reader.state.client.stay_at_node();
-        reader.is_pinned = true;
+        // A client program may need several attempts to start, so it is replaced only once.
+        if !reader.is_pinned {
+            self.replace_connection(reader, leader);
+            reader.state.client.stay_at_node();
+            reader.is_pinned = true;
+        }
         reader.is_connected = reader.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
     }
 
