@@ -449,7 +449,10 @@ mod tests {
 
         summary.possible.extend(kinds.clone());
         let untested = summary.test_kind_properties().collect_vec();
-        assert_eq!(gaps(&summary), "; not tested: crash states, tours, heavy load");
+        assert_eq!(
+            gaps(&summary),
+            "; not tested: crash states, tours of catch-ups and leader changes, heavy load"
+        );
 
         summary.exercised.extend(kinds.map(|kind| (kind, 1)));
         let tested = summary.test_kind_properties().collect_vec();
