@@ -4,7 +4,7 @@
 //! so every step keeps its duration and the run gets longer. The driver waits in three places:
 //!
 //! - Before a fault, until the store has recovered from the last one. A power failure can only lose acknowledged writes.
-//! - At the end of a kill, pause or isolation of the leader, until another node has taken over.
+//! - At the end of a kill, pause or isolation of the leader, until another node has taken over and could write.
 //! - While a fault is slow to undo, as when a node restarts slowly.
 //!
 //! ```text

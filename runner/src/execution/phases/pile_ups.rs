@@ -41,7 +41,7 @@ struct WaitingClient<E, C> {
     state: ClientState<E, C>,
     /// The node to which the client was last assigned. A routed client may have left it.
     home: NodeId,
-    /// True if its last operation succeeded.
+    /// True if its last operation or attempt to connect succeeded.
     is_connected: bool,
     /// True if it cannot leave its node, although the store may route to its leader.
     is_pinned: bool,
