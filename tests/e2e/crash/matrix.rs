@@ -84,7 +84,8 @@ macro_rules! rows {
 
 rows! {
     correct: 0, "PASS";
-    lost_write: 1, " from k";
+    // A read or a compare-and-set can expose the loss, but the finding always names the write.
+    lost_write: 1, " to k";
     stale_read: 1, " from k";
     false_mismatch: 1, "condition was true";
     crash: 1, "exit";
