@@ -98,15 +98,19 @@ impl Coverage {
                 None => not_tried.push(name),
             }
         }
-        let is_missed = |(_, is_certain, counts): &&FaultCounts<'_>| *is_certain && counts.effective == 0;
-        let missed = describe_by_reason(rows.iter().filter(is_missed));
+        let is_missed = |(_, is_certain, counts): &FaultCounts<'_>| *is_certain && counts.effective == 0;
+        let missed = describe_by_reason(rows.iter().filter(|row| is_missed(row)));
         let verdict = match (rows.is_empty(), not_tried.is_empty()) {
             (true, true) => Outcome::Vacuous,
             (true, false) => Outcome::Fail,
             (false, _) if !missed.is_empty() => Outcome::Fail,
             (false, _) => Outcome::Pass,
         };
-        let mut parts: Vec<String> = rows.iter().map(describe_counts).collect();
+        // The start of the detail has given their reasons.
+        for row in rows.iter_mut().filter(|row| is_missed(row)) {
+            row.2.miss = None;
+        }
+        let mut parts = describe_by_reason(rows.iter());
         if parts.is_empty() {
             parts.push("no fault was tried".to_owned());
         }
@@ -130,12 +134,15 @@ impl Coverage {
 /// The name of a fault, whether it must take effect, and its counts.
 type FaultCounts<'a> = (&'a str, bool, KindCoverage);
 
-/// Formats the counts of faults. Those that missed for the same reason share it, since this goes into a headline.
+/// Formats the counts of faults. Those that missed for the same reason share it, since it can be long.
 fn describe_by_reason<'a>(rows: impl Iterator<Item = &'a FaultCounts<'a>>) -> Vec<String> {
     let mut groups: Vec<(Option<&String>, Vec<String>)> = Vec::new();
     for (name, _, counts) in rows {
         let count = format!("{name} {} of {}", counts.effective, counts.tried);
-        match groups.iter_mut().find(|(miss, _)| *miss == counts.miss.as_ref()) {
+        match groups
+            .iter_mut()
+            .find(|(miss, _)| miss.is_some() && *miss == counts.miss.as_ref())
+        {
             Some((_, group)) => group.push(count),
             None => groups.push((counts.miss.as_ref(), vec![count])),
         }
@@ -146,11 +153,6 @@ fn describe_by_reason<'a>(rows: impl Iterator<Item = &'a FaultCounts<'a>>) -> Ve
         None => group.join(", "),
     };
     groups.into_iter().map(describe).collect()
-}
-
-/// Formats the counts of a fault, with the reason for its last miss.
-fn describe_counts(row: &FaultCounts<'_>) -> String {
-    describe_by_reason(std::iter::once(row)).concat()
 }
 
 /// Returns true if a fault always takes effect when it is applied for long enough. The others depend on actions that
@@ -235,7 +237,7 @@ mod tests {
         assert_eq!(property.verdict, Outcome::Fail);
         assert_eq!(
             property.detail,
-            "never took effect: pause 0 of 1 (no such process) · all kinds: kill 1 of 1; pause 0 of 1 (no such process)"
+            "never took effect: pause 0 of 1 (no such process) · all kinds: kill 1 of 1; pause 0 of 1"
         );
     }
 
@@ -250,8 +252,9 @@ mod tests {
         let detail = Coverage::of(&schedule(&[kill(), pause()], &[]), &events)
             .property()
             .detail;
-        let expected = "never took effect: kill 0 of 1, pause 0 of 1 (no such process) ·";
-        assert!(detail.starts_with(expected), "{detail}");
+        let expected =
+            "never took effect: kill 0 of 1, pause 0 of 1 (no such process) · all kinds: kill 0 of 1; pause 0 of 1";
+        assert_eq!(detail, expected);
     }
 
     #[test]
