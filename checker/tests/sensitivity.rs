@@ -83,6 +83,24 @@ fn reports_keys_not_read_after_heal() {
 }
 
 #[test]
+fn keys_first_used_after_heal_need_no_read() {
+    let mut history = History::default();
+    history.write(0, "early", 1).write(0, "late", 2);
+    let mut events = history.events;
+    let heal = PhaseEvent {
+        seq: Seq(0),
+        time_ns: events[1].time_ns(),
+        phase: Phase::Heal,
+    };
+    events.insert(2, Event::Phase(heal));
+    for (event, seq) in events.iter_mut().zip(0..) {
+        *event.seq_mut() = Seq(seq);
+    }
+    let sensitivity = register_sensitivity(&events).expect("it holds");
+    assert_eq!(sensitivity.unread_after_heal.expect("it was healed"), ["early"]);
+}
+
+#[test]
 fn sensitivity_is_not_measured_for_failing_history() {
     assert_eq!(register_sensitivity(&register_history(Wrong::Stale, 3_000)), None);
     assert_eq!(

@@ -95,8 +95,8 @@ pub struct Sensitivity {
     pub caught: Vec<Caught>,
     /// Number of objects; of lists, where transactions are on several.
     pub keys: usize,
-    /// Keys that were not read after the faults were healed; none if the history has no such moment, or if keys are not
-    /// separate objects.
+    /// Keys that were used before the faults were healed, and not read afterwards; none if the history has no such moment,
+    /// or if keys are not separate objects.
     pub unread_after_heal: Option<Vec<String>>,
 }
 
@@ -178,7 +178,11 @@ pub(crate) fn measure_with_decider(
     let has_keys = partitions.iter().any(|partition| partition.key.is_some());
     let unread_after_heal = healed.filter(|_| has_keys).map(|healed| {
         let read = read_after(healed);
-        let keys = partitions.iter().filter_map(|partition| partition.key.clone());
+        // The faults cannot have harmed a key that was first used after them, such as those of the quorum probes.
+        let exposed = partitions
+            .iter()
+            .filter(|partition| partition.entries.iter().any(|entry| entry.call < healed.0));
+        let keys = exposed.filter_map(|partition| partition.key.clone());
         keys.filter(|key| !read.contains(key.as_str())).collect()
     });
     Ok(Some(Sensitivity {
