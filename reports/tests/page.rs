@@ -109,6 +109,15 @@ fn header_lists_faults_that_precede_violation() {
     assert!(head.contains("14 faults; last before the violation: "), "{head}");
     report.findings[0].time_ns = 1;
     assert!(html(&report, &events).contains("14 faults, none before the violation"));
+
+    // The headline does not count probes as faults.
+    report.faults[0].fault = tribunal_history::Fault::Recorded {
+        name: "quorum-probe".to_owned(),
+    };
+    assert!(html(&report, &events).contains("13 faults, and 1 quorum probe, none before"));
+    report.findings.clear();
+    let page = html(&report, &events);
+    assert!(page.contains("13 faults") && page.contains(", and 1 quorum probe"));
 }
 
 #[test]

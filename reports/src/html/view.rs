@@ -165,7 +165,8 @@ fn operation_count(report: &Report) -> u64 {
 
 /// Describes the faults at the top of the page: after a violation, the last ones before the first finding.
 fn describe_faults(report: &Report) -> String {
-    let all = words::plural(report.faults.len() as u64, "fault");
+    let (faults, probes) = split_probes(report);
+    let all = words::plural(faults.len() as u64, "fault") + &probes;
     let Some(finding) = report
         .findings
         .first()
@@ -188,23 +189,35 @@ fn describe_faults(report: &Report) -> String {
     }
 }
 
+/// Returns the faults that the headline counts, and the words for the others, which are the quorum probes.
+fn split_probes(report: &Report) -> (Vec<&FaultSummary>, String) {
+    let is_probe = |fault: &&FaultSummary| words::fault_name(fault) == "quorum-probe";
+    let (probes, faults): (Vec<_>, Vec<_>) = report.faults.iter().partition(is_probe);
+    match probes.len() {
+        0 => (faults, String::new()),
+        count => (faults, format!(", and {}", words::plural(count as u64, "quorum probe"))),
+    }
+}
+
 /// Describes all faults of a run by their number and their kinds.
 pub fn describe_fault_kinds(report: &Report) -> String {
-    let mut all = words::plural(report.faults.len() as u64, "fault");
+    let (faults, probes) = split_probes(report);
+    let mut all = words::plural(faults.len() as u64, "fault");
     // The headline counts only the faults that took effect.
-    let effective = report.faults.iter().filter(|fault| fault.effective).count();
-    if effective < report.faults.len() {
+    let effective = faults.iter().filter(|fault| fault.effective).count();
+    if effective < faults.len() {
         all += &format!(" ({effective} confirmed)");
     }
-    let mut kinds: Vec<_> = report.faults.iter().map(words::fault_name).collect();
+    let mut kinds: Vec<_> = faults.into_iter().map(words::fault_name).collect();
     kinds.sort_unstable();
     kinds.dedup();
-    match kinds.as_slice() {
+    let described = match kinds.as_slice() {
         [] if report.properties.iter().any(|property| property.id == "crash-recovery") => "power failures".to_owned(),
         [] => "no faults".to_owned(),
         kinds if kinds.len() > 2 * FAULTS_NAMED_MAX => format!("{all} of {} kinds", kinds.len()),
         kinds => format!("{all}: {}", kinds.join(", ")),
-    }
+    };
+    described + &probes
 }
 
 fn finding_view(run: &RunData<'_>, number: usize, finding: &FindingContext) -> TemplateValue {
