@@ -204,9 +204,9 @@ impl QuorumProbes {
             Some((_, obstacle @ Obstacle::NoDisks)) if spec.system.takes_etcd_flags() => {
                 (held, Assessment::untested(obstacle.to_string()))
             }
-            Some((_, obstacle)) => {
+            Some((unprobed, obstacle)) => {
                 let is_chosen = matches!(obstacle, Obstacle::Forbidden | Obstacle::MembersChanged);
-                let gap = Assessment::untested(obstacle.to_string());
+                let gap = Assessment::untested(self.describe_gap(*unprobed, obstacle));
                 (
                     Assessment::untested(self.describe_fewest()),
                     gap.fail_if_required_and_untested(is_command || !is_chosen),
@@ -217,6 +217,25 @@ impl QuorumProbes {
             BuiltInProperty::Quorum.property(property),
             BuiltInProperty::QuorumProbes.property(coverage),
         ]
+    }
+
+    /// Explains the first promise without a result. A user who cannot test `durable` still learns that `replicated` holds.
+    fn describe_gap(&self, unprobed: QuorumPromise, obstacle: &Obstacle) -> String {
+        let is_replicated = self.probes.iter().any(|probe| {
+            probe.means.promise() == QuorumPromise::Replicated
+                && probe.able.len() < self.majority()
+                && matches!(probe.response, ProbeResponse::Blocked)
+        });
+        if unprobed != QuorumPromise::Durable || !is_replicated {
+            return obstacle.to_string();
+        }
+
+        // The other obstacles have remedies that keep the promise.
+        let remedy = match obstacle {
+            Obstacle::NoDisks => r#"; if the store promises no syncs, set quorum = "replicated" in its system file"#,
+            _ => "",
+        };
+        format!("writes are replicated on a majority, but their syncs were not tested: {obstacle}{remedy}")
     }
 
     /// Says with how few able voters a write was acknowledged.

@@ -84,3 +84,22 @@ fn store_that_cannot_be_held_is_neither_accused_nor_passed() {
     assert_eq!(verdicts(Durable), [Outcome::Vacuous, Outcome::Fail]);
     assert_eq!(verdicts(Replicated), [Outcome::Pass; 2]);
 }
+
+#[test]
+fn gap_in_durability_still_reports_replication() {
+    for (response, unprobed, is_reported) in [
+        (Blocked, Durable, true),
+        (Rejected, Durable, false),
+        (Blocked, Replicated, false),
+    ] {
+        let mut probes = probed(3, &[(Pause, 2, Blocked), (Pause, 1, response)]);
+        probes.obstacles.insert(unprobed, Obstacle::DataUnchanged);
+        let gap = assess(&probes, Durable).remove(1);
+        assert_eq!(gap.verdict, Outcome::Fail);
+        assert_eq!(
+            gap.detail.starts_with("writes are replicated on a majority"),
+            is_reported,
+            "{gap:?}"
+        );
+    }
+}
