@@ -11,7 +11,8 @@ use nix::unistd::Pid;
 use tribunal_history::{Outcome, Property, Record as _, Report};
 use tribunal_world_process::try_own_disks;
 
-use crate::network::has_private_network;
+use crate::network::{has_private_network, without_tun};
+use crate::reference_store::copy_store;
 use crate::support::{program, skip};
 
 /// A light workload, which passes however slow the machine is.
@@ -55,6 +56,13 @@ impl Store {
         output(Command::new(program()).args(arguments.split(' ')), self.0.path())
     }
 
+    fn without_fuse(&self, arguments: &str) -> (i32, String) {
+        let mut command = unshare("-m");
+        let script = "mount --bind /dev/null /dev/fuse; exec \"$@\"";
+        command.args(["sh", "-ec", script, "sh", program()]);
+        output(command.args(arguments.split(' ')), self.0.path())
+    }
+
     fn report(&self) -> Report {
         Report::load(&self.0.path().join("runs/run/latest/report.json")).expect("a report")
     }
@@ -95,17 +103,6 @@ fn missing_fuse_fails_campaign_and_doctor_unless_allowed() {
     if !has_fuse() {
         return;
     }
-    let without_fuse = |arguments: &str| {
-        let mut command = unshare("-m");
-        command.args([
-            "sh",
-            "-ec",
-            "mount --bind /dev/null /dev/fuse; exec \"$@\"",
-            "sh",
-            program(),
-        ]);
-        output(command.args(arguments.split(' ')), store.0.path())
-    };
     let runs = "[[runs]]\nsystem = 'store.toml'\nfaults = 'fault.toml'\ntime-limit = '4s'\nrate = 40\nmin-ok = 0\n\
                 op-timeout = '10s'\nno-sensitivity = true\n";
     for (name, more, expected, sentence) in [
@@ -118,14 +115,14 @@ fn missing_fuse_fails_campaign_and_doctor_unless_allowed() {
         ),
     ] {
         fs::write(store.0.path().join("campaign.toml"), format!("{runs}{more}")).expect("written");
-        let (code, text) = without_fuse(&format!("campaign campaign.toml --out {name}"));
+        let (code, text) = store.without_fuse(&format!("campaign campaign.toml --out {name}"));
         let summary = fs::read_to_string(store.0.path().join(name).join("summary.md")).expect(&text);
         assert!(
             code == expected && text.contains(sentence) && summary.contains(sentence),
             "{text}"
         );
     }
-    let (code, text) = without_fuse("doctor store.toml --op-timeout 5s");
+    let (code, text) = store.without_fuse("doctor store.toml --op-timeout 5s");
     assert!(
         code == 3 && text.contains("volatile disk, which is unavailable"),
         "{text}"
@@ -157,6 +154,63 @@ fn doctor_does_not_pass_if_its_cluster_cannot_start() {
             "{text}"
         );
     }
+}
+
+#[test]
+fn quorum_without_fuse_reports_replication_and_does_not_pass() {
+    let Some(dir) = copy_store("").filter(|_| has_fuse()) else {
+        return;
+    };
+    let (code, text) = Store(dir).without_fuse("quorum --silence 1s --system store.toml");
+    let verdict = text.lines().find(|line| line.starts_with("INSUFFICIENT")).expect(&text);
+    assert!(
+        code == 3 && verdict.contains("are replicated on a majority") && verdict.contains(r#"quorum = "replicated""#),
+        "{text}"
+    );
+}
+
+#[test]
+fn private_network_is_recommended_only_where_it_works() {
+    let step = "fault = 'isolate', target = 'n2', at = '0s', for = '1s'";
+    let store = Store::new("stays-joined", 2, "node.env.JOIN = '{n1_client}'", step);
+    let Some(store) = store.filter(|_| has_private_network()) else {
+        return;
+    };
+    let restricted = |arguments: &str| {
+        let mut command = without_tun(r#"exec "$@""#);
+        output(command.arg(program()).args(arguments.split(' ')), store.0.path()).1
+    };
+    let doctor = "doctor store.toml --op-timeout 2s";
+    let run = format!("{RUN} --network auto --nemesis fault.toml --time-limit 4s --liveness-bound 60s");
+    for (text, is_recommended) in [
+        (store.tribunal(doctor).1, true),
+        (restricted(doctor), false),
+        (restricted(&run), false),
+    ] {
+        assert!(
+            text.contains("its client port, without a proxy; make nodes close"),
+            "{text}"
+        );
+        assert_eq!(text.contains(r#"set network = "private""#), is_recommended, "{text}");
+    }
+    let text = restricted("run --system store.toml --network auto --nemesis link-reorder");
+    assert!(text.contains("the private network, which is unavailable"), "{text}");
+}
+
+#[test]
+fn doctor_calls_a_stale_read_after_a_restart_a_violation() {
+    let Some(store) = Store::new("stale-restart", 1, "", "") else {
+        return;
+    };
+    store.add_to_client(
+        "    if body[\"type\"] == \"read\" and os.path.isdir(\"stale\") and (left := os.listdir(\"stale\")):\n        \
+         os.rmdir(f\"stale/{left[0]}\")\n        return {\"type\": \"error\", \"code\": 20, \"text\": \"absent\"}\n",
+    );
+    let (code, text) = store.tribunal("doctor store.toml --op-timeout 3s");
+    assert!(
+        code == 1 && text.contains("which is a violation; make nodes apply"),
+        "{text}"
+    );
 }
 
 #[test]

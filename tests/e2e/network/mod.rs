@@ -25,7 +25,7 @@ pub(crate) fn has_private_network() -> bool {
 }
 
 /// Returns a command that runs the shell script in a private mount namespace, in which `/dev/net` is empty.
-fn without_tun(script: &str) -> Command {
+pub(crate) fn without_tun(script: &str) -> Command {
     let mut command = Command::new("unshare");
     command.arg(if nix::unistd::geteuid().is_root() { "-m" } else { "-Urm" });
     command.args([

@@ -2,6 +2,7 @@
 
 import os
 import runpy
+import socket
 import sys
 import time
 from pathlib import Path
@@ -24,6 +25,15 @@ elif mode == "hangs-at-first" and not is_restart:
     # Only the write of the first requests is acknowledged.
     sync = os.fsync
     os.fsync = lambda file: time.sleep(3600) if record_count() > 1 else sync(file)  # type: ignore[assignment]
+elif mode == "stale-restart" and is_restart:
+    # The test's client misses a write once for each of these.
+    for number in range(4):
+        os.makedirs(f"stale/{number}")
+elif mode == "stays-joined" and name == "n2":
+    host, port = os.environ["JOIN"].rsplit(":", 1)
+    joined = socket.socket()
+    while joined.connect_ex((host, int(port))):
+        time.sleep(0.05)
 elif mode == "starved":
     # Four processes share one CPU, so each waits for at least three quarters of the time on any machine.
     os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])

@@ -22,7 +22,7 @@ use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
 use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
 use crate::checks::observations::{Measurements, Observations};
-use crate::config::spec::RunSpec;
+use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::config::{BoxClient, ClientContext, Node};
 use crate::execution::bursts::LoadControl;
 use crate::execution::fault_target::RegistryTarget;
@@ -57,8 +57,10 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         ..ClusterConfig::new(system.clone(), spec.cluster.nodes, dir)
     };
     let built_in = run.built_in.map(|active| Arc::clone(&active.client));
+    let mut unavailable = spec.unavailable.iter();
     let options = StartOptions::default()
         .client(built_in)
+        .lacks_private_network(unavailable.any(|one| one.request == OptionalFeature::PrivateNetwork))
         .workload(spec.clients.workload.name())
         .etcd_flags(spec.config.etcd_flag.clone());
 

@@ -138,7 +138,12 @@ impl BackendDriver for System {
             let error = match (hosts.lacks)(kind).filter(|_| !faults_with_commands.contains(&kind)) {
                 Some(lack) => format!("{kind} needs {lack}"),
                 None if needs_private_network && hosts.network != Some(NetworkMode::Private) => {
-                    format!("{kind} is not possible with proxies; use --network private")
+                    match hosts.network_fallback {
+                        Some(_) => {
+                            format!("{kind} needs the private network, which is unavailable; see `tribunal doctor`")
+                        }
+                        None => format!("{kind} is not possible with proxies; use --network private"),
+                    }
                 }
                 None => {
                     capabilities.faults.insert(kind);

@@ -130,16 +130,17 @@ pub fn check_system(
         let began = Instant::now();
         let nodes = file.count().unwrap_or(3);
         let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
-        if NetworkMode::of(&config.system) == Some(NetworkMode::Auto)
-            && let Err(error) = try_private_network(&config.trampoline)
-        {
+        let network = NetworkMode::of(&config.system).unwrap_or_default();
+        let private_network_error = try_private_network(&config.trampoline).err();
+        if let Some(error) = private_network_error.as_ref().filter(|_| network == NetworkMode::Auto) {
             on_step(
                 Status::Ok,
                 &format!("using proxies instead of the private network: {error}"),
             );
         }
-        let network = NetworkMode::of(&config.system).unwrap_or_default();
-        let options = StartOptions::default().client(built_in.clone());
+        let options = StartOptions::default()
+            .client(built_in.clone())
+            .lacks_private_network(private_network_error.is_some());
         let start = Cluster::start_with(config, network, Arc::new(tribunal_world::NoRecorder), options);
         let cluster = with_notices(start, |line| on_step(Status::Waiting, line)).await;
         let cluster = cluster
@@ -179,11 +180,7 @@ pub fn check_system(
         }
 
         if let Some(path) = cluster.find_proxy_bypass() {
-            let remedy = "set network = \"private\", or give the nodes the {link} addresses of their peers";
-            on_step(
-                Status::Skipped,
-                &format!("partitions will not count, because {path}; {remedy}"),
-            );
+            on_step(Status::Skipped, &format!("partitions will not count, because {path}"));
         }
         match super::files::check_files_outside_data_dir(
             &cluster,
@@ -665,7 +662,8 @@ impl SystemCheck<'_> {
                 let replayed = probe.read_until(&read, REPLAY_TIME, has_write).await;
                 if matches!(replayed, OpResult::Done(output) if has_write(&output)) {
                     bail!(
-                        "{server} served a stale read before it had caught up; if the store allows that, set guarantees.{workload} = \"eventual\""
+                        "{server} served a stale read before it had caught up, which is a violation; {}",
+                        stale_read_remedy(workload)
                     );
                 }
                 bail!(
@@ -683,6 +681,13 @@ fn advice_for_client_kind(file: &SystemFile, for_program: &'static str, for_decl
         true => for_declared,
         false => for_program,
     }
+}
+
+/// The fix comes first, since a weaker guarantee would hide a real bug.
+fn stale_read_remedy(workload: Workload) -> String {
+    format!(
+        "make nodes apply every acknowledged write before they serve a read, as Raft's read index does; only if the store allows stale reads, set guarantees.{workload} = \"eventual\""
+    )
 }
 
 /// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
@@ -750,8 +755,8 @@ async fn check_functions(
     let after = done(&read, after)?;
     if !is_right(&after) {
         let hint = match (workload, &after) {
-            (Workload::Register, Value::Null) => "; if reads may be stale, set guarantees.register = \"eventual\"",
-            _ => "",
+            (Workload::Register, Value::Null) => format!("; {}", stale_read_remedy(workload)),
+            _ => String::new(),
         };
         bail!(
             "{} returned {after} after {} of {value}{hint}",

@@ -30,6 +30,7 @@ pub(super) struct ClusterNetwork {
     faults: ActiveFaults<ImpairedLinks>,
     /// The first process of each node that runs on this machine.
     processes: Mutex<BTreeMap<NodeId, Process>>,
+    lacks_private_network: bool,
 }
 
 type LinkFault = ActiveFault<ImpairedLinks>;
@@ -74,7 +75,12 @@ pub(super) fn is_link_fault(fault: &Fault) -> bool {
 }
 
 impl ClusterNetwork {
-    pub(super) fn new(layout: Arc<Layout>, links: LinkLayer, ports: Arc<PortGuard>) -> Self {
+    pub(super) fn new(
+        layout: Arc<Layout>,
+        links: LinkLayer,
+        ports: Arc<PortGuard>,
+        lacks_private_network: bool,
+    ) -> Self {
         let dialer = links.dialer().guarded_by(ports);
         Self {
             layout,
@@ -83,6 +89,7 @@ impl ClusterNetwork {
             links: Mutex::new(links),
             faults: ActiveFaults::default(),
             processes: Mutex::default(),
+            lacks_private_network,
         }
     }
 
@@ -284,16 +291,13 @@ impl ClusterNetwork {
         else {
             return unverified_effect("cannot read the sockets of the nodes");
         };
-        let path = match bypass::find_direct_connection(&sockets, &pairs) {
-            // Not every machine allows the private network.
-            Some(path) => Some(format!(
-                "{path}; make nodes advertise {{link}}, or use --network private"
-            )),
+        let ports = |node| self.known_ports(node);
+        let found = match is_hold {
             // A hold also serves as a long delay, so a path that is merely possible does not count against it.
-            None if is_hold => None,
-            None => bypass::find_bypass(&sockets, &pairs, |node| self.known_ports(node))
-                .map(|path| format!("{path}; use --network private to cut all traffic")),
+            true => bypass::find_direct_connection(&sockets, &pairs, ports),
+            false => bypass::find_bypass(&sockets, &pairs, ports),
         };
+        let path = found.map(|bypass| bypass.explain(self.lacks_private_network));
         self.faults.with_oldest_match(fault, nodes, |active| {
             active.state.bypass = path.clone().map_or(BypassSearch::NotFound, BypassSearch::Found)
         });
@@ -305,14 +309,17 @@ impl ClusterNetwork {
         let nodes = &self.layout.nodes;
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));
         let pairs = pairs.filter(|(from, to)| from != to).collect();
-        bypass::find_bypass(&bypass::list_node_sockets(&processes), &pairs, |node| {
-            self.known_ports(node)
-        })
+        let sockets = bypass::list_node_sockets(&processes);
+        let found = bypass::find_bypass(&sockets, &pairs, |node| self.known_ports(node))?;
+        Some(found.explain(self.lacks_private_network))
     }
 
-    fn known_ports(&self, node: NodeId) -> [u16; 3] {
+    fn known_ports(&self, node: NodeId) -> bypass::KnownPorts {
         let at = &self.layout.addresses;
-        [at.client(node), at.peer(node), at.second_peer(node)].map(|address| address.port())
+        bypass::KnownPorts {
+            client: at.client(node).port(),
+            peers: [at.peer(node).port(), at.second_peer(node).port()],
+        }
     }
 }
 

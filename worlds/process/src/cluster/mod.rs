@@ -281,7 +281,12 @@ impl Cluster {
             options.etcd_flags,
             options.workload,
         ));
-        let network = ClusterNetwork::new(layout, deployment.wiring.links, Arc::clone(&launcher.ports));
+        let network = ClusterNetwork::new(
+            layout,
+            deployment.wiring.links,
+            Arc::clone(&launcher.ports),
+            options.lacks_private_network,
+        );
         let mut clients = ClientFactory {
             launcher: Arc::clone(&launcher),
             spawner: Arc::clone(&spawner),
@@ -419,7 +424,7 @@ impl Cluster {
         self.target.unexpected_exits()
     }
 
-    /// Describes a path between two nodes that avoids the proxies. It blocks while it reads their sockets.
+    /// Describes a path between two nodes that avoids the proxies, and its remedy. It blocks while it reads their sockets.
     #[doc(hidden)]
     pub fn find_proxy_bypass(&self) -> Option<String> {
         self.target.supervisor.network.find_proxy_bypass()

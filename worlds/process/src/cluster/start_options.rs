@@ -10,6 +10,7 @@ pub struct StartOptions {
     pub(super) built_in: Option<Arc<BuiltInClient>>,
     pub(super) etcd_flags: Vec<String>,
     pub(super) workload: Option<String>,
+    pub(super) lacks_private_network: bool,
 }
 
 impl StartOptions {
@@ -24,6 +25,16 @@ impl StartOptions {
     #[must_use]
     pub fn etcd_flags(self, etcd_flags: Vec<String>) -> Self {
         Self { etcd_flags, ..self }
+    }
+
+    /// Says whether this machine is known not to allow the private network, so that messages do not recommend it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn lacks_private_network(self, lacks_private_network: bool) -> Self {
+        Self {
+            lacks_private_network,
+            ..self
+        }
     }
 
     /// Names the workload, for an embedded engine.

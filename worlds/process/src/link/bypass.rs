@@ -63,44 +63,86 @@ pub(crate) fn list_node_sockets(processes: &BTreeMap<NodeId, Process>) -> Vec<So
     sockets
 }
 
-/// Describes an open connection that avoids the proxies of these links, if there is one.
-pub(crate) fn find_direct_connection(sockets: &[Socket], cut: &BTreeSet<Pair>) -> Option<String> {
+/// A path between two nodes that avoids the proxies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Bypass {
+    #[error("{0} is connected to {1} at {2} without a proxy")]
+    Connection(NodeId, NodeId, SocketAddr),
+    #[error("{0} is connected to {1} at {2}, its client port, without a proxy")]
+    ClientConnection(NodeId, NodeId, SocketAddr),
+    #[error("{0} listens on TCP port {1}, which has no proxy")]
+    Listener(NodeId, u16),
+    #[error("{0} uses UDP port {1}, which has no proxy")]
+    Udp(NodeId, u16),
+}
+
+impl Bypass {
+    /// Describes the path, and how to close it on this machine.
+    pub(crate) fn explain(self, lacks_private_network: bool) -> String {
+        let remedy = match self {
+            Self::Connection(..) => "make nodes advertise {link}",
+            Self::ClientConnection(..) => {
+                "make nodes close the connection that they join with, and use {link} for the rest"
+            }
+            Self::Listener(..) => "turn that listener off, or move it to {peer_port_2}",
+            Self::Udp(..) => "turn UDP off",
+        };
+        match lacks_private_network {
+            true => format!("{self}; {remedy}"),
+            false => format!("{self}; {remedy}, or set network = \"private\""),
+        }
+    }
+}
+
+/// The ports of a node that are meant for clients or have a proxy.
+pub(crate) struct KnownPorts {
+    pub(crate) client: u16,
+    pub(crate) peers: [u16; 2],
+}
+
+/// Returns an open connection that avoids the proxies of these links, if there is one.
+pub(crate) fn find_direct_connection(
+    sockets: &[Socket],
+    cut: &BTreeSet<Pair>,
+    ports: impl Fn(NodeId) -> KnownPorts,
+) -> Option<Bypass> {
     let of_kind = |kind| sockets.iter().filter(move |socket| socket.kind == kind);
+    let mut to_client_port = None;
     for listener in of_kind(SocketKind::Listener) {
         let to = listener.node;
         let at = listener.local;
-        for Socket { node: from, remote, .. } in of_kind(SocketKind::Connection) {
-            let is_reached = *remote == at || at.ip().is_unspecified() && remote.port() == at.port();
+        for &Socket { node: from, remote, .. } in of_kind(SocketKind::Connection) {
+            let is_reached = remote == at || at.ip().is_unspecified() && remote.port() == at.port();
             // A connection carries data in both directions.
-            if is_reached && (cut.contains(&(*from, to)) || cut.contains(&(to, *from))) {
-                return Some(format!("{from} is connected to {to} at {remote} without a proxy"));
+            if is_reached && (cut.contains(&(from, to)) || cut.contains(&(to, from))) {
+                if at.port() != ports(to).client {
+                    return Some(Bypass::Connection(from, to, remote));
+                }
+                // Such a connection is often idle, so any other is the better explanation.
+                to_client_port.get_or_insert(Bypass::ClientConnection(from, to, remote));
             }
         }
     }
-    None
+    to_client_port
 }
 
-/// Describes a path around the cut of these links, if there is one. `ports` returns the ports of a node that are meant
-/// for clients or have a proxy.
+/// Returns a path around the cut of these links, if there is one.
 pub(crate) fn find_bypass(
     sockets: &[Socket],
     cut: &BTreeSet<Pair>,
-    ports: impl Fn(NodeId) -> [u16; 3],
-) -> Option<String> {
-    if let Some(connection) = find_direct_connection(sockets, cut) {
+    ports: impl Fn(NodeId) -> KnownPorts,
+) -> Option<Bypass> {
+    if let Some(connection) = find_direct_connection(sockets, cut, &ports) {
         return Some(connection);
     }
     let is_separated = |socket: &&Socket| cut.iter().any(|(from, to)| [from, to].contains(&&socket.node));
     sockets.iter().filter(is_separated).find_map(|socket| {
         let node = socket.node;
         let port = socket.local.port();
+        let KnownPorts { client, peers } = ports(node);
         match socket.kind {
-            SocketKind::Listener if !ports(node).contains(&port) => {
-                Some(format!("{node} listens on TCP port {port}, which has no proxy"))
-            }
-            SocketKind::Udp if socket.remote.port() != DNS_PORT => {
-                Some(format!("{node} uses UDP port {port}, which has no proxy"))
-            }
+            SocketKind::Listener if port != client && !peers.contains(&port) => Some(Bypass::Listener(node, port)),
+            SocketKind::Udp if socket.remote.port() != DNS_PORT => Some(Bypass::Udp(node, port)),
             _ => None,
         }
     })
@@ -121,34 +163,48 @@ mod tests {
         }
     }
 
-    /// Returns the path around a cut from n1 to n2, with one more socket than a well-behaved cluster has.
-    fn with(more: Socket) -> Option<String> {
-        let sockets = [
+    /// Returns the path around a cut from n1 to n2, with more sockets than a well-behaved cluster has.
+    fn with(more: &[Socket]) -> Option<Bypass> {
+        let usual = [
             socket(1, SocketKind::Listener, "127.7.7.1:2379", "0.0.0.0:0"),
             socket(2, SocketKind::Listener, "127.7.7.2:2380", "0.0.0.0:0"),
             socket(1, SocketKind::Connection, "127.0.0.1:40000", "127.7.7.102:2380"),
-            more,
         ];
-        find_bypass(&sockets, &[(NodeId(1), NodeId(2))].into(), |_| [2379, 2380, 2381])
+        let ports = |_| KnownPorts {
+            client: 2379,
+            peers: [2380, 2381],
+        };
+        find_bypass(&[&usual, more].concat(), &[(NodeId(1), NodeId(2))].into(), ports)
     }
 
     #[test]
-    fn detects_partition_bypass_by_direct_connection_other_port_or_udp() {
+    fn each_bypass_has_its_own_remedy() {
+        let join = socket(2, SocketKind::Connection, "127.0.0.1:40001", "127.7.7.1:2379");
+        let direct = socket(1, SocketKind::Connection, "127.0.0.1:40002", "127.7.7.2:2380");
         for (more, expected) in [
             (
-                socket(2, SocketKind::Connection, "127.0.0.1:40001", "127.7.7.1:2379"),
-                "n2 is connected to n1 at 127.7.7.1:2379",
+                vec![join],
+                "n2 is connected to n1 at 127.7.7.1:2379, its client port, without a proxy; make nodes close",
             ),
             (
-                socket(2, SocketKind::Listener, "[::]:8008", "[::]:0"),
-                "n2 listens on TCP port 8008",
+                vec![join, direct],
+                "n1 is connected to n2 at 127.7.7.2:2380 without a proxy; make nodes advertise {link}",
             ),
             (
-                socket(1, SocketKind::Udp, "127.7.7.1:2380", "0.0.0.0:0"),
-                "n1 uses UDP port 2380",
+                vec![socket(2, SocketKind::Listener, "[::]:8008", "[::]:0")],
+                "n2 listens on TCP port 8008, which has no proxy; turn that listener off",
+            ),
+            (
+                vec![socket(1, SocketKind::Udp, "127.7.7.1:2380", "0.0.0.0:0")],
+                "n1 uses UDP port 2380, which has no proxy; turn UDP off",
             ),
         ] {
-            assert!(with(more).is_some_and(|path| path.starts_with(expected)), "{expected}");
+            let bypass = with(&more).expect(expected);
+            for lacks_private_network in [false, true] {
+                let text = bypass.explain(lacks_private_network);
+                assert!(text.starts_with(expected), "{text}");
+                assert_eq!(text.contains("private"), !lacks_private_network, "{text}");
+            }
         }
     }
 
@@ -160,7 +216,7 @@ mod tests {
             socket(3, SocketKind::Listener, "[::]:8008", "[::]:0"),
             socket(1, SocketKind::Udp, "127.0.0.1:40001", "127.0.0.53:53"),
         ] {
-            assert_eq!(with(more), None, "{more:?}");
+            assert_eq!(with(&[more]), None, "{more:?}");
         }
     }
 
