@@ -171,29 +171,34 @@ fn quorum_without_fuse_reports_replication_and_does_not_pass() {
 
 #[test]
 fn private_network_is_recommended_only_where_it_works() {
-    let step = "fault = 'isolate', target = 'n2', at = '0s', for = '1s'";
-    let store = Store::new("stays-joined", 2, "node.env.JOIN = '{n1_client}'", step);
-    let Some(store) = store.filter(|_| has_private_network()) else {
+    if !has_private_network() {
         return;
+    }
+    // A node joins only at its first start, so each command needs a new store.
+    let text_of = |has_tun: bool, arguments: &str| {
+        let step = "fault = 'isolate', target = 'n2', at = '0s', for = '1s'";
+        let store = Store::new("stays-joined", 2, "node.env.JOIN = '{n1_client}'", step)?;
+        let mut restricted = without_tun(r#"exec "$@""#);
+        restricted.arg(program()).args(arguments.split(' '));
+        Some(match has_tun {
+            true => store.tribunal(arguments).1,
+            false => output(&mut restricted, store.0.path()).1,
+        })
     };
-    let restricted = |arguments: &str| {
-        let mut command = without_tun(r#"exec "$@""#);
-        output(command.arg(program()).args(arguments.split(' ')), store.0.path()).1
-    };
+
     let doctor = "doctor store.toml --op-timeout 2s";
     let run = format!("{RUN} --network auto --nemesis fault.toml --time-limit 4s --liveness-bound 60s");
-    for (text, is_recommended) in [
-        (store.tribunal(doctor).1, true),
-        (restricted(doctor), false),
-        (restricted(&run), false),
-    ] {
+    for (has_tun, arguments) in [(true, doctor), (false, doctor), (false, &run)] {
+        let Some(text) = text_of(has_tun, arguments) else {
+            return;
+        };
         assert!(
             text.contains("its client port, without a proxy; make nodes close"),
             "{text}"
         );
-        assert_eq!(text.contains(r#"set network = "private""#), is_recommended, "{text}");
+        assert_eq!(text.contains(r#"set network = "private""#), has_tun, "{text}");
     }
-    let text = restricted("run --system store.toml --network auto --nemesis link-reorder");
+    let text = text_of(false, "run --system store.toml --network auto --nemesis link-reorder").expect("Python");
     assert!(text.contains("the private network, which is unavailable"), "{text}");
 }
 

@@ -29,7 +29,7 @@ elif mode == "stale-restart" and is_restart:
     # The test's client misses a write once for each of these.
     for number in range(4):
         os.makedirs(f"stale/{number}")
-elif mode == "stays-joined" and name == "n2":
+elif mode == "stays-joined" and name == "n2" and not is_restart:
     host, port = os.environ["JOIN"].rsplit(":", 1)
     joined = socket.socket()
     while joined.connect_ex((host, int(port))):

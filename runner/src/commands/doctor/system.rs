@@ -165,6 +165,7 @@ pub fn check_system(
             clients: 0,
             problems: 0,
             has_kept_data: false,
+            bypass_before_restart: None,
         };
         let ready_at = SystemTime::now();
         let is_one_cluster = check.check_leader_agreement().await;
@@ -179,7 +180,7 @@ pub fn check_system(
             check.check_workload(*workload).await;
         }
 
-        if let Some(path) = cluster.find_proxy_bypass() {
+        if let Some(path) = cluster.find_proxy_bypass().or(check.bypass_before_restart.take()) {
             on_step(Status::Skipped, &format!("partitions will not count, because {path}"));
         }
         match super::files::check_files_outside_data_dir(
@@ -329,6 +330,8 @@ struct SystemCheck<'a> {
     problems: u32,
     /// True once a write has survived a restart of all nodes.
     has_kept_data: bool,
+    /// A restart closes the connections that nodes have joined with, but a run begins with them.
+    bypass_before_restart: Option<String>,
     on_step: &'a dyn Fn(Status, &str),
 }
 
@@ -623,6 +626,10 @@ impl SystemCheck<'_> {
         let mut probe = self.new_test_client(workload, nodes[0]);
         let write = probe.messages.write(RESTARTED_KEY);
         probe.retry_until_ok(&write).await?;
+        if self.bypass_before_restart.is_none() {
+            self.bypass_before_restart = self.cluster.find_proxy_bypass();
+        }
+
         let kill = Fault::Kill {
             select: Select::Nodes { nodes: nodes.to_vec() },
         };
