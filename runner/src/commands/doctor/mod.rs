@@ -2,12 +2,14 @@
 
 mod extensions;
 mod files;
+mod functions;
 mod host;
 mod leaders;
 mod network;
 mod requests;
 mod ssh;
 mod system;
+mod test_client;
 
 pub use host::{FaultStatus, HostDiagnosis, check_host};
 pub use network::{NetworkStep, check_network};

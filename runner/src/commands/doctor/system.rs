@@ -17,28 +17,26 @@ use tribunal_history::text::listed;
 use tribunal_history::{Fault, NodeId, ProcessId, Select, Value};
 use tribunal_nemesis::{Exclusion, FaultContext, Target as _};
 use tribunal_workload::definition::Protocol;
-use tribunal_workload::{
-    Client as _, ClientIndex, Completion, Failure, Generator, MessageSettings, Messages, Next, Op, Reply, Settings,
-    Worker, Workload,
-};
+use tribunal_workload::{Client as _, ClientIndex, Generator, MessageSettings, Messages, Settings, Worker, Workload};
 use tribunal_world_process::cluster::StartOptions;
 use tribunal_world_process::network::try_private_network;
 use tribunal_world_process::system::file::{ClientKind, Nodes, Route, SystemFile, SystemFileError, Timeouts};
-use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessClient, ProcessWorld, System, ToolEnv};
+use tribunal_world_process::{Cluster, ClusterConfig, NetworkMode, ProcessWorld, System, ToolEnv};
 
+use super::functions::{
+    FailedRequest, advice_for_client_kind, allowed_staleness, check_functions, read_contains, stale_read_remedy,
+    written_value,
+};
 use super::leaders::{LeaderProblem, agreed_leader};
+use super::test_client::{OpResult, TRIES, TestClient, recovery_timeout};
 use crate::backend::process::start_notices::with_notices;
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::KILL;
-use crate::config::resolve::DEFAULT_LIVENESS_BOUND;
 use crate::execution::first_requests::FirstRequests;
 use crate::execution::recorder::Recorder;
 use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
-
-/// Number of failures after which a client or a step is given up.
-const TRIES: u32 = 3;
 
 /// Time in which a restarted node that has kept a write is expected to show it.
 const REPLAY_TIME: Duration = Duration::from_secs(5);
@@ -131,7 +129,11 @@ pub fn check_system(
         let nodes = file.count().unwrap_or(3);
         let config = ClusterConfig::new(System::File(file.clone()), nodes, dir.path());
         let network = NetworkMode::of(&config.system).unwrap_or_default();
-        let private_network_error = try_private_network(&config.trampoline).err();
+        // Only nodes that may be behind proxies get advice that depends on the private network.
+        let may_use_proxies = !config.system.is_running() && file.details()?.compose.is_none();
+        let private_network_error = may_use_proxies
+            .then(|| try_private_network(&config.trampoline).err())
+            .flatten();
         if let Some(error) = private_network_error.as_ref().filter(|_| network == NetworkMode::Auto) {
             on_step(
                 Status::Ok,
@@ -219,103 +221,6 @@ pub fn check_system(
     };
     let problems = super::extensions::check_custom_workloads(&file, op_timeout, runs_dir, interrupted, on_step)?;
     Ok(problems.map(|problems| Diagnosis { problems, ..diagnosis }))
-}
-
-/// The outcome of an operation.
-#[derive(Clone, Debug, PartialEq)]
-enum OpResult {
-    Done(Value),
-    Refused(String),
-    Unknown(String),
-}
-
-/// A request that got an error or no response, as opposed to a wrong result.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-struct FailedRequest(String);
-
-/// A client and its requests.
-struct TestClient {
-    client: ProcessClient,
-    messages: Messages,
-    within: Duration,
-    timeouts: Timeouts,
-}
-
-impl TestClient {
-    async fn perform(&mut self, op: &Op) -> OpResult {
-        let deadline = Instant::now() + self.timeouts.client;
-        let mut failed = 0;
-        while let Err(failure) = self.client.connect(self.within).await {
-            // A client that only needs more time has not failed.
-            failed += u32::from(!matches!(failure, Failure::NotSent(_)));
-            if Instant::now() > deadline || failed >= TRIES {
-                return OpResult::Unknown(describe_failure(&failure));
-            }
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        let response = match self.client.call(op.call.clone(), self.within).await {
-            Ok(response) => response,
-            Err(failure) => return OpResult::Unknown(describe_failure(&failure)),
-        };
-        match self.messages.proceed(op, &[response]) {
-            Ok(Next::Done(output)) => OpResult::Done(output),
-            Ok(Next::Failed(cause)) => OpResult::Refused(cause.text),
-            Ok(Next::Ask(..)) => OpResult::Unknown("it would take another request".to_owned()),
-            Err(bad) => OpResult::Unknown(bad.to_string()),
-        }
-    }
-
-    /// Repeats a write that had no effect. A follower may serve reads, so only this moves a routed client to the leader.
-    async fn retry_while_rejected(&mut self, write: &Op) -> OpResult {
-        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
-        loop {
-            match self.perform(write).await {
-                OpResult::Refused(_) if Instant::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(100)).await
-                }
-                result => return result,
-            }
-        }
-    }
-
-    /// Repeats a read while its result is not the expected one, for at most `within`. Returns the last result.
-    async fn read_until(&mut self, read: &Op, within: Duration, is_expected: impl Fn(&Value) -> bool) -> OpResult {
-        let deadline = Instant::now() + within;
-        loop {
-            match self.perform(read).await {
-                OpResult::Done(output) if !is_expected(&output) && Instant::now() < deadline => {
-                    tokio::time::sleep(Duration::from_millis(100)).await;
-                }
-                result => return result,
-            }
-        }
-    }
-
-    /// Repeats an operation until it succeeds, for as long as a store may need to recover.
-    async fn retry_until_ok(&mut self, op: &Op) -> anyhow::Result<Value> {
-        let deadline = Instant::now() + recovery_timeout(&self.timeouts);
-        loop {
-            match self.perform(op).await {
-                OpResult::Done(output) => return Ok(output),
-                OpResult::Refused(why) | OpResult::Unknown(why) if Instant::now() > deadline => bail!(why),
-                _ => tokio::time::sleep(Duration::from_millis(100)).await,
-            }
-        }
-    }
-}
-
-/// Returns the time limit for a store to serve again after a fault, as in a run.
-fn recovery_timeout(timeouts: &Timeouts) -> Duration {
-    timeouts.recovery.unwrap_or(DEFAULT_LIVENESS_BOUND)
-}
-
-fn describe_failure(failure: &Failure) -> String {
-    match failure {
-        Failure::NotSent(why) | Failure::Broken(why) | Failure::Indefinite { text: why, .. } => why.clone(),
-        Failure::Deadline => "the request timed out".to_owned(),
-        Failure::Status { message, .. } => message.clone(),
-    }
 }
 
 struct SystemCheck<'a> {
@@ -679,128 +584,5 @@ impl SystemCheck<'_> {
             }
         }
         Ok(())
-    }
-}
-
-/// Chooses the advice that fits the file's kind of client.
-fn advice_for_client_kind(file: &SystemFile, for_program: &'static str, for_declared: &'static str) -> &'static str {
-    match file.details().is_ok_and(|details| details.has_declared_client()) {
-        true => for_declared,
-        false => for_program,
-    }
-}
-
-/// The fix comes first, since a weaker guarantee would hide a real bug.
-fn stale_read_remedy(workload: Workload) -> String {
-    format!(
-        "make nodes apply every acknowledged write before they serve a read, as Raft's read index does; only if the store allows stale reads, set guarantees.{workload} = \"eventual\""
-    )
-}
-
-/// Returns how long a read may miss a write: as long as a recovery in a queue or under a weaker guarantee.
-fn allowed_staleness(file: &SystemFile, workload: Workload) -> Duration {
-    let is_weaker = file
-        .guarantees
-        .get(&workload)
-        .is_some_and(|model| model != "linearizable");
-    let recovery = file.details().ok().and_then(|details| details.timeouts.recovery);
-    recovery.unwrap_or(DEFAULT_LIVENESS_BOUND) * u32::from(is_weaker || workload == Workload::Queue)
-}
-
-fn written_value(write: &Op) -> &Value {
-    write.input.get("value").unwrap_or(&Value::Null)
-}
-
-/// Returns true if a read shows a written value: its output is the value, or a list that contains it.
-fn read_contains(output: &Value, value: &Value) -> bool {
-    match output {
-        Value::List(list) => list.contains(value),
-        other => other == value,
-    }
-}
-
-/// Tests each function of a workload through one node, without concurrent requests.
-async fn check_functions(
-    probe: &mut TestClient,
-    workload: Workload,
-    file: &SystemFile,
-    key: &str,
-) -> anyhow::Result<()> {
-    let done = |op: &Op, answer: OpResult| match answer {
-        OpResult::Done(output) => Ok(output),
-        OpResult::Refused(why) | OpResult::Unknown(why) => Err(FailedRequest(format!("{} failed: {why}", op.function))),
-    };
-    let has = |name: &str| {
-        file.functions()
-            .get(&workload)
-            .is_some_and(|functions| functions.contains(name))
-    };
-    let read = probe.messages.read(key);
-
-    // A routed client may have to find the leader first.
-    let before = probe
-        .retry_until_ok(&read)
-        .await
-        .map_err(|why| anyhow!("{} failed: {why}", read.function))?;
-    let write = probe.messages.write(key);
-    match probe.retry_while_rejected(&write).await {
-        OpResult::Refused(why) => bail!("{} failed: {why}", write.function),
-        result => done(&write, result)?,
-    };
-    let value = written_value(&write);
-    let number = |value: &Value| value.as_int().unwrap_or_default();
-    let is_right = |after: &Value| match workload {
-        // A stale first read may lack the increments through other nodes.
-        Workload::Counter if file.guarantees.contains_key(&workload) => number(after) > number(&before),
-        Workload::Counter => number(after) == number(&before) + 1,
-        Workload::UniqueIds | Workload::Append | Workload::Bank => *after != before,
-        _ => read_contains(after, value),
-    };
-    let after = probe
-        .read_until(&read, allowed_staleness(file, workload), is_right)
-        .await;
-    let after = done(&read, after)?;
-    if !is_right(&after) {
-        let hint = match (workload, &after) {
-            (Workload::Register, Value::Null) => format!("; {}", stale_read_remedy(workload)),
-            _ => String::new(),
-        };
-        bail!(
-            "{} returned {after} after {} of {value}{hint}",
-            read.function,
-            write.function
-        );
-    }
-    if has("ack") {
-        let reply = Reply {
-            output: after,
-            ..Reply::default()
-        };
-        probe.messages.observe(&read, &Completion::Ok(reply));
-        let ack = probe.messages.read(key);
-        done(&ack, probe.perform(&ack).await)?;
-    }
-    if !has("cas") {
-        return Ok(());
-    }
-    let expect = number(value);
-    let swap = probe.messages.swap(key, expect);
-    done(&swap, probe.perform(&swap).await)?;
-    // The register holds another value after the first swap, so the same comparison must fail.
-    let again = probe.messages.swap(key, expect);
-    let expected = advice_for_client_kind(file, "return error 22", "match the rule `mismatch`");
-    let rule = format!("a cas whose `from` is not the value must {expected}");
-    match probe.perform(&again).await {
-        OpResult::Refused(_) => {}
-        OpResult::Unknown(why) => bail!(FailedRequest(format!("{rule}, but {why}"))),
-        OpResult::Done(_) => bail!("{rule}, but it succeeded"),
-    }
-    let held = probe.read_until(&read, allowed_staleness(file, workload), |held| {
-        held == written_value(&swap)
-    });
-    let held = done(&read, held.await)?;
-    match held == *written_value(&swap) {
-        true => Ok(()),
-        false => Err(anyhow!("read returned {held} after a cas to {}", written_value(&swap))),
     }
 }
