@@ -98,7 +98,7 @@ fn describe_sensitivity(found: &Sensitivity) -> String {
     }];
     match found.unread_after_heal.as_deref() {
         None => {}
-        Some([]) => parts.push("every key was read after the faults ended".to_owned()),
+        Some([]) => parts.push("every key that was used during the faults was read after they ended".to_owned()),
         Some(unread) => {
             let named: Vec<&str> = unread.iter().take(5).map(String::as_str).collect();
             let more = match unread.len() - named.len() {

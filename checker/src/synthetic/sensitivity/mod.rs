@@ -178,7 +178,7 @@ pub(crate) fn measure_with_decider(
     let has_keys = partitions.iter().any(|partition| partition.key.is_some());
     let unread_after_heal = healed.filter(|_| has_keys).map(|healed| {
         let read = read_after(healed);
-        // The faults cannot have harmed a key that was first used after them, such as those of the quorum probes.
+        // This counts the keys that met the faults of the schedule. The quorum probes come later, with keys of their own.
         let exposed = partitions
             .iter()
             .filter(|partition| partition.entries.iter().any(|entry| entry.call < healed.0));
