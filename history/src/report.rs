@@ -1,5 +1,7 @@
 //! The report on a run (`report.json`): properties, findings and counts.
 
+use std::ops::Range;
+
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -210,6 +212,18 @@ pub struct FaultSummary {
     pub detail: String,
     /// Operations that succeeded while the fault was active.
     pub ok_meanwhile: u64,
+}
+
+impl FaultSummary {
+    /// The step numbers of the faults that are not in the schedule: the parts of a walk, and the quorum probes.
+    #[doc(hidden)]
+    pub const INNER_STEPS: Range<u32> = 500_000_000..1_000_000_000;
+
+    /// Returns true for a quorum probe, which does not count as a fault of the run.
+    #[doc(hidden)]
+    pub fn is_quorum_probe(&self) -> bool {
+        self.kind == FaultKind::Recorded && Self::INNER_STEPS.contains(&self.step)
+    }
 }
 
 /// A period in which a node was the leader.

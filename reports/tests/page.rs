@@ -111,9 +111,16 @@ fn header_lists_faults_that_precede_violation() {
     assert!(html(&report, &events).contains("14 faults, none before the violation"));
 
     // The headline does not count probes as faults.
+    report.faults[0].kind = tribunal_history::FaultKind::Recorded;
     report.faults[0].fault = tribunal_history::Fault::Recorded {
         name: "quorum-probe".to_owned(),
     };
+    let page = html(&report, &events);
+    assert!(
+        page.contains("14 faults, none before"),
+        "a user's fault may have that name"
+    );
+    report.faults[0].step = tribunal_history::report::FaultSummary::INNER_STEPS.start;
     assert!(html(&report, &events).contains("13 faults, and 1 quorum probe, none before"));
     report.findings.clear();
     let page = html(&report, &events);

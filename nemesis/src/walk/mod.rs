@@ -32,7 +32,7 @@ pub const NAME: &str = "majority-walk";
 pub const NODES_MIN: u16 = 3;
 
 /// The step numbers of the faults that a walk consists of. No schedule is that long.
-pub const INNER_STEPS: Range<u32> = 500_000_000..1_000_000_000;
+pub const INNER_STEPS: Range<u32> = tribunal_history::report::FaultSummary::INNER_STEPS;
 
 /// Returns true if this fault of a schedule stands for a whole walk.
 pub fn is_walk(fault: &Fault) -> bool {

@@ -191,8 +191,7 @@ fn describe_faults(report: &Report) -> String {
 
 /// Returns the faults that the headline counts, and the words for the others, which are the quorum probes.
 fn split_probes(report: &Report) -> (Vec<&FaultSummary>, String) {
-    let is_probe = |fault: &&FaultSummary| words::fault_name(fault) == "quorum-probe";
-    let (probes, faults): (Vec<_>, Vec<_>) = report.faults.iter().partition(is_probe);
+    let (probes, faults): (Vec<_>, Vec<_>) = report.faults.iter().partition(|fault| fault.is_quorum_probe());
     match probes.len() {
         0 => (faults, String::new()),
         count => (faults, format!(", and {}", words::plural(count as u64, "quorum probe"))),

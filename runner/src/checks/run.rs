@@ -14,7 +14,6 @@ use super::history::CheckedHistory;
 use super::liveness;
 use super::load::MachineLoad;
 use super::observations::{self, FollowerProbeResult, Measurements, Observations};
-use super::quorum::is_probe;
 use crate::config::planted;
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
@@ -92,7 +91,7 @@ impl<'a> LiveRun<'a> {
         let recorded = self
             .faults
             .iter()
-            .filter(|fault| fault.kind == FaultKind::Recorded && !is_probe(fault));
+            .filter(|fault| fault.kind == FaultKind::Recorded && !fault.is_quorum_probe());
         let custom = spec.nemesis.custom_names().into_iter();
         let names = custom.chain(recorded.map(fault_name)).unique().collect_vec();
 
@@ -100,7 +99,7 @@ impl<'a> LiveRun<'a> {
         let effective = self
             .faults
             .iter()
-            .filter(|fault| fault.effective && !is_probe(fault))
+            .filter(|fault| fault.effective && !fault.is_quorum_probe())
             .count();
         let effective = Assessment::from_external_verdict(verdict, effective, detail);
 

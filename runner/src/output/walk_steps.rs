@@ -8,7 +8,7 @@ use tribunal_history::{Direction, Fault, FaultKind, Report};
 use tribunal_nemesis::walk::{INNER_STEPS, is_walk};
 use tribunal_reports::outage::add_excerpt;
 
-use crate::checks::quorum::{is_from_probe, is_probe};
+use crate::checks::quorum::is_from_probe;
 
 /// The number of moves that are shown from a finding's first operation on, and also before its violation.
 const SHOWN: usize = 5;
@@ -41,7 +41,7 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
     let inner = report
         .faults
         .iter()
-        .filter(|fault| INNER_STEPS.contains(&fault.step) && !is_probe(fault));
+        .filter(|fault| INNER_STEPS.contains(&fault.step) && !fault.is_quorum_probe());
     let inner = inner.sorted_by_key(|fault| fault.step).collect_vec();
     let members = inner
         .iter()

@@ -15,7 +15,6 @@ use tribunal_nemesis::walk::INNER_STEPS;
 
 use super::activity::ClientActivity;
 use super::observations::Measurements;
-use super::quorum::is_probe;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
@@ -81,7 +80,7 @@ impl RunCoverage<'_> {
         let effective = self
             .faults
             .iter()
-            .filter(|fault| fault.effective && !is_probe(fault))
+            .filter(|fault| fault.effective && !fault.is_quorum_probe())
             .count();
         let changes = match self.leader_change_count() {
             0 => String::new(),
@@ -185,7 +184,7 @@ impl RunCoverage<'_> {
             let effective = self
                 .faults
                 .iter()
-                .filter(|fault| fault.effective && !is_probe(fault))
+                .filter(|fault| fault.effective && !fault.is_quorum_probe())
                 .count();
             let all = Assessment::from_observation_count(effective, "no fault was left out".to_owned());
             return (effective > 0).then(|| BuiltInProperty::Faults.property(all));

@@ -12,9 +12,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::report::FaultSummary;
-use tribunal_history::{FaultKind, NodeId, Property, Seq};
-use tribunal_nemesis::walk::INNER_STEPS;
+use tribunal_history::{NodeId, Property, Seq};
 use tribunal_world_process::cluster::observer::DiskProgress;
 
 pub(crate) use self::finding::{identify_writes, is_from_probe};
@@ -120,11 +118,6 @@ pub(crate) enum Obstacle {
         "a write was acknowledged, and no node has ever called fsync; either it is not durable, or the store uses sync(2) or syncfs(2), which Tribunal cannot hold"
     )]
     NeverSynced,
-}
-
-/// Returns true for a probe among the faults of a report. Like the parts of a walk, it is not in the schedule.
-pub(crate) fn is_probe(fault: &FaultSummary) -> bool {
-    fault.kind == FaultKind::Recorded && INNER_STEPS.contains(&fault.step)
 }
 
 /// Returns the property, and the coverage of its probes if the run has any. `has_evidence` is true if the nodes' own

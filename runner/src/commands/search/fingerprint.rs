@@ -74,7 +74,7 @@ fn failure_id_with_faults(failure: &Failure, report: &Report, maintenance: &[Str
     let before = report
         .faults
         .iter()
-        .filter(|fault| fault.start_ns <= found_ns && !crate::checks::quorum::is_probe(fault));
+        .filter(|fault| fault.start_ns <= found_ns && !fault.is_quorum_probe());
 
     // Only the first test looks for the request behind a divergence, which would give it another ID.
     let symptom = if symptom.starts_with(DIVERGENCE) {
