@@ -63,6 +63,7 @@ impl definition::Workload for Workload {
     fn profile(&self) -> Profile {
         let mut profile = Profile {
             is_built_in: true,
+            can_read_after_write: matches!(self, Self::Register | Self::Append | Self::Set | Self::Counter),
             ..Profile::default()
         };
         match self {

@@ -13,7 +13,8 @@
 //!
 //! If a client can create and remove keys, a quarter of its sequences instead do one of these to a further key, and then
 //! read it. Some also swap or conditionally remove that key, with a value that may already have been removed or
-//! replaced. Only that key is absent more than once, which makes it slower to check than the others.
+//! replaced. Only that key is absent more than once, which makes it slower to check than the others. If the number of keys
+//! is limited, it is the last of them. A client that can create but not remove keys tries to create those that it uses.
 //!
 //! While its requests time out, a client mostly writes to the first key. Otherwise few writes would reach a node that
 //! is cut off, and a write that is applied late or twice would have nothing to overwrite. Such writes land when the
@@ -28,9 +29,10 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_history::{CauseCode, Value};
 
 use crate::client::Response;
-use crate::definition::GeneratorContext;
+use crate::definition::{GeneratorContext, Protocol};
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, key_name};
 use crate::recorder::Completion;
+use crate::write_kind::WriteKind;
 
 /// Number of reads of the first key once requests no longer time out.
 const READS_AFTER_TIMEOUT: usize = 12;
@@ -45,25 +47,19 @@ const READ_SLACK: f64 = 2.0;
 const TRANSIENT_KEY: &str = "transient";
 const TRANSIENT_SHARE: f64 = 0.25;
 
+/// The share of the sequences that try to create a key, if the client cannot remove any.
+const CREATE_SHARE: f64 = 0.05;
+
 /// A generator of operations on registers.
 pub(crate) trait RegisterOps: Generator {
     /// Makes a compare-and-set that expects the value that this client saw last, or a write if that is not possible.
     fn update(&mut self, key: &str) -> Op;
 
-    /// Returns true if the client supports the next two operations.
-    fn can_create_and_remove(&self) -> bool {
-        false
-    }
-
     /// Makes a write that succeeds only if the key is absent.
-    fn create(&mut self, key: &str) -> Op {
-        self.write(key)
-    }
+    fn create(&mut self, key: &str) -> Op;
 
     /// Makes an unconditional delete.
-    fn remove(&mut self, key: &str) -> Op {
-        self.write(key)
-    }
+    fn remove(&mut self, key: &str) -> Op;
 
     /// Makes a delete that expects the value that this client saw last, or with `is_stale`, the one before that.
     fn remove_if(&mut self, key: &str, _is_stale: bool) -> Op {
@@ -99,11 +95,37 @@ fn draw_transient_sequence(rng: &mut ChaCha8Rng) -> &'static [Action] {
     }
 }
 
+/// Returns the kinds of write that a client's functions allow.
+fn supported_writes(context: &GeneratorContext) -> Vec<WriteKind> {
+    let is_etcd = context.protocol == Protocol::Etcd;
+    let has = |name: &str| match &context.functions {
+        Some(functions) => functions.contains(name),
+        None => matches!(name, "write" | "cas") || is_etcd && name == "remove",
+    };
+    let kinds = [
+        (WriteKind::Plain, true),
+        (WriteKind::Overwrite, has("write")),
+        (WriteKind::CompareAndSet, has("cas")),
+        (WriteKind::Create, has(if is_etcd { "cas" } else { "create" })),
+        (WriteKind::Remove, has("remove")),
+        (WriteKind::ConditionalRemove, has("remove-if")),
+    ];
+    kinds
+        .into_iter()
+        .filter_map(|(kind, has)| has.then_some(kind))
+        .collect()
+}
+
 /// Chooses the operations and keys of another generator.
 #[derive(Clone, Debug)]
 pub(crate) struct ContentionGenerator<G> {
     registers: G,
+    kinds: Vec<WriteKind>,
+    /// The number of keys, without the transient one.
     keys: u64,
+    transient_key: Option<String>,
+    /// True if the client tries to create its usual keys.
+    creates_usual_keys: bool,
     lane: ClientIndex,
     /// True if some writes go to keys that are never written again. On the other keys, a lost write has been
     /// overwritten by the time of the final reads.
@@ -125,11 +147,26 @@ pub(crate) struct ContentionGenerator<G> {
 
 impl<G: RegisterOps> ContentionGenerator<G> {
     pub(crate) fn new(registers: G, context: &GeneratorContext) -> Self {
+        let kinds = supported_writes(context);
+        let creates = context.protocol == Protocol::Messages && kinds.contains(&WriteKind::Create);
+        let mut keys = u64::from(context.settings.keys.get());
+        let transient_key = match creates && kinds.contains(&WriteKind::Remove) {
+            true if !context.has_key_limit => Some(TRANSIENT_KEY.to_owned()),
+            true if keys > 1 => {
+                keys -= 1;
+                Some(key_name(keys))
+            }
+            _ => None,
+        };
+
         Self {
             registers,
-            keys: context.settings.keys.get().into(),
+            kinds,
+            keys,
+            creates_usual_keys: creates && transient_key.is_none(),
+            transient_key,
             lane: context.lane,
-            has_write_once_keys: context.allows_stale_reads,
+            has_write_once_keys: context.allows_stale_reads && !context.has_key_limit,
             has_versions: context.has_versions,
             sequences: 0,
             key: String::new(),
@@ -142,7 +179,7 @@ impl<G: RegisterOps> ContentionGenerator<G> {
     }
 
     fn draw_sequence(&mut self, rng: &mut ChaCha8Rng) -> (u64, &'static [Action]) {
-        use Action::{Read, Update, Write};
+        use Action::{Create, Read, Update, Write};
         self.sequences += 1;
         let index = u64::from(self.lane.index);
         let contended = self.keys.div_ceil(5);
@@ -155,6 +192,9 @@ impl<G: RegisterOps> ContentionGenerator<G> {
         let root = self.sequences.isqrt();
         if self.has_write_once_keys && root * root == self.sequences {
             return (self.keys + (root - 1) * u64::from(self.lane.count) + index, &[Write]);
+        }
+        if self.creates_usual_keys && rng.random_bool(CREATE_SHARE) {
+            return (any, &[Create, Read]);
         }
         match rng.random_range(0..100) {
             _ if self.excess_reads < -READ_SLACK => (any, &[Read]),
@@ -175,9 +215,12 @@ impl<G: RegisterOps> ContentionGenerator<G> {
 
 impl<G: RegisterOps> Generator for ContentionGenerator<G> {
     fn next(&mut self, rng: &mut ChaCha8Rng) -> Op {
-        let may_be_transient = self.pending.is_empty() && !self.has_timed_out && self.registers.can_create_and_remove();
-        if may_be_transient && rng.random_bool(TRANSIENT_SHARE) {
-            self.key = TRANSIENT_KEY.to_owned();
+        if let Some(key) = &self.transient_key
+            && self.pending.is_empty()
+            && !self.has_timed_out
+            && rng.random_bool(TRANSIENT_SHARE)
+        {
+            self.key.clone_from(key);
             self.pending.extend(draw_transient_sequence(rng));
         }
         if self.pending.is_empty() {
@@ -196,7 +239,9 @@ impl<G: RegisterOps> Generator for ContentionGenerator<G> {
             }
             Some(Action::Write) => self.registers.write(&self.key),
             // Versions may start again after a delete, so an old one can match another value.
-            Some(Action::Update) if self.has_versions && self.key == TRANSIENT_KEY => self.registers.write(&self.key),
+            Some(Action::Update) if self.has_versions && self.transient_key.as_ref() == Some(&self.key) => {
+                self.registers.write(&self.key)
+            }
             Some(Action::Update) => self.registers.update(&self.key),
             Some(Action::Create) => self.registers.create(&self.key),
             Some(Action::Remove) => self.registers.remove(&self.key),
@@ -220,6 +265,22 @@ impl<G: RegisterOps> Generator for ContentionGenerator<G> {
 
     fn conditional_write(&mut self, key: &str) -> Op {
         self.registers.update(key)
+    }
+
+    fn write_kinds(&self) -> Vec<WriteKind> {
+        self.kinds.clone()
+    }
+
+    fn write_of_kind(&mut self, kind: WriteKind, plain: Op) -> Op {
+        let key = &plain.key;
+        match kind {
+            WriteKind::Plain => plain,
+            WriteKind::Overwrite => self.registers.write(key),
+            WriteKind::CompareAndSet => self.registers.update(key),
+            WriteKind::Create => self.registers.create(key),
+            WriteKind::Remove => self.registers.remove(key),
+            WriteKind::ConditionalRemove => self.registers.remove_if(key, false),
+        }
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
@@ -253,7 +314,7 @@ impl<G: RegisterOps> Generator for ContentionGenerator<G> {
     }
 
     fn keys(&self) -> Vec<String> {
-        self.registers.keys()
+        (0..self.keys).map(key_name).collect()
     }
 }
 
@@ -265,7 +326,6 @@ mod tests {
     use tribunal_history::Cause;
 
     use super::*;
-    use crate::definition::Protocol;
     use crate::recorder::Reply;
     use crate::register::{Register, RegisterSettings};
 

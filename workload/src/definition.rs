@@ -114,6 +114,9 @@ pub struct GeneratorContext {
     /// True if the client sends a compare-and-set with the version that it has read, in place of the value.
     #[doc(hidden)]
     pub has_versions: bool,
+    /// True if the client must use no more keys than its settings have.
+    #[doc(hidden)]
+    pub has_key_limit: bool,
 }
 
 impl GeneratorContext {
@@ -130,6 +133,7 @@ impl GeneratorContext {
             read_share: None,
             key_rotation: None,
             has_versions: false,
+            has_key_limit: false,
             roles: crate::FunctionRoles::default(),
         }
     }
@@ -164,6 +168,9 @@ pub struct Profile {
     /// True if further clients can pile up reads and conditional writes on its first keys.
     #[doc(hidden)]
     pub supports_pile_ups: bool,
+    /// True if a read has no effect and shows the writes to its key, so that any client may send one after a write.
+    #[doc(hidden)]
+    pub can_read_after_write: bool,
 }
 
 impl Default for Profile {
@@ -180,6 +187,7 @@ impl Default for Profile {
             needs_final_reads: true,
             is_built_in: false,
             supports_pile_ups: false,
+            can_read_after_write: false,
         }
     }
 }

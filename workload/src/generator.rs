@@ -20,6 +20,7 @@ use crate::recorder::Completion;
 use crate::register::{Register, RegisterSettings};
 use crate::requests::Requests;
 use crate::watch::Watches;
+use crate::write_kind::WriteKind;
 
 /// An operation as it is recorded, with its first request, which is usually the only one.
 #[derive(Clone, Debug, PartialEq)]
@@ -106,6 +107,19 @@ pub trait Generator: Send + 'static {
     #[doc(hidden)]
     fn conditional_write(&mut self, key: &str) -> Op {
         self.write(key)
+    }
+
+    /// Returns the kinds of write that the client has, the plain one first.
+    #[doc(hidden)]
+    fn write_kinds(&self) -> Vec<WriteKind> {
+        vec![WriteKind::Plain]
+    }
+
+    /// Makes a write of one of those kinds, to the key or the element of `plain`. If the kind needs an earlier write, `plain`
+    /// has succeeded. Otherwise it was not sent.
+    #[doc(hidden)]
+    fn write_of_kind(&mut self, _kind: WriteKind, plain: Op) -> Op {
+        plain
     }
 
     /// Returns the output of `op` that `response` contains, in the form that the specification parses. An impossible

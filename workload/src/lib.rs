@@ -19,6 +19,7 @@ mod custom;
 pub mod definition;
 #[doc(hidden)]
 pub mod drive;
+mod emulated_write;
 mod etcd;
 pub mod generator;
 #[doc(hidden)]
@@ -48,6 +49,7 @@ mod rw_register;
 mod session;
 #[doc(hidden)]
 pub mod watch;
+mod write_kind;
 
 #[doc(hidden)]
 pub use append::{Append, AppendSettings};
@@ -85,6 +87,8 @@ pub use rw_register::RwRegister;
 pub use session::{Counts, Settings, Worker};
 #[doc(hidden)]
 pub use watch::{WatchRequests, WatchResult, WatchStream, Watches};
+#[doc(hidden)]
+pub use write_kind::WriteKind;
 #[doc(hidden)]
 pub use {client::Exchange, rpc::recordable_value};
 

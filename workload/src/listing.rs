@@ -18,6 +18,7 @@ use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
 use crate::messages::{Function, read_function, write_function};
 use crate::recorder::Completion;
 use crate::rpc;
+use crate::write_kind::WriteKind;
 
 /// Largest number of elements that a client keeps, so that listings stay short and can be frequent.
 const ELEMENTS_MAX: usize = 12;
@@ -66,6 +67,7 @@ impl Workload for Listing {
     fn profile(&self) -> Profile {
         Profile {
             is_built_in: true,
+            can_read_after_write: true,
             ..Profile::default()
         }
     }
@@ -117,6 +119,21 @@ impl Generator for ListingGenerator {
 
     fn write(&mut self, _: &str) -> Op {
         build_op("add", Access::Write, Some(self.values.next_value()))
+    }
+
+    fn write_kinds(&self) -> Vec<WriteKind> {
+        vec![WriteKind::Plain, WriteKind::Remove]
+    }
+
+    fn write_of_kind(&mut self, kind: WriteKind, plain: Op) -> Op {
+        match kind {
+            WriteKind::Remove => build_op(
+                "remove",
+                Access::Write,
+                plain.input.get("value").and_then(Value::as_int),
+            ),
+            _ => plain,
+        }
     }
 
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {

@@ -33,6 +33,7 @@ use tribunal_maelstrom::{Body, ErrorCode, Value as Json, json};
 use crate::classify::Access;
 use crate::client::{Call, Response};
 use crate::contended::RegisterOps;
+use crate::emulated_write;
 use crate::generator::{BadReply, ClientIndex, Generator, Next, Op, UniqueValues, Workload, key_name};
 use crate::ranges::{self, Statement, StepKind};
 use crate::recorder::Completion;
@@ -454,10 +455,6 @@ fn total_balance(accounts: &Value) -> i64 {
 }
 
 impl RegisterOps for Messages {
-    fn can_create_and_remove(&self) -> bool {
-        self.supports("create") && self.supports("remove")
-    }
-
     fn create(&mut self, key: &str) -> Op {
         let value = self.values.next_value();
         let input = Value::map([("key", key.into()), ("expect", Value::Null), ("value", value.into())]);
@@ -545,8 +542,12 @@ impl Generator for Messages {
         match self.workload {
             Workload::Register => {
                 let input = Value::map([("key", key.into()), ("value", value.into())]);
-                let body = Body::of_type("write").with("key", self.wire_key(key));
-                self.build_op("write", key, input, body.with("value", value))
+                let wire_key = self.wire_key(key);
+                let body = match self.supports("write") {
+                    true => Body::of_type("write").with("key", wire_key).with("value", value),
+                    false => emulated_write::request(&wire_key, self.seen.get(key).copied(), value),
+                };
+                self.build_op("write", key, input, body)
             }
             Workload::Append => self.txn(&[(key.to_owned(), StepKind::Write(value))]),
             Workload::Counter => {
@@ -565,6 +566,13 @@ impl Generator for Messages {
     }
 
     fn proceed(&self, op: &Op, responses: &[Response]) -> Result<Next, BadReply> {
+        if op.function == "write"
+            && !self.supports("write")
+            && let Some(value) = op.input.get("value").and_then(Value::as_int)
+        {
+            return emulated_write::proceed(&self.wire_key(&op.key), value, responses);
+        }
+
         let is_absent = |code| code == ErrorCode::KEY_DOES_NOT_EXIST && op.function == "read";
         rpc::complete_single_request(self, op, responses, |code| is_absent(code).then_some(Value::Null))
     }

@@ -39,6 +39,10 @@ pub trait Recorder: Clone + Send + Sync + 'static {
     /// Notes that `node` has acknowledged a write that began at this time of the monotonic clock. This is not an event.
     fn write_acknowledged(&self, _node: NodeId, _began: Duration) {}
 
+    /// Notes the key of the write that `node` has just acknowledged. This is not an event.
+    #[doc(hidden)]
+    fn key_written(&self, _node: NodeId, _key: &str) {}
+
     /// Returns an unused process number, for a client whose process retired with `info`.
     fn new_process(&self) -> ProcessId;
 }

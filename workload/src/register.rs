@@ -228,6 +228,11 @@ impl RegisterOps for Register {
         }
     }
 
+    fn create(&mut self, key: &str) -> Op {
+        self.seen.remove(key);
+        self.cas_on_key(key.to_owned())
+    }
+
     fn remove(&mut self, key: &str) -> Op {
         self.delete(key)
     }

@@ -278,9 +278,9 @@ impl<'a, E: Env, C: Client, R: Recorder> Session<'a, E, C, R> {
             }
         }
         if generator.is_write(op) && matches!(completion, Completion::Ok(_)) {
-            self.worker
-                .recorder
-                .write_acknowledged(redirect.unwrap_or(self.worker.client.node()), began);
+            let node = redirect.unwrap_or(self.worker.client.node());
+            self.worker.recorder.write_acknowledged(node, began);
+            self.worker.recorder.key_written(node, &op.key);
         }
         generator.observe(op, &completion);
         matches!(completion, Completion::Ok(_))
