@@ -230,6 +230,7 @@ impl DeclaredClient {
         self.last = None;
         let mut hop = Hop::direct(self.node);
         let mut visited = Vec::new();
+        let mut may_have_effect = false;
         loop {
             let Some(arguments) = self.arguments(function, message, hop.node) else {
                 return Ok(Body::error(
@@ -240,23 +241,30 @@ impl DeclaredClient {
             let request = function.request.render(&arguments);
             let mut request = request.map_err(|error| Failure::NotSent(format!("the request is invalid: {error}")))?;
             hop.adapt(&mut request);
-            let (kind, mut selected, response) = self.call(&hop, function, &request, &arguments, deadline).await?;
+            let called = self.call(&hop, function, &request, &arguments, deadline).await;
+            let (kind, mut selected, response) = called.map_err(|failure| match failure {
+                Failure::NotSent(reason) if may_have_effect => indeterminate_after_see_other(&reason),
+                failure => failure,
+            })?;
 
+            let is_see_other = kind == RuleKind::Redirect && response.status == Status::Http(303);
+            may_have_effect |= is_see_other && function.signature.is_mutation();
             if kind == RuleKind::Redirect
                 && let Some(next) = hop.follow(&request, &response, &selected.to_text(), cluster.node_named(&selected))
+                && (!next.fetches_result || function.signature.returns_data())
             {
-                if next.fetches_result && !function.signature.returns_data() {
-                    return Err(Failure::Indefinite {
-                        code: CauseCode::Unknown,
-                        text: format!("the request may have taken effect: {response}"),
-                    });
-                }
-                visited.push(hop);
+                visited.push(hop.clone());
                 if visited.len() < HOPS_MAX && !visited.contains(&next) {
                     self.redirected_to = Some(next.node);
                     hop = next;
                     continue;
                 }
+            }
+
+            // A result that is missing may have expired, so it does not show that a queue was empty.
+            let has_failed = matches!(kind, RuleKind::Rejected | RuleKind::Redirect);
+            if may_have_effect && (has_failed || hop.fetches_result && kind != RuleKind::Ok) {
+                return Err(indeterminate_after_see_other(&response));
             }
 
             if kind == RuleKind::Ok {
@@ -398,6 +406,14 @@ impl DeclaredClient {
 impl fmt::Debug for DeclaredClient {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:?} of {}", self.cluster, self.node)
+    }
+}
+
+/// A 303 can mean that a request took effect (RFC 9110, 15.4.4), and a later failure is only that of the follow-up request.
+fn indeterminate_after_see_other(failure: &dyn fmt::Display) -> Failure {
+    Failure::Indefinite {
+        code: CauseCode::Unknown,
+        text: format!("the request may have taken effect: {failure}"),
     }
 }
 

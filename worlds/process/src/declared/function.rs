@@ -94,6 +94,11 @@ impl Signature {
         matches!(self.output, OutputKind::Value | OutputKind::Count | OutputKind::List)
     }
 
+    /// Returns true if the function may change the store.
+    pub(super) fn is_mutation(&self) -> bool {
+        self.workload.is_some() && !matches!(self.name, "read" | "list")
+    }
+
     pub(super) fn allows(&self, kind: RuleKind) -> bool {
         match kind {
             RuleKind::Ok => true,

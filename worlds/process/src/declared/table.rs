@@ -245,12 +245,16 @@ impl ClientTable {
 
             let has = |name: &str| requests.keys().any(|key| key.get_ref() == name);
             let is_required = |name: &str| match (workload, name) {
-                ("register", "cas") => false,
-                ("register", "create" | "remove") => has("create") || has("remove"),
+                ("register", "write") => !has("cas") || !has("create"),
+                ("register", "create") => has("remove"),
+                ("register", "cas" | "remove") => false,
                 _ => true,
             };
             if let Some(missing) = signatures().find(|signature| is_required(signature.name) && !has(signature.name)) {
-                let message = format!("these requests also need `{workload}.{}`; add it", missing.name);
+                let mut message = format!("these requests also need `{}`; add it", missing.key());
+                if missing.name == "write" {
+                    message += ", or `register.create` and `register.cas` if every write has a condition";
+                }
                 reject_if_present(requests.keys().next().map(Spanned::span), &message)?;
             }
         }

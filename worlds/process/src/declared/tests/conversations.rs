@@ -222,6 +222,38 @@ async fn see_other_is_followed_only_by_reads() {
 }
 
 #[tokio::test]
+async fn failure_after_see_other_leaves_a_mutation_indeterminate() {
+    let keys = r#"api = "http"
+queue.enqueue = { send = "POST /in", body = "{value}", ok = 200 }
+queue.dequeue = { send = "POST /out", ok = 200, absent = 404 }
+redirect = [303, 307]
+rejected = 503
+"#;
+    let see_other = |location| redirect_to(location).replace("307", "303");
+    for (responses, expected) in [
+        ([see_other("/result"), http(200, "6")], "6"),
+        ([see_other("/result"), http(503, "")], "indeterminate"),
+        ([see_other("/result"), http(404, "")], "indeterminate"),
+        ([see_other("/result"), redirect_to("http://other/")], "indeterminate"),
+        ([see_other("http://other/result"), http(200, "6")], "indeterminate"),
+        ([redirect_to("/elsewhere"), http(503, "")], "error 11"),
+    ] {
+        let responses = responses.each_ref().map(String::as_str);
+        Conversation::start(keys)
+            .await
+            .expect("dequeue", &responses, expected)
+            .await;
+    }
+
+    // The same request on another node may be the second one that takes effect.
+    let forwarded = see_other("http://n2/in");
+    assert_eq!(
+        call(keys, "enqueue", &[&forwarded, &http(503, "")]).await.0,
+        "indeterminate"
+    );
+}
+
+#[tokio::test]
 async fn resp_connection_begins_with_login_and_asking() {
     let keys = format!("{}on_connect = ['AUTH secret']", RESP.replace("MOVED", "ASK"));
     let mut conversation = Conversation::start(&keys).await;

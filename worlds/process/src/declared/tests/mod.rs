@@ -256,6 +256,21 @@ fn declaration_errors_have_line_numbers() {
         (LINE, "\"^ok\"", "{ header = 'ETag' }", 5, "only HTTP"),
         (RESP, "resp", "line", 3, "needs requests"),
         (LINE, "register.write", "#", 4, "also need `register.write`"),
+        (
+            HTTP,
+            "register.write",
+            "#",
+            6,
+            "or `register.create` and `register.cas`",
+        ),
+        (LINE, "ignore", "stale_followers = true\nignore", 6, "add route"),
+        (
+            LINE,
+            "ignore",
+            "stale_followers = true\nroute = 'leader'\nignore",
+            6,
+            "add `leader`",
+        ),
     ] {
         let error = parse(&keys.replacen(right, wrong, 1)).expect_err(wrong);
         assert!(

@@ -37,6 +37,9 @@ pub(crate) struct ClientTable {
     /// The nodes to which clients send their requests. Default: `"node"`.
     #[serde(default)]
     pub route: Route,
+    /// True if followers serve stale reads by design, so that Tribunal aims no reads at them. It needs `route = "leader"` and
+    /// `leader`. Default: false.
+    pub stale_followers: Option<Spanned<bool>>,
     /// True if any majority of the nodes elects a leader automatically, as in Raft. A crash test then requires each bare quorum
     /// to serve. So does every run with faults. Default: false.
     #[serde(default)]
@@ -51,7 +54,8 @@ pub(crate) struct ClientTable {
     #[serde(default)]
     pub functions: BTreeMap<Spanned<String>, Vec<Spanned<String>>>,
 
-    /// The declared requests `read` and `write`, and optionally `cas`, `create` and `remove`.
+    /// The declared requests `read` and `write`, and optionally `cas`, `create` and `remove`. With `cas` and `create`, `write`
+    /// is optional.
     #[serde(default)]
     pub register: RequestTables,
     /// The declared requests `add` and `read`.
@@ -128,6 +132,7 @@ impl ClientTable {
         details.declared = ClientDeclaration::parse(&mut self, directory)?.map(Arc::new);
         details.route = self.route;
         details.promises_failover = self.failover;
+        details.has_stale_followers = self.stale_followers.as_ref().is_some_and(|key| *key.get_ref());
         details.value_bytes = self.value_bytes()?;
         details.read_share = self.read_share()?;
         details.more_functions = self.take_extra_workload_functions()?;
@@ -160,6 +165,21 @@ impl ClientTable {
             details.default_workload = Some(name.into_inner());
         }
         Ok(kind)
+    }
+
+    /// Checks that clients can avoid stale followers. `has_leader_command` is true if the file has `leader` at its top.
+    pub(super) fn check_stale_followers(&self, has_leader_command: bool) -> Result<(), SpannedError> {
+        let Some(key) = self.stale_followers.as_ref().filter(|key| *key.get_ref()) else {
+            return Ok(());
+        };
+        let problem = if self.route != Route::Leader {
+            "clients would still read from followers; add route = \"leader\", or weaken `guarantees` instead"
+        } else if !has_leader_command && self.leader.is_none() {
+            "clients must know which nodes are followers; add `leader`"
+        } else {
+            return Ok(());
+        };
+        Err((key.span(), problem.to_owned()))
     }
 
     fn check_api_name(&self) -> Result<(), SpannedError> {
@@ -388,6 +408,7 @@ fn validate_functions(
         let is_required = match known.name {
             "dequeue" => !has_acks,
             "receive" | "ack" => has_acks,
+            "write" => !functions.contains("create") || !functions.contains("cas"),
             _ => !known.is_optional,
         };
         is_required && !functions.contains(known.name)

@@ -34,6 +34,7 @@ pub struct Details {
     pub route: Route,
     /// True if any majority of the nodes elects a leader by itself.
     pub(crate) promises_failover: bool,
+    pub(crate) has_stale_followers: bool,
     pub(crate) quorum: Option<super::quorum::DeclaredQuorum>,
     pub(crate) value_bytes: Option<u32>,
     pub(crate) is_embedded: bool,
@@ -78,6 +79,11 @@ impl Details {
     /// Returns `client.failover`.
     pub fn promises_failover(&self) -> bool {
         self.promises_failover
+    }
+
+    /// Returns `client.stale_followers`.
+    pub fn has_stale_followers(&self) -> bool {
+        self.has_stale_followers
     }
 
     /// Returns true if the file declares its client's requests.

@@ -236,6 +236,7 @@ impl Document {
         let client = match self.client {
             Some(table) => {
                 let span = table.span();
+                table.get_ref().check_stale_followers(self.leader.is_some())?;
                 table
                     .into_inner()
                     .into_client_kind(span, &nodes, &folder, &mut of_client)?
