@@ -561,18 +561,20 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
         select: Select::Leader { otherwise: NodeId(3) },
     };
     let schedule = schedule(vec![step(1000, 2000, kill_leader()), step(5000, 2000, pause)]);
-    for (fails_over_at, serves_from, has_idle_successor, failover_within, expected) in [
+    for (fails_over_at, serves_from, has_idle_successor, failover_within, delay_max, expected) in [
         // A fast store keeps the schedule.
-        (2, 0, false, Some(30), [1, 3, 5, 7]),
-        (20, 0, false, Some(30), [1, 21, 23, 25]),
+        (2, 0, false, Some(30), 999, [1, 3, 5, 7]),
+        (20, 0, false, Some(30), 999, [1, 21, 23, 25]),
         // A successor that has not written yet gets one more second. The pause hits n2, which no longer leads.
-        (2, 0, true, Some(30), [1, 4, 6, 8]),
+        (2, 0, true, Some(30), 999, [1, 4, 6, 8]),
         // Only the first fault waits for a failover that never comes, and none if no failover is expected.
-        (999, 0, false, Some(30), [1, 33, 35, 37]),
-        (999, 0, false, None, [1, 3, 5, 7]),
+        (999, 0, false, Some(30), 999, [1, 33, 35, 37]),
+        (999, 0, false, None, 999, [1, 3, 5, 7]),
         // A power failure waits for the first acknowledged write.
-        (999, 4, false, None, [4, 6, 8, 10]),
-        (999, 999, false, None, [16, 18, 20, 22]),
+        (999, 4, false, None, 999, [4, 6, 8, 10]),
+        (999, 999, false, None, 999, [16, 18, 20, 22]),
+        // A budget limits all waits together.
+        (999, 4, false, Some(30), 10, [4, 13, 15, 17]),
     ] {
         let (lines, delay) = support::run(async {
             let world = World::new(1);
@@ -592,7 +594,8 @@ fn adaptive_timing_waits_bounded_time_for_writes_and_failover() {
                 has_idle_successor,
             };
             let seconds = Duration::from_secs;
-            let mut timing = AdaptiveTiming::new(&store, seconds(15), failover_within.map(seconds));
+            let mut timing = AdaptiveTiming::new(&store, seconds(15), failover_within.map(seconds))
+                .with_delay_max(seconds(delay_max));
             let stop = AtomicBool::new(false);
             drive_with(
                 &world,

@@ -61,6 +61,7 @@ pub struct AdaptiveTiming<'a> {
     last_fault_end: Duration,
     last_kill_end: Duration,
     delay: Duration,
+    delay_max: Duration,
 }
 
 impl<'a> AdaptiveTiming<'a> {
@@ -75,7 +76,20 @@ impl<'a> AdaptiveTiming<'a> {
             last_fault_end: Duration::ZERO,
             last_kill_end: Duration::ZERO,
             delay: Duration::ZERO,
+            delay_max: Duration::MAX,
         }
+    }
+
+    /// Limits the time that all waits together add to the schedule.
+    #[must_use]
+    pub fn with_delay_max(self, delay_max: Duration) -> Self {
+        Self { delay_max, ..self }
+    }
+
+    /// Returns the part of a wait that this limit leaves.
+    fn shortened(&self, wait: Option<Duration>) -> Option<Duration> {
+        let left = self.delay_max.saturating_sub(self.delay);
+        wait.map(|wait| wait.min(left)).filter(|wait| !wait.is_zero())
     }
 
     pub(super) fn failover_within(&self) -> Option<Duration> {
@@ -99,7 +113,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let Some(timing) = self.timing.as_deref().filter(|_| self.active.is_empty()) else {
             return;
         };
-        let (store, Some(within)) = (timing.store, timing.recovery_within) else {
+        let (store, Some(within)) = (timing.store, timing.shortened(timing.recovery_within)) else {
             return;
         };
 
@@ -143,7 +157,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Keeps a fault on a single node active until another node has taken over.
     async fn await_failover(&mut self, index: usize, kind: FaultKind) {
         let Some(timing) = self.timing.as_deref() else { return };
-        let (store, Some(within)) = (timing.store, timing.failover_within) else {
+        let (store, Some(within)) = (timing.store, timing.shortened(timing.failover_within)) else {
             return;
         };
 
