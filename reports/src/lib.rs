@@ -27,6 +27,7 @@ mod junit;
 pub mod log_clues;
 #[doc(hidden)]
 pub mod outage;
+pub mod probes;
 pub mod statements;
 mod summary;
 mod svg;

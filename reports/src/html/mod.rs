@@ -24,7 +24,7 @@ mod view;
 
 pub use operations::{Annotation, brief};
 pub use timeline::Annotate;
-pub(crate) use view::{describe_fault_kinds, outcome_css_class};
+pub(crate) use view::{describe_fault_kinds, outcome_css_class, relative_file_url, sanitize_text};
 
 /// The file in a run directory with the wall-clock time at which the run's clock started, in RFC 3339 format.
 pub const ORIGIN_FILE: &str = "started.txt";
@@ -82,6 +82,7 @@ pub(crate) fn render_run_page(
         style => TemplateValue::from_safe_string(styles.concat()),
         script_sha256 => script_hash(&script),
         script => TemplateValue::from_safe_string(script),
+        probes => dir.and_then(crate::probes::probes_view),
         page => view::page_view(&run, timeline::encode(&run, annotate)),
     };
     render(PAGE, data)

@@ -403,7 +403,7 @@ fn files_by_directory(report: &Report) -> Vec<TemplateValue> {
 }
 
 /// Returns the relative address of a file in the run directory; `None` if the name leads out of it.
-fn relative_file_url(file: &str) -> Option<TemplateValue> {
+pub fn relative_file_url(file: &str) -> Option<TemplateValue> {
     let mut address = "./".to_owned();
     for byte in file.bytes() {
         let _ = match byte {
