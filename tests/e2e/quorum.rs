@@ -14,6 +14,9 @@ use crate::support::{program, skip};
 
 const SHORT_RUN: &str = "run --nemesis none --time-limit 2s --rate 20 --min-ok 1 --op-timeout 3s";
 
+/// Its probes are as short as those of a default run.
+const PROBING_RUN: &str = "run --nemesis none --time-limit 500ms --concurrency 1 --min-ok 1";
+
 fn store_with_disks(more: &str) -> Option<TempDir> {
     tribunal::world::process::try_own_disks(program().as_ref())
         .map_err(skip)
@@ -79,8 +82,8 @@ fn only_the_declared_promise_is_checked() {
     // Clients that all followed the first leader could not reach its successor.
     edit_system_file(dir.path(), "[client]", "[client]\nroute = 'leader'");
     let headline = run(&dir, 0, command).verdict.headline;
-    assert!(headline.contains("1 of 3 nodes able to sync it"), "{headline}");
-    let inner = Report::load(&dir.path().join("runs/quorum-nodes/latest/report.json")).expect("a report");
+    assert!(headline.contains("1 of 3 nodes to sync it"), "{headline}");
+    let inner = Report::load(&dir.path().join("runs/quorum/latest/3-nodes/report.json")).expect("a report");
     let is_failover = |fault: &&FaultSummary| fault.nodes.len() == 1 && fault.detail == "paused";
     assert!(
         inner
@@ -91,6 +94,19 @@ fn only_the_declared_promise_is_checked() {
         "{:?}",
         inner.faults
     );
+
+    // The one directory has the logs, and its page has the probes of both workloads.
+    let latest = dir.path().join("runs/quorum/latest");
+    let page = fs::read_to_string(latest.join("report.html")).expect("a page");
+    for text in [
+        "workload register",
+        "workload listing",
+        "compare-and-set",
+        "the writes waited",
+    ] {
+        assert!(page.contains(text), "{text}");
+    }
+    assert!(latest.join("3-nodes/nodes/n1/log").is_file());
 
     edit_system_file(dir.path(), "'replicated'", "'durable'");
     let finding = run(&dir, 1, command).findings.remove(0);
@@ -125,23 +141,74 @@ fn run_probes_a_store_without_a_leader_command() {
 }
 
 #[test]
-fn conditional_writes_are_probed_too() {
+fn each_kind_of_write_is_probed() {
     let Some(dir) = store_with_disks("") else { return };
-    let path = dir.path().join("raft.py");
-    let source = fs::read_to_string(&path).expect("the source");
-    let planted = source.replace(
-        "Bug.NO_QUORUM.is_on",
-        "\"'cas'\" in str(self.log.entries_after(self.log.last.slot - 1))",
-    );
-    fs::write(path, planted).expect("written");
+    for (bug, flags, function, words) in [
+        ("overwrite-skips-quorum", "replicated", "write", "could receive"),
+        ("create-skips-quorum", "replicated", "cas", "could receive"),
+        ("cas-skips-sync", "durable", "cas", "could sync"),
+        ("remove-skips-sync", "durable", "remove", "could sync"),
+        (
+            "remove-skips-sync",
+            "durable --workload listing",
+            "remove",
+            "could sync",
+        ),
+    ] {
+        let report = run(
+            &dir,
+            1,
+            &format!("{PROBING_RUN} --system store.toml:bug={bug} --quorum {flags}"),
+        );
+        let finding = report.findings.iter().find(|one| one.picture.is_some());
+        assert!(
+            finding.is_some_and(|one| one.operations[0].function == function && one.sentence.contains(words)),
+            "{bug}: {:?}",
+            report.findings
+        );
+    }
+}
 
-    let report = run(&dir, 1, &format!("{SHORT_RUN} --system store.toml --quorum replicated"));
+#[test]
+fn degradation_after_a_timeout_is_found_by_a_run() {
+    let Some(dir) = copy_store("") else { return };
+    let flags = "--system store.toml:bug=quorum-of-live-nodes --quorum replicated";
+    let report = run(&dir, 1, &format!("{PROBING_RUN} {flags}"));
+    assert_is_drawn(&report, "acknowledged-on-quorum", &dir.path().join("runs/run/latest"));
+}
+
+#[test]
+fn quorum_is_answered_beside_another_violation() {
+    let Some(dir) = copy_store("quorum = 'replicated'") else {
+        return;
+    };
+    edit_system_file(dir.path(), "functions.listing", "# functions.listing");
+    let path = dir.path().join("machine.py");
+    let source = fs::read_to_string(&path).expect("the source");
+    fs::write(path, source.replace("self.values[key]}", "self.values[key] + 1}")).expect("written");
+
+    let report = run(&dir, 1, "quorum --nodes 1 --silence 100ms --system store.toml");
+    let headline = report.verdict.headline;
     assert!(
-        report
-            .findings
-            .iter()
-            .any(|one| one.picture.is_some() && one.operations[0].function == "cas"),
-        "{report:?}"
+        headline.starts_with("not linearizable") && headline.contains("the quorum holds"),
+        "{headline}"
+    );
+}
+
+#[test]
+#[ignore = "full tier: writes under faults for 20 seconds"]
+fn write_that_a_majority_misses_has_a_finding() {
+    let Some(dir) = store_with_disks("") else { return };
+    let report = run(
+        &dir,
+        1,
+        "quorum --recall --system store.toml:bug=no-fsync,snapshot_every=100000",
+    );
+    let finding = &report.findings[0];
+    let functions = finding.operations.iter().map(|one| one.function.as_str());
+    assert!(
+        finding.property == "majority-recall-of-3" && functions.eq(["write", "read"]),
+        "{finding:?}"
     );
 }
 

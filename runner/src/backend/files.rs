@@ -9,12 +9,14 @@ use tribunal_history::file::replace;
 use tribunal_history::jsonl::{self, ReadError};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{CheckSettings, Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
 use crate::checks::history::CheckedHistory;
 use crate::checks::observations::Observations;
 use crate::checks::run::FinishedRun;
+use crate::config::RunConfig;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
@@ -25,12 +27,11 @@ use crate::verdict::outcome::ExitPolicy;
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
 pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
     let spec = &test.spec;
-    let dir = RunDir::create(
-        &spec.config.runs_dir,
-        &spec.config.name,
-        &spec.record.started,
-        spec.seed,
-    )?;
+    let RunConfig { runs_dir, name, .. } = &spec.config;
+    let dir = match spec.config.is_nested {
+        true => RunDir::create_within(runs_dir, name)?,
+        false => RunDir::create(runs_dir, name, &spec.record.started, spec.seed)?,
+    };
 
     let schedule = test.schedule();
     let manifest = Manifest {
@@ -145,6 +146,11 @@ pub(crate) fn check_and_report(
         remove_node_data(dir);
     }
     write_panics(dir, seen)?;
+    if let Some((probes, promise)) = finished.measured.quorum.as_ref().zip(spec.config.quorum) {
+        let path = dir.path().join(ProbeTable::FILE);
+        let table = probes.table(spec.clients.workload.name(), promise);
+        table.save(&path).map_err(RunError::write(path))?;
+    }
     test.backend.driver().attach(spec, dir.path(), &report, seen)?;
     if let Some(dumps) = &seen.holdings {
         evidence::save_dumps(dumps, test.backend.system_file(), |node| {

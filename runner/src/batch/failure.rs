@@ -59,6 +59,8 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
         .findings
         .iter()
         .filter(|finding| !is_outage(finding) && finding.property != ACKNOWLEDGED)
+        // Baselines know a failed recall by its property alone.
+        .filter(|finding| !finding.property.starts_with(BuiltInProperty::MajorityRecall.id()))
         .collect_vec();
     findings.sort_by_key(|finding| match finding.class {
         // The probes come last, and must not rename what a baseline knows from the run before them.

@@ -126,7 +126,7 @@ impl Results {
         if has_baseline || !self.plan.accepted.is_empty() {
             config.fail_fast = false;
             config.ends_at_crash = false;
-            config.write_once_keys = true;
+            config.prefer_write_once_keys();
         }
     }
 

@@ -9,6 +9,7 @@ pub(crate) mod coverage;
 pub(crate) mod evaluate;
 pub mod evidence;
 pub(crate) mod exercised;
+pub(crate) mod follower_reads;
 pub(crate) mod history;
 pub(crate) mod liveness;
 pub(crate) mod load;

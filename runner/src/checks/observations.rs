@@ -20,6 +20,7 @@ use tribunal_world_simulation::Audited;
 
 use crate::checks::agreement::{Agreement, MinimalRepro};
 use crate::checks::evidence::Snapshots;
+use crate::checks::follower_reads::FollowerReads;
 use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::quorum::QuorumProbes;
 use crate::checks::replica_dumps::NodeDumps;
@@ -99,7 +100,10 @@ pub(crate) struct Measurements {
     pub output: NodeOutput,
     /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
     pub followers: Option<FollowerProbeResult>,
+    pub follower_reads: FollowerReads,
     pub quorum: Option<QuorumProbes>,
+    /// An example of the writes that a majority did not recall.
+    pub missed_write: Option<Finding>,
     /// An example of what violates [`Observations::acknowledged`].
     pub unproved_write: Option<Finding>,
     /// The nodes that have created no file in their data directories.

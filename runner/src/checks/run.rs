@@ -124,6 +124,7 @@ impl<'a> LiveRun<'a> {
         if self.run.seen.started {
             properties.extend(self.coverage().properties());
             properties.push(self.run.concurrency_property(self.checked));
+            properties.extend(self.run.measured.follower_reads.property(self.run.spec));
         }
     }
 

@@ -19,7 +19,7 @@ use crate::backend::{Backend, Test};
 use crate::config::client::SystemClient;
 use crate::config::extensions::Extensions;
 use crate::config::spec::{
-    CheckSpec, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, PileUpSpec, RunRecord, RunSpec,
+    CheckSpec, ClientLimits, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, PileUpSpec, RunRecord, RunSpec,
 };
 use crate::config::{Registry, RunConfig};
 
@@ -152,6 +152,8 @@ impl From<&Plan> for Test {
                 keys: plan.keys,
                 value_bytes: plan.value_bytes,
                 rate: plan.rate,
+                reads_followers: false,
+                limits: ClientLimits::default(),
                 kept_operations: simulated.and_then(|simulated| simulated.kept.clone()),
             },
             nemesis: NemesisSpec {

@@ -195,6 +195,8 @@ pub(crate) struct SystemTraits {
     pub leadership: Leadership,
     /// True if clients move to the leader, so that the other nodes serve nothing.
     pub routes_to_leader: bool,
+    /// True if the system file declares that the followers serve stale reads.
+    pub has_stale_followers: bool,
     /// True if the system file promises that any majority elects a leader.
     pub promises_failover: bool,
     /// What the system promises about each acknowledged write.
@@ -256,6 +258,7 @@ impl SystemTraits {
             read_share: None,
             leadership: Leadership::Elected,
             routes_to_leader: false,
+            has_stale_followers: false,
             promises_failover: false,
             quorum: None,
             replicas: None,

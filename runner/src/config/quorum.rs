@@ -5,6 +5,12 @@ use std::time::Duration;
 /// The name of a probe among the faults of a history.
 pub(crate) const PROBE_FAULT: &str = "quorum-probe";
 
+/// The shortest time for which a run's probes keep writing. It exceeds one second, which is a common timeout for replicas.
+pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(1_500);
+
+/// The time that a budget sets aside for the probes of a run.
+pub(crate) const PROBE_TIME: Duration = Duration::from_secs(15);
+
 /// The workloads whose writes always change data. A unique ID, for example, may come from a range that is already reserved.
 const WRITING_WORKLOADS: [&str; 7] = ["register", "set", "listing", "append", "log", "queue", "counter"];
 
@@ -38,8 +44,10 @@ impl QuorumPromise {
 /// What `tribunal quorum` adds to a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum QuorumExperiment {
-    /// Finds the fewest nodes for both promises. The longest probes last for `silence`.
+    /// Finds the fewest nodes for both promises. Each set of nodes gets writes for `silence`.
     Measure { silence: Duration },
+    /// Checks only the declared promise in the same way, with the writes of a further workload.
+    Confirm { silence: Duration },
     /// Restarts each majority alone.
     Recall,
 }

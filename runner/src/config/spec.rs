@@ -72,6 +72,16 @@ pub(crate) struct ClientSpec {
     /// In a run that was shrunk, the indices of the operations that each client still issues.
     pub kept_operations: Option<BTreeMap<u32, Vec<u32>>>,
     pub pile_ups: PileUpSpec,
+    /// True if a further client at each node reads what the others have just acknowledged.
+    pub reads_followers: bool,
+    pub limits: ClientLimits,
+}
+
+/// The settings that the user means as limits, which then also bind the clients that Tribunal adds.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct ClientLimits {
+    pub binds_keys: bool,
+    pub binds_rate: bool,
 }
 
 /// The numbers of extra clients that pile requests up at a node.
@@ -116,6 +126,8 @@ pub(crate) struct TimingBounds {
     pub recovery: Duration,
     /// `None` if nothing suggests that the store can fail over.
     pub failover: Option<Duration>,
+    /// The limit of all waits together.
+    pub delay_max: Duration,
 }
 
 /// The conditions of a pass.
@@ -195,13 +207,15 @@ pub(crate) enum OptionalFeature {
     FileEvents,
     /// One of the default faults, of `--nemesis all`, or of a group.
     Fault(FaultKind),
+    /// A part of a default that does not fit into a limit of the user's.
+    BeyondLimit,
 }
 
 impl fmt::Display for UnavailableFeature {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let reason = &self.reason;
         match self.request {
-            OptionalFeature::PrivateNetwork => f.write_str(reason),
+            OptionalFeature::PrivateNetwork | OptionalFeature::BeyondLimit => f.write_str(reason),
             OptionalFeature::VolatileDisk => write!(f, "using the real disk instead of a volatile one: {reason}"),
             OptionalFeature::FileEvents => write!(f, "only log lines are crash points: {reason}"),
             OptionalFeature::Fault(kind) => write!(f, "leaving out the fault {kind}: {reason}"),
@@ -252,6 +266,11 @@ impl RunSpec {
         self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.client_count()
     }
 
+    /// Returns true if both the system and the user allow more clients than those of `--concurrency`.
+    pub fn takes_extra_clients(&self) -> bool {
+        self.system.takes_extra_clients && !self.config.no_pile_ups && !self.config.crash_test && self.clients.count > 1
+    }
+
     /// Returns true if the system promises to survive a kill of all its nodes.
     pub fn may_kill_all(&self) -> bool {
         let mut exclusions = self.nemesis.exclusions.iter();
@@ -287,6 +306,7 @@ impl RunSpec {
         context.functions = self.supported_functions().cloned();
         context.key_rotation = self.system.key_rotation.clone();
         context.has_versions = self.system.has_versions;
+        context.has_key_limit = self.clients.limits.binds_keys;
         context.roles = self.clients.roles.clone();
         context.read_share = self.read_share();
         context.is_simulated = self.system.has_virtual_time;

@@ -7,6 +7,7 @@ pub(crate) mod fault_target;
 pub(crate) mod first_requests;
 pub(crate) mod phases;
 mod progress;
+mod rate_limit;
 pub mod recorder;
 pub(crate) mod timing;
 pub(crate) mod tour;

@@ -13,6 +13,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use tokio::sync::oneshot;
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_env::Clock;
 use tribunal_history::jsonl::Writer;
@@ -67,6 +68,9 @@ struct RecordingState {
     exited: BTreeSet<NodeId>,
     first_start: Option<Duration>,
     acknowledged_writes: u64,
+    /// The clients that wait for the key of the next write, each with the node whose writes it ignores.
+    write_listeners: Vec<(NodeId, oneshot::Sender<String>)>,
+    invocation_count: u64,
     /// The kind of each active fault, by its step.
     active_faults: BTreeMap<u32, FaultKind>,
     unscheduled_steps: u32,
@@ -235,6 +239,19 @@ impl Recorder {
         self.lock().acknowledged_writes
     }
 
+    /// Returns the key of the next write that another node acknowledges.
+    pub(crate) fn next_write_except_on(&self, node: NodeId) -> oneshot::Receiver<String> {
+        let (sender, receiver) = oneshot::channel();
+        let listeners = &mut self.lock().write_listeners;
+        listeners.retain(|(_, earlier)| !earlier.is_closed());
+        listeners.push((node, sender));
+        receiver
+    }
+
+    pub(crate) fn invocation_count(&self) -> u64 {
+        self.lock().invocation_count
+    }
+
     pub(crate) fn active_faults(&self) -> Vec<FaultKind> {
         self.lock().active_faults.values().copied().collect()
     }
@@ -308,6 +325,7 @@ impl Recorder {
         let event = event(seq, time_ns, &mut state.counts);
         if let Event::Invoke(_) = event {
             state.invocations.insert(self.client, seq);
+            state.invocation_count += 1;
         }
         state.events.push(event);
     }
@@ -365,6 +383,14 @@ impl WorkloadRecorder for Recorder {
         state.acknowledged_writes += 1;
         let latest = state.acknowledged.entry(node).or_default();
         *latest = began.max(*latest);
+    }
+
+    fn key_written(&self, node: NodeId, key: &str) {
+        let listeners = &mut self.lock().write_listeners;
+        for (_, listener) in listeners.extract_if(.., |(ignored, _)| *ignored != node) {
+            // A client that has stopped waiting asks again.
+            let _ = listener.send(key.to_owned());
+        }
     }
 
     fn new_process(&self) -> ProcessId {

@@ -15,7 +15,7 @@ impl TimingBounds {
     pub fn to_adaptive_timing<'a>(self, store: &'a RunObserver<'_>) -> AdaptiveTiming<'a> {
         // A restart does the work of the first start, and also recovers data.
         let recovery = self.recovery.max(store.recorder.since_first_start() * 2);
-        AdaptiveTiming::new(store, recovery, self.failover)
+        AdaptiveTiming::new(store, recovery, self.failover).with_delay_max(self.delay_max)
     }
 }
 

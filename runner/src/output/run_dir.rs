@@ -94,6 +94,18 @@ impl RunDir {
         )))
     }
 
+    /// Makes the directory of a run that is a part of the test in `parent`.
+    pub(crate) fn create_within(parent: &Path, name: &str) -> Result<Self, RunDirError> {
+        let path = parent.join(name);
+        match file::create_dir(&path) {
+            Ok(()) => Ok(Self {
+                path,
+                name: name.to_owned(),
+            }),
+            Err(source) => Err(RunDirError { path, source }),
+        }
+    }
+
     /// Points `latest` at this run, atomically.
     pub fn link_latest(&self) -> Result<(), RunDirError> {
         let path = self.path.with_file_name(LATEST);

@@ -52,6 +52,7 @@ built_in! {
     Ranges: Coverage, "ranges", "Ranges were read";
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
+    FollowerReads: Coverage, "follower-reads", "Reads reached the followers";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
     LostWrites: Coverage, "lost-writes", "Lost values could be detected";
     Faults: Coverage, "faults", "Every fault was tested";
@@ -66,6 +67,7 @@ built_in! {
     Snapshots: Coverage, "snapshots", "Snapshots brought members up to date";
     VolatileDisk: Coverage, "volatile-disk", "The volatile disk was available";
     PrivateNetwork: Coverage, "private-network", "The private network was available";
+    WithinLimits: Coverage, "limits", "The defaults fit the limits";
 
     // Crash tests
     CrashRecovery: Safety, "crash-recovery", "The node recovers from every crash state";
@@ -130,7 +132,10 @@ impl BuiltInProperty {
         ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
-            (_, [Vacuous]) => matches!(self, Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster),
+            (_, [Vacuous]) => matches!(
+                self,
+                Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster | Self::WithinLimits
+            ),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
             (_, outcomes) => outcomes == [Pass, Fail, Vacuous],
         };

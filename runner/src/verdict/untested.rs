@@ -96,6 +96,8 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Pro
         (BuiltInProperty::WholeCluster, "more than one node"),
         (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),
         (BuiltInProperty::Followers, "the followers"),
+        (BuiltInProperty::FollowerReads, "reads on followers"),
+        (BuiltInProperty::WithinLimits, "defaults that exceed your limits"),
         (BuiltInProperty::PrivateNetwork, "the private network"),
         (BuiltInProperty::CrashTests, "crash states"),
         (BuiltInProperty::Tours, "tours of catch-ups and leader changes"),

@@ -4,10 +4,11 @@ use std::time::Duration;
 
 use anyhow::anyhow;
 use clap::Args;
+use tribunal_history::Property;
 use tribunal_reports::shell_word;
 use tribunal_runner::quorum::Quorum;
-use tribunal_runner::run_dir;
 use tribunal_runner::settings::secrets::redact_argument;
+use tribunal_runner::{Progress, run_dir};
 use tribunal_store::defect::Defect;
 use tribunal_world_process::System;
 
@@ -28,11 +29,10 @@ pub struct QuorumArgs {
     /// Plant a bug in the bundled store; see `tribunal list defects`
     #[arg(long, value_delimiter = ',', value_name = "NAME")]
     defect: Vec<String>,
-    /// How long the leader is left without a quorum
+    /// How long each minority keeps getting writes
     #[arg(long, default_value = "4s", value_parser = positive_duration, value_name = "TIME")]
     silence: Duration,
-    /// Test durability instead: write under faults, kill all nodes at once, and check that every majority has every
-    /// acknowledged write
+    /// Instead, crash all nodes, and check that each majority has every acknowledged write
     #[arg(long)]
     recall: bool,
     #[command(flatten)]
@@ -41,6 +41,15 @@ pub struct QuorumArgs {
 
 /// Largest cluster that is started, as etcd recommends.
 const NODES_MAX: u64 = 7;
+
+/// Prints a line for each run and each long probe. The other stages of these runs take hardly any time.
+struct Notices;
+
+impl Progress for Notices {
+    fn notice(&self, line: &str) {
+        status!("{line}");
+    }
+}
 
 /// Runs `tribunal quorum`.
 pub fn run(args: &QuorumArgs) -> CommandResult {
@@ -66,11 +75,12 @@ pub fn run(args: &QuorumArgs) -> CommandResult {
     run_dir::writable(&args.report.runs_dir, "quorum")?;
 
     let interrupted = interrupt::install_flag()?;
-    let report = quorum.run(&interrupted, &|result| {
+    let on_result = |result: &Property| {
         if first < last {
             status!("{}: {}", result.id, result.detail);
         }
-    })?;
+    };
+    let report = quorum.run_with_progress(&interrupted, &on_result, &Notices)?;
     let planted: String = args.defect.iter().map(|name| format!(" --defect {name}")).collect();
     let system = shell_word(&redact_argument(&args.system));
     let mode = match args.recall {

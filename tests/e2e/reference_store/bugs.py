@@ -11,6 +11,9 @@ class Bug(Enum):
     VOTES_FOR_STALE_LOG = "votes-for-stale-log"
     VOTE_BY_LENGTH = "vote-by-length"
     NO_QUORUM = "no-quorum"
+    QUORUM_OF_LIVE_NODES = "quorum-of-live-nodes"
+    OVERWRITE_SKIPS_QUORUM = "overwrite-skips-quorum"
+    CREATE_SKIPS_QUORUM = "create-skips-quorum"
 
     # Client requests
     LOCAL_READS = "local-reads"
@@ -23,6 +26,8 @@ class Bug(Enum):
     NO_FSYNC = "no-fsync"
     FOLLOWER_SKIPS_SYNC = "follower-skips-sync"
     LEADER_COUNTS_UNSYNCED = "leader-counts-unsynced"
+    CAS_SKIPS_SYNC = "cas-skips-sync"
+    REMOVE_SKIPS_SYNC = "remove-skips-sync"
     TORN_RECORD = "torn-record"
     DELETE_THEN_RENAME = "delete-then-rename"
     RENAME_BEFORE_SYNC = "rename-before-sync"

@@ -15,6 +15,7 @@ from storage import Storage
 ELECTION_TIMEOUT = 0.4
 QUORUM_TIMEOUT = 0.8
 LEASE_TIME = 0.08
+SILENT_AFTER = 1.0
 
 BACKOFF_MAX = 4
 ENTRIES_PER_MESSAGE = 200
@@ -35,6 +36,7 @@ class Progress:
         self.matched = 0
         # The latest read for which the follower has confirmed this leader.
         self.confirmed_read = 0
+        self.responded_at = time.monotonic()
 
 
 class Node:
@@ -155,13 +157,29 @@ class Node:
     # Commitment
 
     def _propose(self, command: Message) -> None:
-        self.log.append(self.log.last, [Entry(self.term, command)], sync=not Bug.LEADER_COUNTS_UNSYNCED.is_on)
-        self.wake_senders.notify_all()
-        self._commit()
+        kind = command["type"]
+        skips_sync = (
+            Bug.LEADER_COUNTS_UNSYNCED.is_on
+            or (Bug.CAS_SKIPS_SYNC.is_on and kind == "cas")
+            or (Bug.REMOVE_SKIPS_SYNC.is_on and kind == "remove")
+        )
+        is_overwrite = kind == "write" and command["key"] in self.machine.values
+        skips_quorum = (
+            (Bug.OVERWRITE_SKIPS_QUORUM.is_on and is_overwrite)
+            or (Bug.CREATE_SKIPS_QUORUM.is_on and kind == "create")
+            or (Bug.QUORUM_OF_LIVE_NODES.is_on and self._are_followers_silent())
+        )
 
-    def _commit(self) -> None:
+        self.log.append(self.log.last, [Entry(self.term, command)], sync=not skips_sync)
+        self.wake_senders.notify_all()
+        self._commit(skips_quorum)
+
+    def _are_followers_silent(self) -> bool:
+        return all(time.monotonic() - follower.responded_at > SILENT_AFTER for follower in self.followers.values())
+
+    def _commit(self, skips_quorum: bool = False) -> None:
         matched = [self.log.last.slot, *(follower.matched for follower in self.followers.values())]
-        needed = 1 if Bug.NO_QUORUM.is_on else self.quorum
+        needed = 1 if Bug.NO_QUORUM.is_on or skips_quorum else self.quorum
         slot = sorted(matched)[-needed]
         if self.log.contains(Position(self.term, slot)):
             self._apply_up_to(slot)
@@ -212,6 +230,7 @@ class Node:
             return
 
         follower = self.followers[peer]
+        follower.responded_at = time.monotonic()
         follower.send_after = min(response["slot"], self.log.last.slot)
         if follower.confirmed_read < request["read"]:
             follower.confirmed_read = request["read"]

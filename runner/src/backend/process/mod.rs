@@ -313,6 +313,7 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     // The run reports a mistake in the file.
     let details = file.details().unwrap_or_default();
     traits.routes_to_leader = details.route == Route::Leader;
+    traits.has_stale_followers = details.has_stale_followers();
     traits.promises_failover = details.promises_failover();
     traits.quorum = details.quorum().map(|quorum| match quorum.is_durable() {
         true => QuorumPromise::Durable,

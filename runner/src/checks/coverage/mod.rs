@@ -356,6 +356,9 @@ pub(crate) fn unavailable_feature_properties(spec: &RunSpec) -> Vec<Property> {
         OptionalFeature::PrivateNetwork => {
             Some(BuiltInProperty::PrivateNetwork.property(Assessment::untested(&missing.reason)))
         }
+        OptionalFeature::BeyondLimit => {
+            Some(BuiltInProperty::WithinLimits.property(Assessment::untested(&missing.reason)))
+        }
         OptionalFeature::VolatileDisk => {
             let detail = format!(
                 "the system file asks for a volatile disk, which is unavailable: {}",

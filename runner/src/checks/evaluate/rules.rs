@@ -175,6 +175,7 @@ fn quorum(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
 
     found.findings.extend(measured.unproved_write.clone());
     quorum::identify_writes(&mut found.findings, events, &spec.clients.roles);
+    found.findings.extend(measured.missed_write.clone());
 
     // A disk or a switch that has failed may have let a write through.
     if seen.harness_errors.is_empty() {

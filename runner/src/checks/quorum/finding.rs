@@ -1,11 +1,13 @@
-//! The finding of a write without a quorum. Whatever its source, it has the client's operation and the state of each node.
+//! The findings of a write without a quorum, and of one that a majority did not recall. Each has the client's operation.
 
 use itertools::Itertools as _;
 use tribunal_checker::explain::labelled;
 use tribunal_history::operation::pair;
 use tribunal_history::picture::{Holding, MemberPicture, Standing};
 use tribunal_history::text::listed;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, Term};
+use tribunal_history::{
+    AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, ProcessId, Seq, Term,
+};
 use tribunal_workload::FunctionRoles;
 use tribunal_world_process::cluster::observer::DiskProgress;
 
@@ -50,7 +52,8 @@ fn successful_operations(events: &[Event]) -> Vec<Operation> {
         .collect()
 }
 
-fn add_write(finding: &mut Finding, write: &Operation) {
+/// Returns the key of a write, and a label such as `write k3 = 7`.
+fn key_and_label(write: &Operation) -> (Option<String>, String) {
     let key = write
         .input
         .get("key")
@@ -58,9 +61,14 @@ fn add_write(finding: &mut Finding, write: &Operation) {
     let label = match (&key, write.input.get("value")) {
         (Some(key), Some(value)) => format!("{} {key} = {value}", write.function),
         (None, Some(value)) => format!("{} {value}", write.function),
-        (_, None) => operation_label(write),
+        (Some(key), None) => format!("{} {key}", write.function),
+        (None, None) => operation_label(write),
     };
+    (key, label)
+}
 
+fn add_write(finding: &mut Finding, write: &Operation) {
+    let (key, label) = key_and_label(write);
     let answered_ns = write.completed_ns.unwrap_or(write.invoked_ns);
     let seconds = answered_ns as f64 / 1e9;
     finding.sentence += &format!(
@@ -72,6 +80,47 @@ fn add_write(finding: &mut Finding, write: &Operation) {
     }
     finding.key = key;
     finding.operations = vec![labelled(write, label)];
+}
+
+/// An acknowledged write that a majority did not have after all nodes had crashed.
+pub(crate) struct MissedWrite<'a> {
+    pub write: &'a Operation,
+    /// The read that lacks it.
+    pub read: Option<&'a Operation>,
+    pub majority: &'a [NodeId],
+    pub loses_unsynced: bool,
+}
+
+impl MissedWrite<'_> {
+    pub fn finding(&self) -> Finding {
+        let (key, label) = key_and_label(self.write);
+        let sentence = format!(
+            "{} acknowledged `{label}` at {:.3} s, but {} did not have it when they restarted without the other nodes.",
+            self.write.node,
+            self.write.completed_ns.unwrap_or_default() as f64 / 1e9,
+            listed(self.majority)
+        );
+        let crash = match self.loses_unsynced {
+            true => "All voters lost power at once",
+            false => "All voters were killed at once",
+        };
+
+        // The two come from separate recordings, so they are numbered again.
+        let read = self.read.map(|read| labelled(read, operation_label(read)));
+        let mut operations = Vec::from_iter([labelled(self.write, label)].into_iter().chain(read));
+        for (index, operation) in (0..).zip(&mut operations) {
+            operation.process = ProcessId(index);
+            operation.invoked = Seq(u64::from(index) * 2);
+            operation.completed = Some(Seq(u64::from(index) * 2 + 1));
+        }
+        Finding {
+            key,
+            context: format!("{crash}, and this majority was started from the data that it had then."),
+            time_ns: operations.last().and_then(|last| last.completed_ns).unwrap_or_default(),
+            operations,
+            ..Finding::new(BuiltInProperty::MajorityRecall.id(), AnomalyClass::LostWrite, sentence)
+        }
+    }
 }
 
 impl QuorumProbes {

@@ -4,18 +4,18 @@
 //! Time decides only whether a probe without an acknowledgment counts as a witness.
 
 mod finding;
+mod probe;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
-use std::path::PathBuf;
-use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::{NodeId, Property, Seq};
-use tribunal_world_process::cluster::observer::DiskProgress;
+use tribunal_history::{NodeId, Property};
+use tribunal_reports::probes::ProbeTable;
 
-pub(crate) use self::finding::{identify_writes, is_from_probe};
+pub(crate) use self::finding::{MissedWrite, identify_writes, is_from_probe};
+pub(crate) use self::probe::{Acknowledgment, Means, Obstacle, Probe, ProbeResponse};
 use crate::config::quorum::QuorumPromise;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
@@ -29,95 +29,15 @@ pub(crate) struct QuorumProbes {
     pub replicas: usize,
     /// The other nodes, which keep running.
     pub bystanders: Vec<NodeId>,
+    /// True if the system promises that any majority serves.
+    pub promises_failover: bool,
     pub probes: Vec<Probe>,
     /// The first reason why each promise was not probed as planned.
     pub obstacles: BTreeMap<QuorumPromise, Obstacle>,
     /// True if the whole cluster has acknowledged a write.
     pub has_served: bool,
-}
-
-/// Fresh writes that were sent while only some voters were able to take part.
-#[derive(Clone, Debug)]
-pub(crate) struct Probe {
-    pub means: Means,
-    pub able: Vec<NodeId>,
-    pub leader: Option<NodeId>,
-    /// The time after which the fault ended, unless a write was acknowledged.
-    pub window: Duration,
-    pub response: ProbeResponse,
-}
-
-/// The way in which a probe disables nodes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Means {
-    Pause,
-    Cut,
-    HoldSyncs,
-}
-
-impl Means {
-    pub fn promise(self) -> QuorumPromise {
-        match self {
-            Self::Pause | Self::Cut => QuorumPromise::Replicated,
-            Self::HoldSyncs => QuorumPromise::Durable,
-        }
-    }
-
-    pub fn describe(self) -> &'static str {
-        match self {
-            Self::Pause => "paused",
-            Self::Cut => "cut off from all other nodes",
-            Self::HoldSyncs => "syncs held",
-        }
-    }
-}
-
-#[derive(Clone, Debug)]
-pub(crate) enum ProbeResponse {
-    Acknowledged(Acknowledgment),
-    /// The write had to wait, which makes the probe a witness.
-    Blocked,
-    /// The write failed at once, as it does without a leader.
-    Rejected,
-}
-
-#[derive(Clone, Debug)]
-pub(crate) struct Acknowledgment {
-    pub invoked: Seq,
-    pub node: NodeId,
-    /// Empty unless syncs were held.
-    pub disks: BTreeMap<NodeId, DiskProgress>,
-}
-
-/// The reason why a probe has no result.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(crate) enum Obstacle {
-    #[error("the exclusions or the system rule out the faults that a probe needs")]
-    Forbidden,
-    #[error("the voters are not known after changes of the members")]
-    MembersChanged,
-    #[error("holding syncs needs the volatile disk, which these nodes do not have; see `tribunal doctor`")]
-    NoDisks,
-    #[error(
-        "fewer than two nodes count as voters; name them, as in quorum = {{ promise = \"durable\", voters = [\"ROLE\"] }}"
-    )]
-    TooFewVoters,
-    #[error("the cluster did not acknowledge writes before a probe")]
-    NotServing,
-    #[error("the leader rejected each write at once, which it also would without a majority's support")]
-    Rejected,
-    #[error("a fault could not be confirmed: {0}")]
-    Unconfirmed(String),
-    #[error("a write did not wait for held syncs, but the nodes also write to {}; move that file into {{data}}", .0.display())]
-    FileOutsideData(PathBuf),
-    #[error(
-        "a write was acknowledged, and no node changed a file in {{data}}; either it is not durable, or the files are elsewhere"
-    )]
-    DataUnchanged,
-    #[error(
-        "a write was acknowledged, and no node has ever called fsync; either it is not durable, or the store uses sync(2) or syncfs(2), which Tribunal cannot hold"
-    )]
-    NeverSynced,
+    /// Whether another node has served while the leader was paused, if that was tried.
+    pub has_failed_over: Option<bool>,
 }
 
 /// Returns the property, and the coverage of its probes if the run has any. `has_evidence` is true if the nodes' own
@@ -141,8 +61,21 @@ impl QuorumProbes {
     /// Returns the clearest probe that violates this promise or a weaker one.
     pub fn violation(&self, promise: QuorumPromise) -> Option<(&Probe, &Acknowledgment)> {
         self.acknowledged()
-            .filter(|(probe, _)| probe.means.promise() <= promise && probe.able.len() < self.majority())
+            .filter(|(probe, _)| self.could_violate(probe, promise))
             .min_by_key(|(probe, _)| (probe.means.promise(), probe.able.len()))
+    }
+
+    /// Returns the probes for the run directory.
+    pub fn table(&self, workload: &str, promise: QuorumPromise) -> ProbeTable {
+        let records = self.probes.iter().map(|probe| {
+            let is_acknowledged = matches!(probe.response, ProbeResponse::Acknowledged(_));
+            probe.to_record(self.voters.len(), is_acknowledged && self.could_violate(probe, promise))
+        });
+        ProbeTable::new(workload, records.collect())
+    }
+
+    fn could_violate(&self, probe: &Probe, promise: QuorumPromise) -> bool {
+        probe.means.promise() <= promise && probe.able.len() < self.majority()
     }
 
     fn acknowledged(&self) -> impl Iterator<Item = (&Probe, &Acknowledgment)> {
@@ -153,21 +86,29 @@ impl QuorumProbes {
     }
 
     fn properties(&self, spec: &RunSpec, promise: QuorumPromise, has_evidence: bool) -> Vec<Property> {
-        let measured = self.describe_fewest();
         if self.violation(promise).is_some() {
+            let measured = self.describe_fewest("a write was acknowledged with as few as", "able to");
             return vec![BuiltInProperty::Quorum.property(Assessment::violated(measured))];
         }
 
-        let checked = self.probes.iter().filter(|probe| probe.means.promise() <= promise);
-        let refuting = checked.filter(|probe| probe.able.len() < self.majority()).collect_vec();
+        let measured = self.describe_fewest("each write waited for", "to");
+        let refuting = self.probes.iter().filter(|probe| probe.able.len() < self.majority());
+        let refuting = refuting
+            .filter(|probe| !matches!(probe.response, ProbeResponse::Acknowledged(_)))
+            .collect_vec();
         let blocked = refuting
             .iter()
-            .filter(|probe| matches!(probe.response, ProbeResponse::Blocked))
+            .filter(|probe| matches!(probe.response, ProbeResponse::Waited))
             .count();
-        let counts = format!(
-            "of {} without a quorum, {blocked} blocked their writes, and any others rejected them",
-            counted(refuting.len(), "probe")
-        );
+        let kinds = refuting.iter().flat_map(|probe| &probe.kinds).sorted().dedup();
+        let counts = match refuting.len() {
+            0 => "the only node has every write".to_owned(),
+            all => format!(
+                "writes waited in {blocked} of {} without a quorum ({})",
+                counted(all, "probe"),
+                kinds.map(|kind| kind.name()).join(", ")
+            ),
+        };
 
         // The only node of a cluster has received whatever it acknowledges.
         let witnesses = blocked + usize::from(self.voters.len() == 1 && self.has_served);
@@ -178,13 +119,16 @@ impl QuorumProbes {
         let longest = refuting.iter().map(|probe| probe.window).max();
         let waited = longest.map(|time| format!("; probes lasted up to {:.1} s", time.as_secs_f64()));
         let note = unpromised.map(|(_, obstacle)| format!("; syncs were not measured: {obstacle}"));
-        let held = Assessment::from_observation_count(
-            witnesses,
-            measured + &waited.unwrap_or_default() + &note.unwrap_or_default(),
-        );
+        let failover =
+            (self.has_failed_over == Some(false)).then(|| "; no node took over from the paused leader".to_owned());
+        let sentence = [Some(measured), waited, failover, note].into_iter().flatten().collect();
+        let held = Assessment::from_observation_count(witnesses, sentence);
 
         let is_command = spec.config.quorum_experiment.is_some();
         let (property, coverage) = match self.obstacles.range(..=promise).next() {
+            _ if let Some(gap) = self.describe_unavailable_majority() => {
+                (Assessment::untested(&gap), Assessment::untested(gap).fail_if_untested())
+            }
             None if spec.system.quorum > Some(promise) && !has_evidence => (
                 held,
                 Assessment::untested("no syncs were held; that needs --quorum durable, and FUSE"),
@@ -200,10 +144,7 @@ impl QuorumProbes {
             Some((unprobed, obstacle)) => {
                 let is_chosen = matches!(obstacle, Obstacle::Forbidden | Obstacle::MembersChanged);
                 let gap = Assessment::untested(self.describe_gap(*unprobed, obstacle));
-                (
-                    Assessment::untested(self.describe_fewest()),
-                    gap.fail_if_required_and_untested(is_command || !is_chosen),
-                )
+                (gap.clone(), gap.fail_if_required_and_untested(is_command || !is_chosen))
             }
         };
         vec![
@@ -217,7 +158,7 @@ impl QuorumProbes {
         let is_replicated = self.probes.iter().any(|probe| {
             probe.means.promise() == QuorumPromise::Replicated
                 && probe.able.len() < self.majority()
-                && matches!(probe.response, ProbeResponse::Blocked)
+                && matches!(probe.response, ProbeResponse::Waited)
         });
         if unprobed != QuorumPromise::Durable || !is_replicated {
             return obstacle.to_string();
@@ -231,12 +172,34 @@ impl QuorumProbes {
         format!("writes are replicated on a majority, but their syncs were not tested: {obstacle}{remedy}")
     }
 
-    /// Says with how few able voters a write was acknowledged.
-    fn describe_fewest(&self) -> String {
+    /// Explains why waiting writes show nothing, if they also wait with a majority that should serve.
+    fn describe_unavailable_majority(&self) -> Option<String> {
+        let voters = self.voters.len();
+        let majority = voters / 2 + 1;
+        let is_bare =
+            |probe: &&Probe| probe.means.promise() == QuorumPromise::Replicated && probe.able.len() == majority;
+        let longest = self.probes.iter().filter(is_bare).map(|probe| probe.window).max()?;
+
+        let has_served = self
+            .acknowledged()
+            .any(|(probe, _)| probe.means.promise() == QuorumPromise::Replicated && probe.able.len() <= majority);
+        (self.promises_failover && !has_served && !self.obstacles.contains_key(&QuorumPromise::Replicated)).then(|| {
+            format!(
+                "the store promises failover, but {majority} of {voters} nodes acknowledged no write within {:.0} s; fix that, or \
+                 remove `failover` if it needs more than a majority",
+                longest.as_secs_f64()
+            )
+        })
+    }
+
+    /// Says with how few able voters a write was acknowledged, after these words and with `link` before each verb.
+    fn describe_fewest(&self, beginning: &str, link: &str) -> String {
         let voters = self.voters.len();
         let fewest = |promise: QuorumPromise| {
             if self.obstacles.get(&promise) == Some(&Obstacle::NeverSynced) {
-                return Some(format!("0 of {voters} nodes that had ever called fsync"));
+                return Some(format!(
+                    "0 of {voters} nodes {link} sync it (none has ever called fsync)"
+                ));
             }
 
             let sizes = self
@@ -247,7 +210,7 @@ impl QuorumProbes {
             let was_probed = self.probes.iter().any(|probe| probe.means.promise() == promise)
                 || voters == 1 && promise == QuorumPromise::Replicated;
             let is_known = was_probed && !self.obstacles.contains_key(&promise) || fewest < self.majority();
-            (is_known && self.has_served).then(|| format!("{fewest} of {voters} nodes able to {} it", promise.verb()))
+            (is_known && self.has_served).then(|| format!("{fewest} of {voters} nodes {link} {} it", promise.verb()))
         };
         match QuorumPromise::ALL
             .into_iter()
@@ -256,7 +219,7 @@ impl QuorumProbes {
             .as_str()
         {
             "" => "no probe gave a result".to_owned(),
-            parts => format!("a write was acknowledged with as few as {parts}"),
+            parts => format!("{beginning} {parts}"),
         }
     }
 }

@@ -1,15 +1,21 @@
-use tribunal_history::Outcome;
+use std::time::Duration;
+
+use tribunal_history::{Outcome, Seq};
+use tribunal_workload::WriteKind;
 
 use super::Means::{HoldSyncs, Pause};
-use super::ProbeResponse::{Blocked, Rejected};
+use super::ProbeResponse::Waited;
 use super::QuorumPromise::{Durable, Replicated};
 use super::*;
 use crate::config::resolve::tests::resolved;
+
+const REJECTED: ProbeResponse = ProbeResponse::Rejected { after: Duration::ZERO };
 
 fn acknowledged() -> ProbeResponse {
     ProbeResponse::Acknowledged(Acknowledgment {
         invoked: Seq(0),
         node: NodeId(1),
+        kind: WriteKind::Plain,
         disks: BTreeMap::new(),
     })
 }
@@ -20,6 +26,7 @@ fn probed(voters: u16, probes: &[(Means, u16, ProbeResponse)]) -> QuorumProbes {
         means,
         able: nodes(able),
         leader: Some(NodeId(1)),
+        kinds: vec![WriteKind::Plain],
         window: Duration::ZERO,
         response,
     });
@@ -47,8 +54,8 @@ fn only_a_blocked_write_is_a_witness() {
             .remove(index)
         }
     };
-    BuiltInProperty::Quorum.assert_expected_outcomes([Blocked, acknowledged(), Rejected].map(row(0)));
-    BuiltInProperty::QuorumProbes.assert_expected_outcomes([Blocked, Rejected].map(row(1)));
+    BuiltInProperty::Quorum.assert_expected_outcomes([Waited, acknowledged(), REJECTED].map(row(0)));
+    BuiltInProperty::QuorumProbes.assert_expected_outcomes([Waited, REJECTED].map(row(1)));
 }
 
 #[test]
@@ -63,14 +70,14 @@ fn half_of_the_voters_is_no_quorum() {
 fn failed_control_and_unpromised_syncs_are_only_measured() {
     let probes = probed(
         3,
-        &[(Pause, 2, Blocked), (Pause, 1, Blocked), (HoldSyncs, 0, acknowledged())],
+        &[(Pause, 2, Waited), (Pause, 1, Waited), (HoldSyncs, 0, acknowledged())],
     );
     let property = assess(&probes, Replicated).remove(0);
     assert_eq!(property.verdict, Outcome::Pass);
     assert!(
         property
             .detail
-            .contains("3 of 3 nodes able to receive it, and 0 of 3 nodes able to sync it"),
+            .contains("each write waited for 3 of 3 nodes to receive it, and 0 of 3 nodes to sync it"),
         "{property:?}"
     );
     assert_eq!(assess(&probes, Durable)[0].verdict, Outcome::Fail);
@@ -78,7 +85,7 @@ fn failed_control_and_unpromised_syncs_are_only_measured() {
 
 #[test]
 fn store_that_cannot_be_held_is_neither_accused_nor_passed() {
-    let mut probes = probed(3, &[(Pause, 1, Blocked), (HoldSyncs, 1, Blocked)]);
+    let mut probes = probed(3, &[(Pause, 1, Waited), (HoldSyncs, 1, Waited)]);
     probes.obstacles.insert(Durable, Obstacle::NeverSynced);
     let verdicts = |promise| assess(&probes, promise).iter().map(|one| one.verdict).collect_vec();
     assert_eq!(verdicts(Durable), [Outcome::Vacuous, Outcome::Fail]);
@@ -88,11 +95,11 @@ fn store_that_cannot_be_held_is_neither_accused_nor_passed() {
 #[test]
 fn gap_in_durability_still_reports_replication() {
     for (response, unprobed, is_reported) in [
-        (Blocked, Durable, true),
-        (Rejected, Durable, false),
-        (Blocked, Replicated, false),
+        (Waited, Durable, true),
+        (REJECTED, Durable, false),
+        (Waited, Replicated, false),
     ] {
-        let mut probes = probed(3, &[(Pause, 2, Blocked), (Pause, 1, response)]);
+        let mut probes = probed(3, &[(Pause, 2, Waited), (Pause, 1, response)]);
         probes.obstacles.insert(unprobed, Obstacle::DataUnchanged);
         let gap = assess(&probes, Durable).remove(1);
         assert_eq!(gap.verdict, Outcome::Fail);
@@ -101,5 +108,18 @@ fn gap_in_durability_still_reports_replication() {
             is_reported,
             "{gap:?}"
         );
+    }
+}
+
+#[test]
+fn promised_failover_needs_a_majority_that_serves() {
+    for (promises_failover, control, verdict) in [
+        (true, acknowledged(), Outcome::Pass),
+        (true, Waited, Outcome::Fail),
+        (false, Waited, Outcome::Pass),
+    ] {
+        let mut probes = probed(3, &[(Pause, 1, Waited), (Pause, 2, control)]);
+        probes.promises_failover = promises_failover;
+        assert_eq!(assess(&probes, Replicated)[1].verdict, verdict);
     }
 }

@@ -32,7 +32,7 @@ use crate::support::STAMP;
 use crate::support::threads::cores;
 use crate::verdict::outcome::ExitPolicy;
 
-/// Time that a run on processes is assumed to take besides its phase under faults, until one was measured.
+/// Time that a run on processes is assumed to take beyond its planned time, until one was measured.
 const OVERHEAD: Duration = Duration::from_secs(10);
 
 /// Largest number of directories of simulated runs that are kept; the others can be repeated exactly by their seed.
@@ -160,9 +160,38 @@ struct CampaignSource<'a> {
     pending: VecDeque<Planned>,
     /// Number of simulations in progress.
     simulations: usize,
-    /// Longest time that a run on processes took besides its phase under faults.
+    /// Longest time that a run on processes took beyond its planned time.
     overhead: Option<Duration>,
     counts: RunCounts,
+}
+
+impl CampaignSource<'_> {
+    fn expected_time(&self, case: &ResolvedCase, is_short_of_time: bool) -> Duration {
+        case.planned_time(is_short_of_time) + self.overhead.unwrap_or(OVERHEAD)
+    }
+
+    /// Returns true if a default run must do without its additions.
+    fn must_shorten(&self, case: &ResolvedCase, time_left: Duration) -> bool {
+        if case.additions.is_zero() || time_left == Duration::MAX {
+            return false;
+        }
+
+        let pending = self.pending.iter().map(|(index, _)| &self.campaign.cases[*index]);
+        let others: Duration = pending
+            .filter(|other| !other.is_simulated)
+            .map(|other| self.expected_time(other, true))
+            .sum();
+        let others = others / self.campaign.jobs.max(1) as u32;
+
+        let [short, long] = [true, false].map(|is_short| self.expected_time(case, is_short));
+        needs_short_run(short, long, others, time_left)
+    }
+}
+
+/// Returns true if only the short form of a run lets it, or the `others` after it, fit. If those cannot fit anyway, the budget
+/// cuts seeds instead.
+fn needs_short_run(short: Duration, long: Duration, others: Duration, time_left: Duration) -> bool {
+    long > time_left || short + others <= time_left && long + others > time_left
 }
 
 impl TestSource for CampaignSource<'_> {
@@ -175,20 +204,26 @@ impl TestSource for CampaignSource<'_> {
         let may_start = |(case, _): &mut Planned| cases[*case].is_simulated || self.simulations == 0;
         while let Some((index, seed)) = self.pending.pop_front_if(may_start) {
             let case = &cases[index];
-            if !case.is_simulated && case.time_limit + self.overhead.unwrap_or(OVERHEAD) > time_left {
+            let is_short_of_time = self.must_shorten(case, time_left);
+            let spare_time = time_left.checked_sub(self.expected_time(case, is_short_of_time));
+            if !case.is_simulated && spare_time.is_none() {
                 // A shorter run of another case may still fit.
                 self.counts.skipped += 1;
                 continue;
             }
 
             let mut config = case.settings.with_seed(case.settings.seed.unwrap_or(seed));
+            config.is_short_of_time = is_short_of_time;
+            config.spare_time = spare_time;
             self.results.configure_run(&mut config);
-            config.write_once_keys = match is_saved_test(&self.campaign.plan.cases[index]) {
+            if is_saved_test(&self.campaign.plan.cases[index]) {
                 // Other requests might not show its failure.
-                true => case.settings.write_once_keys,
+                config.write_once_keys = case.settings.write_once_keys;
+                config = config.with_limits(case.settings.limits.clone());
+            } else if !case.is_simulated && !config.crash_test {
                 // These keys change the class of a failure, so the campaign that becomes the baseline needs them too.
-                false => config.write_once_keys || !case.is_simulated && !config.crash_test,
-            };
+                config.prefer_write_once_keys();
+            }
             self.simulations += usize::from(case.is_simulated);
             return Ok(Some(((index, seed), config)));
         }
@@ -201,7 +236,8 @@ impl TestSource for CampaignSource<'_> {
         if case.is_simulated {
             self.simulations -= 1;
         } else if case.command.is_none() {
-            self.overhead = self.overhead.max(Some(ended.took.saturating_sub(case.time_limit)));
+            let planned = case.planned_time(config.is_short_of_time);
+            self.overhead = self.overhead.max(Some(ended.took.saturating_sub(planned)));
         }
 
         let (mut run, dir) = ended
@@ -272,4 +308,27 @@ fn simulate(test: &Test, dirs: &AtomicUsize, interrupted: &AtomicBool) -> anyhow
 /// Returns the directory for all runs of a command other than `run`.
 fn command_dir(config: &RunConfig, seed: u64) -> PathBuf {
     config.runs_dir.join(&config.name).join(seed.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn default_run_is_shortened_only_if_that_saves_runs() {
+        for (others, time_left, expected) in [
+            (0, 59, true),
+            (0, 61, false),
+            (80, 120, true),
+            (80, 150, false),
+            (4_000, 900, false),
+        ] {
+            let [short, long, others, time_left] = [40, 60, others, time_left].map(Duration::from_secs);
+            assert_eq!(
+                needs_short_run(short, long, others, time_left),
+                expected,
+                "{others:?} {time_left:?}"
+            );
+        }
+    }
 }

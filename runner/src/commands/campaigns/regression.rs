@@ -117,6 +117,16 @@ impl Regression {
         }
         flags.insert("seed".to_owned(), test.seed().to_string());
 
+        // A saved test has only the limits that it names.
+        flags.remove("limits");
+        flags.extend(
+            test.spec
+                .record
+                .flags
+                .get("limits")
+                .map(|names| ("limits".to_owned(), names.clone())),
+        );
+
         let property = finding.map_or(&violated.id, |finding| &finding.property).clone();
 
         // A default run holds syncs only if its machine can, and no other violation needs that.
@@ -166,13 +176,15 @@ impl Regression {
 
     /// Runs the test as the campaign will, `runs` times. Returns `None` if it was interrupted.
     pub fn measure(&self, runs: u32, runner: &mut dyn TestRunner) -> Result<Option<FailureRate>, RegressionError> {
+        let saved = RunConfig::from_flags(&self.flags)?;
+        let limits = saved.limits.clone();
         let config = RunConfig {
             name: "regression".to_owned(),
             system: self.system.clone(),
             runs_dir: self.runs_dir.clone(),
             fail_fast: self.fails_fast(),
             no_sensitivity: true,
-            ..RunConfig::from_flags(&self.flags)?
+            ..saved.with_limits(limits)
         };
 
         let mut rate = FailureRate::default();

@@ -15,6 +15,7 @@ use super::document::RunsTable;
 use super::file::{CampaignFile, FileError};
 use crate::backend::Backend;
 use crate::batch::plan::is_exploration;
+use crate::config::quorum::PROBE_TIME;
 use crate::config::resolve::ignored::{IgnoredSetting, SettingUsage};
 use crate::config::{Registry, RunConfig};
 
@@ -42,9 +43,24 @@ pub(super) struct ResolvedCase {
     pub command: Option<OtherCommand>,
     /// True if it runs in virtual time.
     pub is_simulated: bool,
-    pub time_limit: Duration,
+    time_limit: Duration,
+    /// The time that a default run needs for its walk and its quorum probes. The walk is a part of the time limit.
+    pub additions: Duration,
+    probe_time: Duration,
     pub backend: Backend,
     usage: SettingUsage,
+}
+
+impl ResolvedCase {
+    /// Returns the time of its faults and probes.
+    pub fn planned_time(&self, is_short_of_time: bool) -> Duration {
+        self.time_limit + self.probe_time
+            - if is_short_of_time {
+                self.additions
+            } else {
+                Duration::ZERO
+            }
+    }
 }
 
 /// Checks every setting and every combination.
@@ -172,7 +188,20 @@ fn resolve_case(flags: &[String], name: &str) -> Result<ResolvedCase, CaseError>
         .with_seed(settings.seed.unwrap_or(1))
         .test(&Registry::default());
     let test = test.map_err(CaseError::Settings)?;
+
+    // Only what the file did not ask for can be left out.
+    let is_default = command.is_none() && settings.nemesis.is_none() && settings.time_limit.is_none();
+    let probe_time = match is_default && settings.quorum.is_none() && test.spec.config.quorum.is_some() {
+        true => PROBE_TIME,
+        false => Duration::ZERO,
+    };
+    let walk_time = match is_default && test.spec.has_walk() && test.spec.checks.extensions.nemesis.faults.is_none() {
+        true => test.time_limit() - test.spec.walk_start(),
+        false => Duration::ZERO,
+    };
     Ok(ResolvedCase {
+        additions: walk_time + probe_time,
+        probe_time,
         usage: SettingUsage::from_run(&settings, &test.spec),
         settings,
         is_simulated: test.has_virtual_time() || is_exploration(flags),

@@ -42,15 +42,20 @@ impl TestClient {
             }
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
-        let response = match self.client.call(op.call.clone(), self.within).await {
-            Ok(response) => response,
-            Err(failure) => return OpResult::Unknown(describe_failure(&failure)),
-        };
-        match self.messages.proceed(op, &[response]) {
-            Ok(Next::Done(output)) => OpResult::Done(output),
-            Ok(Next::Failed(cause)) => OpResult::Refused(cause.text),
-            Ok(Next::Ask(..)) => OpResult::Unknown("it would take another request".to_owned()),
-            Err(bad) => OpResult::Unknown(bad.to_string()),
+
+        let mut call = op.call.clone();
+        let mut responses = Vec::new();
+        loop {
+            match self.client.call(call, self.within).await {
+                Ok(response) => responses.push(response),
+                Err(failure) => return OpResult::Unknown(describe_failure(&failure)),
+            }
+            match self.messages.proceed(op, &responses) {
+                Ok(Next::Done(output)) => return OpResult::Done(output),
+                Ok(Next::Failed(cause)) => return OpResult::Refused(cause.text),
+                Ok(Next::Ask(next, _)) => call = next,
+                Err(bad) => return OpResult::Unknown(bad.to_string()),
+            }
         }
     }
 

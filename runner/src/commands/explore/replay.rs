@@ -100,6 +100,7 @@ impl Replay {
             ),
         ];
         let report = ReportWithoutHistory {
+            dir: None,
             name: "explore",
             workload: "traces of the model".to_owned(),
             system: "the bundled store".to_owned(),

@@ -212,6 +212,7 @@ impl Exploration {
             })
             .unzip();
         ReportWithoutHistory {
+            dir: None,
             name: "explore",
             workload: parts.iter().map(|part| part.name).join(", "),
             system: "the protocol model".to_owned(),

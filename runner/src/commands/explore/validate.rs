@@ -130,6 +130,7 @@ impl<'a> Validation<'a> {
         });
         let interrupted = self.is_interrupted() && all.unexplained == 0;
         ReportWithoutHistory {
+            dir: None,
             name: "explore",
             workload: "evidence of runs".to_owned(),
             system: "the bundled store".to_owned(),

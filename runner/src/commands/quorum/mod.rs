@@ -1,10 +1,11 @@
 //! Counts how many nodes a write needs, from outside.
 //!
-//! Each cluster size gets a short run without a fault schedule, which ends with the probes or with a [`Quorum::recall`].
+//! Each cluster size gets a short run without a fault schedule, which ends with the probes or with a [`Quorum::recall`]. If
+//! the client has further workloads, each gets such a run too. These runs are subdirectories of the test's own directory.
 #![expect(clippy::disallowed_methods, reason = "it waits for real processes")]
 
 use std::ops::RangeInclusive;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
@@ -12,25 +13,27 @@ use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use futures_util::future::{AbortHandle, Abortable, pending};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Property, PropertyClass, Report};
+use tribunal_history::{Finding, Outcome, Property, PropertyClass, Record as _, Report};
 use tribunal_reports::plural;
+use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::System;
 
 use crate::backend::{Backend, BackendDriver as _, Test};
-use crate::checks::quorum::is_from_probe;
 use crate::config::capabilities::Defaults;
 use crate::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads};
 use crate::config::resolve::CallerOptions;
 use crate::config::{Registry, RunConfig};
-use crate::execution::Quiet;
+use crate::execution::{Progress, Quiet};
+use crate::output::RunError;
 use crate::output::report::ReportWithoutHistory;
+use crate::output::run_dir::{RunDir, STAMP};
 use crate::support::threads::{block_on, wait_until_set};
 use crate::verdict::headline::headline;
 use crate::verdict::outcome::{ExitPolicy, outcome};
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The run before the experiment only has to show that the client works.
-const RUN_FLAGS: [&str; 9] = [
+const RUN_FLAGS: [&str; 8] = [
     "--nemesis=none",
     "--trigger=none",
     "--time-limit=100ms",
@@ -39,8 +42,10 @@ const RUN_FLAGS: [&str; 9] = [
     "--no-sensitivity",
     "--no-pile-ups",
     "--fault-timing=fixed",
-    "--name=quorum-nodes",
 ];
+
+/// The name of the directory for these tests, below the directory for runs.
+const NAME: &str = "quorum";
 
 /// The settings of a quorum test.
 #[derive(Clone, Debug)]
@@ -57,6 +62,27 @@ pub struct Quorum {
     pub recall: bool,
     /// Directory for logs and data.
     pub runs_dir: PathBuf,
+}
+
+/// One run of a test.
+#[derive(Clone, Copy)]
+struct Part {
+    nodes: u16,
+    /// `None` for the default of a system without a file.
+    workload: Option<&'static str>,
+    /// False for a further workload.
+    is_first: bool,
+}
+
+/// The results of the runs so far.
+#[derive(Default)]
+struct Results {
+    /// The answer for each size.
+    answers: Vec<Property>,
+    /// Whatever else went wrong.
+    others: Vec<Property>,
+    findings: Vec<Finding>,
+    probes: ProbeTable,
 }
 
 impl Quorum {
@@ -80,7 +106,8 @@ impl Quorum {
     /// Checks the settings without starting anything.
     #[doc(hidden)]
     pub fn validate(&self) -> anyhow::Result<()> {
-        self.sizes.clone().try_for_each(|nodes| self.test(nodes).map(drop))
+        let mut parts = self.sizes.clone().flat_map(|nodes| self.parts(nodes));
+        parts.try_for_each(|part| self.test(part, &self.runs_dir).map(drop))
     }
 
     /// Tests a cluster of each size, and passes each result to `on_result`.
@@ -88,43 +115,42 @@ impl Quorum {
     /// # Errors
     /// Returns an error if the settings do not suit the system, if a cluster does not start, or if a fault cannot be undone.
     pub fn run(&self, interrupted: &AtomicBool, on_result: &dyn Fn(&Property)) -> anyhow::Result<ReportWithoutHistory> {
+        self.run_with_progress(interrupted, on_result, &Quiet)
+    }
+
+    /// Like [`Quorum::run`], and gives `progress` a notice for each run and each long probe.
+    #[doc(hidden)]
+    pub fn run_with_progress(
+        &self,
+        interrupted: &AtomicBool,
+        on_result: &dyn Fn(&Property),
+        progress: &dyn Progress,
+    ) -> anyhow::Result<ReportWithoutHistory> {
         let started = jiff::Timestamp::now();
         let began = Instant::now();
-        let mut properties = Vec::new();
-        let mut findings = Vec::new();
-        let mut was_interrupted = false;
-        for nodes in self.sizes.clone() {
-            let (mut report, dir) = run_until(&self.test(nodes)?, interrupted)?;
-            anyhow::ensure!(
-                report.verdict.outcome != RunOutcome::HarnessError,
-                "{}",
-                report.verdict.headline
-            );
-            was_interrupted = interrupted.load(Ordering::SeqCst);
+        let dir = RunDir::create_unlinked(&self.runs_dir, NAME, &started.strftime(STAMP).to_string(), 0)?;
 
-            for finding in report.findings.iter_mut().filter(|finding| is_from_probe(finding)) {
-                finding.context += &format!(" The timeline and the logs are in {}.", dir.display());
-            }
-            self.keep_results(&mut report, nodes, on_result);
-            properties.extend(report.properties);
-            findings.extend(report.findings);
-            if was_interrupted {
+        let mut results = Results::default();
+        for nodes in self.sizes.clone() {
+            let answer = self.test_size(nodes, dir.path(), &mut results, interrupted, progress)?;
+            on_result(&answer);
+            results.answers.push(answer);
+            if interrupted.load(Ordering::SeqCst) {
                 break;
             }
         }
+        if !results.probes.is_empty() {
+            let path = dir.path().join(ProbeTable::FILE);
+            results.probes.save(&path).map_err(RunError::write(path))?;
+        }
 
-        // A recall has no finding, and its title would read like a pass.
-        let lost = properties
-            .iter()
-            .find(|one| one.id.starts_with(BuiltInProperty::MajorityRecall.id()) && one.verdict == Outcome::Fail);
-        let headline = match lost {
-            Some(recall) => recall.detail.clone(),
-            None => headline(outcome(&properties, was_interrupted), &properties, &findings, || {
-                self.describe_pass(&properties)
-            }),
-        };
+        let is_about_quorum = |finding: &Finding| results.answers.iter().any(|answer| answer.id == finding.property);
+        results.findings.sort_by_key(|finding| !is_about_quorum(finding));
+        let properties = [&results.answers[..], &results.others].concat();
+        let was_interrupted = interrupted.load(Ordering::SeqCst);
         Ok(ReportWithoutHistory {
-            name: "quorum",
+            name: NAME,
+            dir: Some(dir),
             workload: "single writes".to_owned(),
             system: self.system.to_string(),
             nodes: usize::from(*self.sizes.end()),
@@ -134,15 +160,80 @@ impl Quorum {
             },
             started,
             took: began.elapsed(),
-            headline,
+            headline: self.headline(outcome(&properties, was_interrupted), &properties, &results),
             properties,
-            findings,
+            findings: results.findings,
             traces: Vec::new(),
             interrupted: was_interrupted,
         })
     }
 
-    fn test(&self, nodes: u16) -> anyhow::Result<Test> {
+    /// Performs the runs of one size while they pass, and returns the answer for that size.
+    fn test_size(
+        &self,
+        nodes: u16,
+        dir: &Path,
+        results: &mut Results,
+        interrupted: &AtomicBool,
+        progress: &dyn Progress,
+    ) -> anyhow::Result<Property> {
+        let mut first_answer = None;
+        for part in self.parts(nodes) {
+            let test = self.test(part, dir)?;
+            let name = &test.spec.config.name;
+            let workload = test.spec.clients.workload.name();
+            progress.notice(&format!(
+                "testing {} with the workload {workload}; the logs are in {}",
+                plural(nodes.into(), "node"),
+                dir.join(name).display()
+            ));
+
+            let (report, run_dir) = run_until(&test, interrupted, progress)?;
+            anyhow::ensure!(
+                report.verdict.outcome != RunOutcome::HarnessError,
+                "{}",
+                report.verdict.headline
+            );
+            if report.files.iter().any(|file| file == ProbeTable::FILE) {
+                results
+                    .probes
+                    .add(name, ProbeTable::load_within(&run_dir, ProbeTable::FILE)?);
+            }
+
+            let answer = self.keep_results(report, part, &run_dir, results);
+            if answer.verdict != Outcome::Pass || interrupted.load(Ordering::SeqCst) {
+                return Ok(answer);
+            }
+            first_answer.get_or_insert(answer);
+        }
+        Ok(first_answer.expect("each size has a run"))
+    }
+
+    fn parts(&self, nodes: u16) -> Vec<Part> {
+        let traits = self.system.traits();
+        let suitable = suitable_workloads(self.recall.then_some(QuorumExperiment::Recall));
+        let mut workloads = suitable
+            .iter()
+            .copied()
+            .filter(|name| traits.functions.contains_key(*name));
+        let first = Part {
+            nodes,
+            workload: workloads.next(),
+            is_first: true,
+        };
+
+        // A built-in client commits all its workloads in the same way, and a recall is about files, not requests.
+        let further = workloads.filter(|_| !self.recall && traits.built_in_client.is_none());
+        let further = further.map(|workload| Part {
+            nodes,
+            workload: Some(workload),
+            is_first: false,
+        });
+        [first].into_iter().chain(further).collect()
+    }
+
+    fn test(&self, part: Part, dir: &Path) -> anyhow::Result<Test> {
+        let nodes = part.nodes;
         let experiment = match self.recall {
             true => {
                 self.system
@@ -150,11 +241,17 @@ impl Quorum {
                     .context("--recall copies the data of nodes on this machine")?;
                 QuorumExperiment::Recall
             }
-            false => QuorumExperiment::Measure { silence: self.silence },
+            false if part.is_first => QuorumExperiment::Measure { silence: self.silence },
+            false => QuorumExperiment::Confirm { silence: self.silence },
         };
+        let mut name = plural(nodes.into(), "node").replace(' ', "-");
+        name.extend(
+            part.workload
+                .filter(|_| !part.is_first)
+                .map(|workload| format!("-{workload}")),
+        );
 
         let traits = self.system.traits();
-        let mut workloads = suitable_workloads(Some(experiment)).iter();
         let (system, defect) = match &self.system {
             System::Builtin(store) => (None, store.defects.clone()),
             System::Etcd(etcd) => (Some(format!("etcd:{}", etcd.binary.display())), Vec::new()),
@@ -164,15 +261,15 @@ impl Quorum {
             system,
             defect,
             nodes: Some(nodes),
-            workload: workloads
-                .find(|name| traits.functions.contains_key(**name))
-                .map(ToString::to_string),
+            workload: part.workload.map(str::to_owned),
             quorum: (!self.recall).then(|| self.promise()),
             // A system file has its own time limits. These leave room for a busy machine.
             op_timeout: traits.takes_etcd_flags().then_some(Duration::from_secs(3)),
             liveness_bound: traits.takes_etcd_flags().then_some(Duration::from_secs(30)),
             quorum_experiment: Some(experiment),
-            runs_dir: self.runs_dir.clone(),
+            runs_dir: dir.to_owned(),
+            name,
+            is_nested: true,
             ..RunConfig::from_words(&RUN_FLAGS)
         };
         let backend = Backend::Process(self.system.clone());
@@ -189,67 +286,91 @@ impl Quorum {
         self.system.traits().quorum.unwrap_or(QuorumPromise::Durable)
     }
 
-    /// Keeps the result of the experiment under the name of this size, and whatever else went wrong. The run is too short for
-    /// its other passes and its coverage to mean anything.
-    fn keep_results(&self, report: &mut Report, nodes: u16, on_result: &dyn Fn(&Property)) {
+    /// Returns the result of the experiment under the name of this size, and keeps whatever else went wrong. The run is too
+    /// short for its other passes and its coverage to mean anything.
+    fn keep_results(&self, mut report: Report, part: Part, dir: &Path, results: &mut Results) -> Property {
+        let nodes = part.nodes;
         let (main, id) = match self.recall {
             true => (BuiltInProperty::MajorityRecall, format!("majority-recall-of-{nodes}")),
             false => (BuiltInProperty::Quorum, format!("quorum-of-{nodes}")),
         };
-        let result = report.properties.iter().find(|one| main.matches(one)).cloned();
-        let mut result = result.unwrap_or_else(|| main.property(Assessment::untested("the run ended early")));
-        result.title = format!("With {}, {}", plural(nodes.into(), "node"), result.title.to_lowercase());
-        result.id = id;
-        on_result(&result);
+        let answer = report.properties.iter().find(|one| main.matches(one)).cloned();
+        let mut answer = answer.unwrap_or_else(|| main.property(Assessment::untested("the run ended early")));
+        answer.title = format!("With {}, {}", plural(nodes.into(), "node"), answer.title.to_lowercase());
+        answer.id = id;
 
-        for finding in report
-            .findings
-            .iter_mut()
-            .filter(|finding| finding.property == main.id())
-        {
-            finding.property.clone_from(&result.id);
+        for mut finding in report.findings {
+            if finding.property == main.id() {
+                finding.property.clone_from(&answer.id);
+                finding.context += &format!(" The logs are in {}.", dir.display());
+            }
+            results.findings.push(finding);
         }
-        report.findings.sort_by_key(|finding| finding.property != result.id);
         report.properties.retain(|one| match (one.class, one.verdict) {
-            (_, Outcome::Pass) => BuiltInProperty::NoCrash.matches(one) && nodes == *self.sizes.end(),
+            (_, Outcome::Pass) => BuiltInProperty::NoCrash.matches(one) && part.is_first && nodes == *self.sizes.end(),
             (PropertyClass::Coverage, _) => BuiltInProperty::QuorumProbes.matches(one),
             (_, verdict) => verdict != Outcome::Vacuous && !main.matches(one),
         });
 
         // Another size must not earn the pass.
-        if result.verdict == Outcome::Vacuous && !report.properties.iter().any(|one| one.verdict == Outcome::Fail) {
-            let gap = Assessment::untested(&result.detail).fail_if_untested();
+        if answer.verdict == Outcome::Vacuous && !report.properties.iter().any(|one| one.verdict == Outcome::Fail) {
+            let gap = Assessment::untested(&answer.detail).fail_if_untested();
             report.properties.push(BuiltInProperty::QuorumProbes.property(gap));
         }
-        report.properties.insert(0, result);
+        results.others.extend(report.properties);
+        answer
     }
 
-    fn describe_pass(&self, properties: &[Property]) -> String {
-        let (sizes, numbers) = match self.sizes.clone().into_inner() {
-            (first, last) if first == last => (plural(last.into(), "node"), format!(" · {}", properties[0].detail)),
-            (first, last) => (format!("{first} to {last} nodes"), String::new()),
+    fn headline(&self, outcome: RunOutcome, properties: &[Property], results: &Results) -> String {
+        let usual = headline(outcome, properties, &results.findings, || {
+            let (answer, gap) = self.describe_pass(properties);
+            match &results.answers[..] {
+                [only] => format!("{answer} · {}{gap}", only.detail),
+                _ => format!("{answer}{gap}"),
+            }
+        });
+
+        let first_with = |verdict| results.answers.iter().find(|answer| answer.verdict == verdict);
+        match (first_with(Outcome::Fail), outcome) {
+            // The finding of a recall has only one of its writes.
+            (Some(answer), _) if self.recall => answer.detail.clone(),
+            (None, RunOutcome::Violation) => {
+                match results.answers.iter().find(|answer| answer.verdict != Outcome::Pass) {
+                    Some(gap) => format!("{usual} · no result for the quorum: {}", gap.detail),
+                    None => format!("{usual} · the quorum holds: {}", self.describe_pass(properties).0),
+                }
+            }
+            _ => usual,
+        }
+    }
+
+    /// Returns what the test has shown, and the end of a headline that names what it has not.
+    fn describe_pass(&self, properties: &[Property]) -> (String, &'static str) {
+        let sizes = match self.sizes.clone().into_inner() {
+            (first, last) if first == last => plural(last.into(), "node"),
+            (first, last) => format!("{first} to {last} nodes"),
         };
         let (promise, gap) = match properties.iter().any(|one| BuiltInProperty::QuorumProbes.matches(one)) {
             true => (QuorumPromise::Replicated, "; not tested: syncs"),
             false => (self.promise(), ""),
         };
         match self.recall {
-            true => format!("with {sizes}, every majority has all acknowledged writes"),
-            false => format!(
-                "with {sizes}, writes are {} on a majority{numbers}{gap}",
-                promise.name()
+            true => (format!("with {sizes}, every majority has all acknowledged writes"), ""),
+            false => (
+                format!("with {sizes}, writes are {} on a majority", promise.name()),
+                gap,
             ),
         }
     }
 }
 
 /// An interrupted run still undoes its faults and writes its report.
-fn run_until(test: &Test, interrupted: &AtomicBool) -> anyhow::Result<(Report, PathBuf)> {
+fn run_until(test: &Test, interrupted: &AtomicBool, progress: &dyn Progress) -> anyhow::Result<(Report, PathBuf)> {
     let (handle, registration) = AbortHandle::new_pair();
     let interrupt = Abortable::new(pending::<()>(), registration).map(drop).boxed();
     let policy = ExitPolicy::default();
     block_on(async {
-        let mut running = test.run_processes(&policy, &Quiet, interrupt);
+        let mut running = test.run_processes(&policy, progress, interrupt);
         tokio::select! {
             ended = &mut running => ended,
             () = wait_until_set(interrupted) => {

@@ -130,6 +130,10 @@ impl Search {
         mut is_decided: impl FnMut(&Report, Duration) -> bool,
     ) -> anyhow::Result<bool> {
         let limit = case.time_limit.map_or(budget, |limit| limit.min(budget));
+
+        // A case sets its keys and its rate to provoke the bug, and not as limits.
+        let flags = RunConfig::parse_overriding(case.flag_arguments().map(Into::into))?;
+        let limits = flags.limits.clone();
         let mut config = RunConfig {
             system: Some(system.to_owned()),
             time_limit: Some(Duration::from_secs(limit.as_secs().max(1))),
@@ -137,7 +141,7 @@ impl Search {
             runs_dir: self.runs_dir.clone(),
             no_sensitivity: true,
             fail_fast,
-            ..RunConfig::parse_overriding(case.flag_arguments().map(Into::into))?
+            ..flags.with_limits(limits)
         };
         config.allow_untested.extend(&self.coverage.allow_untested);
 

@@ -122,7 +122,7 @@ impl SearchSpace {
             fail_fast: !is_crash_test || given.fail_fast,
             no_sensitivity: true,
             is_part_of_search: true,
-            ..given.with_seed(seed)
+            ..given.with_seed(seed).with_limits(given.limits())
         }
     }
 

@@ -104,7 +104,7 @@ impl KnownFailures {
             config.ends_at_crash = true;
 
             // A check reports only the first violation on each key, so a loss needs keys of its own.
-            config.write_once_keys = true;
+            config.prefer_write_once_keys();
         }
         settings
     }

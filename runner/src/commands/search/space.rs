@@ -240,6 +240,12 @@ impl SearchSpace {
             kinds.retain(|kind| !needs_volatile_disk(kind));
         }
 
+        // A new member needs a further node.
+        let has_node_limit = base.nodes.is_some() && !is_narrowed;
+        let changes_members = |kind: &FaultKind| kind.group() == "membership";
+        let omits_members = has_node_limit && kinds.iter().any(changes_members);
+        kinds.retain(|kind| !(omits_members && changes_members(kind)));
+
         let mut table = extensions.search.clone();
         table.options = varied_options(base, &table);
         let volatile = resolve(&|config| config.disk = Some(DiskMode::Volatile.name().to_owned()));
@@ -370,6 +376,13 @@ impl SearchSpace {
                     "to test them, pass `{}`; a slow store also needs a longer `--op-timeout` and `--liveness-bound`",
                     load.flags()
                 ),
+            );
+        }
+
+        if omits_members {
+            space.leave_out(
+                "changes of the members",
+                "they need more nodes than `--nodes`; leave it out, or add `membership` to `--nemesis`",
             );
         }
 

@@ -75,8 +75,8 @@ impl RunSpec {
     /// All limits are zero if the run has no walk, or only its ordinary clients.
     pub fn walk_request_limits(&self) -> OpenRequestLimits {
         // The record of a simulation has no flags, and must give the same clients.
-        let takes_clients = self.system.has_virtual_time
-            || self.system.takes_extra_clients && !self.config.no_pile_ups && self.clients.count > 1;
+        let takes_clients =
+            self.system.has_virtual_time || self.takes_extra_clients() && !self.clients.limits.binds_keys;
         let (reads, writes, burst) = match self.has_cheap_clients() {
             _ if !takes_clients || !self.clients.workload.profile().supports_pile_ups || !self.has_walk() => (0, 0, 0),
             true => (12, 24, 64),

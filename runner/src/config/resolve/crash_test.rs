@@ -8,7 +8,7 @@ use tribunal_world_process::NetworkMode;
 
 use crate::config::RunConfig;
 use crate::config::capabilities::SystemTraits;
-use crate::config::settings::values::PerNode;
+use crate::config::settings::values::{Limit, PerNode};
 
 /// The flags of a run that `tribunal crash-test` also has.
 const OWN_FLAGS: [&str; 12] = [
@@ -70,6 +70,7 @@ fn default_heartbeat(nodes: u16) -> Duration {
 pub(crate) fn chosen_flags(requested: &RunConfig) -> BTreeMap<String, String> {
     let heartbeat = default_heartbeat(requested.nodes.unwrap_or(1));
     let implied = RunConfig {
+        limits: vec![Limit::None],
         heartbeat_interval: Some(heartbeat),
         election_timeout: Some(requested.heartbeat_interval.unwrap_or(heartbeat) * 5),
         liveness_bound: Some(super::DEFAULT_LIVENESS_BOUND),

@@ -5,6 +5,7 @@
 
 pub(crate) mod crash_test;
 pub mod ignored;
+mod limits;
 mod nemesis;
 mod quorum;
 pub(crate) mod slow_links;
@@ -36,8 +37,8 @@ use crate::config::extensions::Extensions;
 use crate::config::nemesis::tables::SequenceFile;
 use crate::config::settings::values::{LoadShape, consistency_model};
 use crate::config::spec::{
-    CheckSpec, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, OptionalFeature, PileUpSpec, RunRecord,
-    RunSpec, UnavailableFeature,
+    CheckSpec, ClientLimits, ClientSpec, ClusterSpec, ExplicitlyRequested, NemesisSpec, OptionalFeature, PileUpSpec,
+    RunRecord, RunSpec, UnavailableFeature,
 };
 use crate::config::{Check, ClientFactory, Registry, RunConfig};
 use crate::verdict::untested::CoverageGap;
@@ -93,6 +94,7 @@ pub(crate) fn resolve(
     capabilities: Capabilities,
     registry: &Registry,
 ) -> anyhow::Result<RunSpec> {
+    let given_limits = request.config.limits();
     slow_links::apply_implied_settings(&mut request.config, &capabilities)?;
     let config = &request.config;
     let defaults = &capabilities.defaults;
@@ -133,6 +135,8 @@ pub(crate) fn resolve(
         rate: config.rate.unwrap_or(defaults.rate),
         kept_operations: None,
         pile_ups: PileUpSpec::default(),
+        reads_followers: false,
+        limits: ClientLimits::default(),
         workload,
     };
     ensure!(
@@ -199,6 +203,7 @@ pub(crate) fn resolve(
 
     // The order matters: each step reads what the earlier ones wrote into `spec`. For example, `--max-outage` sets the
     // default interval between faults, and pile-ups depend on the faults and the triggers.
+    limits::bind_keys(&mut spec, &given_limits);
     prepare_availability_check(&mut spec)?;
     nemesis::resolve(&mut spec, &request, &capabilities)?;
     triggers::resolve(&mut spec, &capabilities)?;
@@ -208,6 +213,11 @@ pub(crate) fn resolve(
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);
+    spec.clients.reads_followers = spec.takes_extra_clients()
+        && spec.cluster.nodes > 1
+        && profile.can_read_after_write
+        && !spec.system.has_stale_followers;
+    limits::finish(&mut spec, &given_limits);
 
     record_resolved_defaults(&mut spec, defaults);
     if request.selection.is_generated {
@@ -234,9 +244,7 @@ fn check_final_restart(spec: &RunSpec, capabilities: &Capabilities) -> anyhow::R
 
 /// Returns the extra clients of a run, as far as their requests could show a violation.
 fn resolve_pile_up_clients(spec: &RunSpec) -> PileUpSpec {
-    let config = &spec.config;
-    let is_wanted = !config.no_pile_ups && !config.crash_test && spec.clients.count > 1;
-    if !is_wanted || !spec.system.takes_extra_clients || !spec.clients.workload.profile().supports_pile_ups {
+    if !spec.takes_extra_clients() || !spec.clients.workload.profile().supports_pile_ups {
         return PileUpSpec::default();
     }
 

@@ -32,7 +32,9 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
     );
 
     match experiment {
-        Some(QuorumExperiment::Measure { .. }) => spec.cluster.can_hold_syncs = missing_disks(capabilities).is_none(),
+        Some(QuorumExperiment::Measure { .. } | QuorumExperiment::Confirm { .. }) => {
+            spec.cluster.can_hold_syncs = missing_disks(capabilities).is_none()
+        }
         Some(QuorumExperiment::Recall) => {
             spec.cluster.has_volatile_disks |=
                 !spec.disk_model().loses_unsynced_writes() && missing_disks(capabilities).is_none();

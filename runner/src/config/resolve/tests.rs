@@ -14,11 +14,19 @@ pub(crate) fn resolved_with(
     flags: &[&str],
     change: impl FnOnce(&mut Capabilities),
 ) -> Result<RunSpec, String> {
+    resolved_config(extensions, RunConfig::from_words(flags), change)
+}
+
+pub(super) fn resolved_config(
+    extensions: Extensions,
+    config: RunConfig,
+    change: impl FnOnce(&mut Capabilities),
+) -> Result<RunSpec, String> {
     let traits = SystemTraits::new("toy".to_owned());
     let mut capabilities = Capabilities::new(traits, tribunal_nemesis::kinds_in("process"));
     change(&mut capabilities);
     let request = RunRequest {
-        config: RunConfig::from_words(flags),
+        config,
         selection: &CallerOptions::default(),
         extensions,
         sequence_file: None,
@@ -135,7 +143,10 @@ fn rerun_command_omits_redundant_flags() {
         test.expect("valid flags").command()
     };
     let program = program();
-    assert_eq!(command(&["--seed=9", "--keys=10"]), format!("{program} run --seed 9"));
+    assert_eq!(
+        command(&["--seed=9", "--value-bytes=0"]),
+        format!("{program} run --seed 9")
+    );
     assert_eq!(
         command(&["--world=simulation", "--seed=9", "--time-limit=5s", "--nodes=3"]),
         format!("{program} run --nodes 3 --seed 9 --time-limit 5s --world simulation")

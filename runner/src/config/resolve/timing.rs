@@ -50,6 +50,11 @@ pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
         _ => Some(recovery.max(FAILOVER_WITHIN)),
     };
     let failover = failover.filter(|_| spec.cluster.nodes > 1);
-    spec.nemesis.adaptive_timing = is_adaptive.then_some(TimingBounds { recovery, failover });
+    let spare_time = spec.config.spare_time.filter(|_| spec.config.fault_timing.is_none());
+    spec.nemesis.adaptive_timing = is_adaptive.then_some(TimingBounds {
+        recovery,
+        failover,
+        delay_max: spare_time.unwrap_or(Duration::MAX),
+    });
     Ok(())
 }

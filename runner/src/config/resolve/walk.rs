@@ -9,7 +9,7 @@ use super::RunRequest;
 use crate::config::capabilities::Capabilities;
 use crate::config::nemesis::walk::time_with_walk;
 use crate::config::search_table::ToleranceAssumption;
-use crate::config::spec::RunSpec;
+use crate::config::spec::{OptionalFeature, RunSpec};
 
 /// A store spends most of a walk on elections, so only this part of its time counts toward `--min-ok`.
 const SERVING_SHARE: f64 = 0.1;
@@ -56,12 +56,16 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
 }
 
 fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
-    if spec.config.nemesis.is_some() || spec.config.time_limit.is_some() {
+    if spec.config.is_short_of_time {
+        let reason = "the budget leaves out the majority walk, the quorum probes and the final restart; raise it";
+        spec.mark_unavailable(OptionalFeature::BeyondLimit, reason);
+    }
+    if spec.config.nemesis.is_some() || spec.config.time_limit.is_some() || spec.config.is_short_of_time {
         // A flag with its default value is left out of the command that repeats the run, which would then be longer.
-        let flag = if spec.config.time_limit.is_some() {
-            "time-limit"
-        } else {
+        let flag = if spec.config.nemesis.is_some() && spec.config.time_limit.is_none() {
             "nemesis"
+        } else {
+            "time-limit"
         };
         let record = &mut spec.record;
         if !record.changed_flags.contains_key("nemesis") && !record.changed_flags.contains_key("time-limit") {
@@ -76,7 +80,7 @@ fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
     }
 
     let mut additions = Vec::new();
-    if spec.clients.workload.profile().supports_pile_ups {
+    if spec.clients.workload.profile().supports_pile_ups && !spec.clients.limits.binds_keys {
         spec.config.write_once_keys = true;
         additions.push(("write-once-keys", true.to_string()));
     }
@@ -100,6 +104,10 @@ fn complete_default_run(spec: &mut RunSpec, capabilities: &Capabilities) {
         spec.nemesis.custom.push(NAME.to_owned());
         additions.push(("nemesis", format!("{},{NAME}", spec.record.fault_list)));
         additions.push(("time-limit", format!("{}s", longer.as_secs())));
+    }
+    if spec.cluster.nodes == 2 {
+        let reason = format!("2 nodes leave out the majority walk, which needs {NODES_MIN}");
+        spec.mark_unavailable(OptionalFeature::BeyondLimit, &reason);
     }
     spec.record
         .flags
@@ -147,8 +155,9 @@ impl RunSpec {
 mod tests {
     use tribunal_nemesis::walk::is_walk;
 
-    use super::super::tests::resolved;
+    use super::super::tests::{resolved, resolved_config};
     use super::*;
+    use crate::config::RunConfig;
     use crate::config::settings::shell_flags;
 
     fn run(flags: &str) -> RunSpec {
@@ -193,6 +202,17 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn run_that_is_short_of_time_has_no_additions_and_says_so() {
+        let mut config = RunConfig::from_words(&[]);
+        config.is_short_of_time = true;
+        let spec = resolved_config(Default::default(), config, |_| {}).expect("valid flags");
+        assert!(!spec.has_walk() && !spec.config.final_restart && spec.is_unavailable(OptionalFeature::BeyondLimit));
+
+        let again = run(&shell_flags(&spec.record.changed_flags).replace('\'', ""));
+        assert_eq!(again.schedule(), spec.schedule());
     }
 
     #[test]

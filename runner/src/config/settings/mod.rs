@@ -27,11 +27,10 @@ pub(crate) use self::recorded::is_switch;
 pub(crate) use self::recorded::shell_flags;
 use self::recorded::{serialize_as_lines, serialize_as_text};
 use self::values::{
-    FaultTiming, PerNode, ServerUrl, WorldName, duration_with_unit, nodes, parse_etcd_flag, parse_isolation,
-    parse_share, per_node, positive_duration, rate, size,
+    FaultTiming, Limit, LoadShape, PerNode, ServerUrl, WorldName, duration_with_unit, nodes, parse_etcd_flag,
+    parse_isolation, parse_share, per_node, positive_duration, rate, size,
 };
 use crate::config::quorum::{QuorumExperiment, QuorumPromise};
-use crate::config::settings::values::LoadShape;
 use crate::verdict::untested::CoverageGap;
 
 /// Largest value that can be requested, far below the 1.5 MiB that a request to etcd may have by default.
@@ -95,7 +94,10 @@ pub struct RunConfig {
     /// Write some registers only once, so that a lost write stays missing
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) write_once_keys: bool,
-    /// Omit the extra clients that provoke races
+    /// The flags that also bind extra clients [default: those given]
+    #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "FLAGS")]
+    pub(crate) limits: Vec<Limit>,
+    /// Add no clients to --concurrency
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) no_pile_ups: bool,
     /// How long to run the workload under faults [default: 30s; 50s with the default faults; 60s in simulation]
@@ -270,6 +272,45 @@ pub struct RunConfig {
     #[arg(skip)]
     #[serde(skip)]
     pub(crate) quorum_experiment: Option<QuorumExperiment>,
+    /// Leaves out what makes a default run longer, because a budget has no room for it.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) is_short_of_time: bool,
+    /// The time that a budget leaves for faults that wait for the store by default.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) spare_time: Option<Duration>,
+    /// Makes `name` in `runs_dir` the run directory itself, for a run that is a part of a larger test.
+    #[arg(skip)]
+    #[serde(skip)]
+    pub(crate) is_nested: bool,
+}
+
+impl RunConfig {
+    /// Returns the settings that the user means as limits.
+    pub(crate) fn limits(&self) -> Vec<Limit> {
+        if !self.limits.is_empty() {
+            return self
+                .limits
+                .iter()
+                .copied()
+                .filter(|limit| *limit != Limit::None)
+                .collect();
+        }
+        let given = [self.keys.map(|_| Limit::Keys), self.rate.map(|_| Limit::Rate)];
+        given.into_iter().flatten().collect()
+    }
+
+    /// Sets the limits, so that a value that is later drawn or restored does not become one.
+    pub(crate) fn with_limits(self, limits: Vec<Limit>) -> Self {
+        let limits = if limits.is_empty() { vec![Limit::None] } else { limits };
+        Self { limits, ..self }
+    }
+
+    /// Adds keys that are written only once, unless the keys are limited.
+    pub(crate) fn prefer_write_once_keys(&mut self) {
+        self.write_once_keys |= !self.limits().contains(&Limit::Keys);
+    }
 }
 
 /// Parses the name of a directory, which must not lead out of the directory above.

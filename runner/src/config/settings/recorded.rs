@@ -16,6 +16,7 @@ use tribunal_world_process::System;
 
 use super::RunConfig;
 use super::secrets::redact_value;
+use super::values::Limit;
 use crate::config::quorum::suitable_workloads;
 
 /// The flags that a run records, with their defaults.
@@ -123,6 +124,9 @@ impl RunConfig {
 
     /// Returns `recorded`, with the settings of `self` that no record may choose.
     pub(crate) fn with_recorded(&self, recorded: Self) -> Self {
+        // A record has every default, so its keys and its rate are limits only if it says so.
+        let limits = recorded.limits.iter().copied().chain(self.limits());
+        let limits = limits.filter(|limit| *limit != Limit::None).unique().collect();
         Self {
             is_part_of_search: self.is_part_of_search,
             url: self.url.clone(),
@@ -136,7 +140,7 @@ impl RunConfig {
             fail_fast: self.fail_fast,
             runs_dir: self.runs_dir.clone(),
             name: self.name.clone(),
-            ..recorded
+            ..recorded.with_limits(limits)
         }
     }
 
@@ -236,7 +240,7 @@ mod tests {
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
-        bandwidth=4096 final-restart=true no-pile-ups=true quorum=durable \
+        bandwidth=4096 final-restart=true no-pile-ups=true quorum=durable limits=keys,rate \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
         delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \

@@ -293,6 +293,15 @@ pub fn size(text: &str) -> Result<u64, String> {
     bytes.ok_or_else(|| "expected a size such as 512MiB or 4GiB".to_owned())
 }
 
+/// The values of `--limits`: the flags that bind the clients that Tribunal adds, and not only the ordinary ones.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, ValueEnum, serde::Serialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Limit {
+    Keys,
+    Rate,
+    None,
+}
+
 /// The values of `--load`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum, serde::Serialize)]
 #[serde(rename_all = "kebab-case")]

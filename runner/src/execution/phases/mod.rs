@@ -11,6 +11,7 @@
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
 //! skips to the final reads and omits the replica comparison after them, and `stop` skips the reads too.
 
+mod follower_reads;
 mod followers;
 mod pile_ups;
 mod quorum;
@@ -40,6 +41,7 @@ use tribunal_world_process::{Cluster, Harness};
 #[cfg(feature = "bundled")]
 pub(crate) use self::restart::FINAL_RESTART;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
+use crate::checks::follower_reads::FollowerReads;
 use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
@@ -107,7 +109,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         };
         self.start_clients(&mut clients).await;
 
-        let (mut keys, walk) = self.run_safety_phase(clients, schedule, seen).await;
+        let (mut keys, walk, follower_reads) = self.run_safety_phase(clients, schedule, seen).await;
         keys.main.extend(first_keys);
 
         // After a violation, only the final reads remain. They tell a lost write from a stale read.
@@ -129,11 +131,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             false => self.run_final_reads(keys, seen).await,
         };
 
+        let (recall, missed_write) = self.recall_majorities(seen).await.unzip();
         Measurements {
             followers,
+            follower_reads,
             quorum,
             extra_final_reads,
-            properties: Vec::from_iter(self.recall_majorities(seen).await),
+            properties: Vec::from_iter(recall),
+            missed_write: missed_write.flatten(),
             ..Measurements::default()
         }
     }
@@ -405,7 +410,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         mut clients: Vec<ClientState<W::Env, W::Client>>,
         schedule: &Schedule,
         seen: &mut Observations,
-    ) -> (UsedKeys, WalkResult) {
+    ) -> (UsedKeys, WalkResult, FollowerReads) {
         self.progress.stage(Stage::Safety);
         self.begin_phase(Phase::Safety);
         if let Some(first) = clients.first_mut() {
@@ -429,16 +434,17 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             let load = self.load.clone();
             tasks.push(self.world.spawn(number, async move {
                 let (worker, generator) = state.worker_and_generator();
-                let is_paused =
-                    || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(|load| load.is_paused());
+                let must_wait = |load: &Arc<LoadControl>| load.is_paused() || !load.has_spare_rate();
+                let is_paused = || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(must_wait);
                 tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
             }));
         }
 
-        // The replica comparison and the pile-ups run alongside the workload until this flag is set.
+        // The replica comparison and the extra clients run alongside the workload until this flag is set.
         let workload_done = Arc::new(AtomicBool::new(false));
         let compares_continuously = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
         let comparison = compares_continuously.then(|| self.monitor_replicas(&workload_done));
+        let readers = self.start_follower_readers(&workload_done);
 
         let mut target = self.world.target();
         let env = self.world.env();
@@ -479,6 +485,11 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             seen.agreement = join_tasks(vec![comparison], seen).await.pop();
         }
 
+        let mut follower_reads = FollowerReads::default();
+        for reads in join_tasks(readers, seen).await {
+            follower_reads.add(reads);
+        }
+
         // The nemesis healed the cluster before it returned. This phase only marks that in the history.
         self.progress.stage(Stage::Heal);
         self.begin_phase(Phase::Heal);
@@ -486,7 +497,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             seen.harness_errors
                 .push(format!("a fault could not be undone: {error}"));
         }
-        (keys, link.result().clone())
+        (keys, link.result().clone(), follower_reads)
     }
 
     /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
@@ -661,6 +672,13 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             stop: self.stop.clone(),
             kept: self.spec.clients.kept_operations_of(number),
             generator: self.spec.generator(settings, lane),
+        }
+    }
+
+    /// Waits until the requests so far are within `--rate`, if that is a limit.
+    async fn wait_for_rate(&self) {
+        if let Some(load) = &self.load {
+            load.wait_for_rate::<W::Env>(self.stop).await;
         }
     }
 

@@ -127,20 +127,22 @@ impl<W: World> PhaseRunner<'_, W> {
             }
 
             let (racers, readers) = clients.split_at_mut(racer_count as usize);
-            if !faults.iter().all(|kind| SLOWDOWNS.contains(kind)) || load.is_paused() {
+            let is_calm = faults.iter().all(|kind| SLOWDOWNS.contains(kind)) && !load.is_paused();
+            let has_rate = load.has_spare_rate();
+            if !is_calm {
                 next_refresh = now + REFRESH_INTERVAL / 4;
                 let is_partitioned = faults.iter().all(|kind| kind.group() == "partition");
-                if is_partitioned && !load.is_paused() && now >= next_partition_read {
+                if is_partitioned && !load.is_paused() && has_rate && now >= next_partition_read {
                     next_partition_read = now + REFRESH_INTERVAL / 4;
                     self.read_without_moving(readers, &keys[0]).await;
                 }
-            } else if now >= next_refresh {
+            } else if has_rate && now >= next_refresh {
                 next_refresh = now + REFRESH_INTERVAL;
                 for reader in readers.iter_mut().filter(|reader| reader.is_pinned) {
                     self.replace_connection(reader, reader.home);
                 }
                 join_all(readers.iter_mut().map(|reader| reader.connect_and_read(&keys[0]))).await;
-            } else if now >= next_race && !racers.is_empty() {
+            } else if has_rate && now >= next_race && !racers.is_empty() {
                 next_race = now.saturating_add(race_interval);
                 races += 1;
                 self.move_to_leader(racers);
@@ -154,8 +156,8 @@ impl<W: World> PhaseRunner<'_, W> {
 
     /// Connects a reader to the leader, if a fault or an election just before a pause has left no client there.
     ///
-    /// The kernel accepts the connection even if the node is paused. Followers get none, since a store that routes to
-    /// its leader promises nothing about them.
+    /// The kernel accepts the connection even if the node is paused. Followers get none, since they may be stale by
+    /// design.
     async fn ensure_client_at(&self, leader: NodeId, clients: &mut [WaitingClient<W::Env, W::Client>]) {
         if clients
             .iter()

@@ -23,8 +23,8 @@ const FINDINGS_MAX: usize = 20;
 
 /// Completes the report of the run in `dir`.
 pub(crate) fn add_to_report(report: &mut Report, events: &[Event], dir: &Path, file: Option<&SystemFile>) {
-    if file.is_some() {
-        node_setup::add_likely_mistakes(report);
+    if let Some(file) = file {
+        node_setup::add_likely_mistakes(report, file);
     }
     outage::add_findings(report, events, dir, stack_trace);
     power_failures::add_to_findings(report, events);

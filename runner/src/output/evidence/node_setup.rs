@@ -5,7 +5,7 @@ use regex_lite::Regex;
 use tribunal_history::{Property, Report};
 use tribunal_reports::NODE_SETUP_PROPERTY;
 use tribunal_reports::outage::add_excerpt;
-use tribunal_world_process::system::file::SystemFile;
+use tribunal_world_process::system::file::{Route, SystemFile};
 
 use crate::verdict::harness_status;
 
@@ -57,17 +57,23 @@ pub(super) fn note(file: &SystemFile) -> Option<Property> {
 }
 
 /// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
-pub(super) fn add_likely_mistakes(report: &mut Report) {
+pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
+    let is_routed = file.details().is_ok_and(|details| details.route == Route::Leader);
     let fault_ns = report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
     let early = report.findings.iter().filter(|finding| finding.time_ns < fault_ns);
     let operations = early.flat_map(|finding| &finding.operations).collect_vec();
+    let has_several_nodes = !operations.iter().map(|one| one.node).all_equal();
     let hints = [
         (
             operations.iter().any(|one| one.function == "cas"),
             "Compare-and-set may be declared wrongly. `tribunal doctor FILE` tests that.",
         ),
         (
-            !operations.iter().map(|one| one.node).all_equal(),
+            has_several_nodes && is_routed,
+            "If followers serve stale reads by design, set `stale_followers = true` in [client].",
+        ),
+        (
+            has_several_nodes && !is_routed,
             "The nodes may not form one cluster. For a single server, set `count = 1`.",
         ),
     ];

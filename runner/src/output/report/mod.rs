@@ -158,6 +158,8 @@ pub(crate) fn build_run_report(
 pub struct ReportWithoutHistory {
     /// Name of its directory below the directory for runs.
     pub(crate) name: &'static str,
+    /// That directory, if the task has already put files into it.
+    pub(crate) dir: Option<RunDir>,
     pub(crate) workload: String,
     pub(crate) system: String,
     /// Number of nodes of the largest cluster.
@@ -214,12 +216,19 @@ impl ReportWithoutHistory {
         self.properties.extend(exercised);
     }
 
-    /// Writes the report into a new run directory below `runs_dir`, and returns both. `command` repeats the task.
+    /// Writes the report into its run directory below `runs_dir`, and returns both. `command` repeats the task.
     ///
     /// # Errors
     /// Returns an error if the directory cannot be written.
     pub fn write(self, runs_dir: &Path, command: String, policy: &ExitPolicy) -> Result<(Report, PathBuf), RunError> {
-        let dir = RunDir::create(runs_dir, self.name, &self.started.strftime(STAMP).to_string(), 0)?;
+        let dir = match self
+            .dir
+            .filter(|dir| dir.path().parent() == Some(&runs_dir.join(self.name)))
+        {
+            Some(dir) => dir,
+            None => RunDir::create_unlinked(runs_dir, self.name, &self.started.strftime(STAMP).to_string(), 0)?,
+        };
+        dir.link_latest()?;
         let run = RunSummary {
             name: dir.name().to_owned(),
             seed: None,
@@ -287,6 +296,7 @@ mod tests {
             held.verdict = Outcome::Pass;
             let mut report = ReportWithoutHistory {
                 name: "quorum",
+                dir: None,
                 workload: String::new(),
                 system: String::new(),
                 nodes: 3,

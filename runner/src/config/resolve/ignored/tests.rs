@@ -21,7 +21,7 @@ use crate::config::resolve::{CallerOptions, RunRequest, resolve};
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
     trigger seed world defect crash-test crash-state filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
     liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast \
-    no-pile-ups final-restart bandwidth quorum";
+    no-pile-ups limits final-restart bandwidth quorum";
 
 /// The keys of each table of a system file that some command applies, unless the file is rejected.
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
@@ -37,7 +37,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("ssh.", "upload config sudo directory keep_data agent agent_directory"),
     (
         "client.",
-        "command api url workload isolation route failover value_bytes read_share functions.* rejected redirect node_id \
+        "command api url workload isolation route stale_followers failover value_bytes read_share functions.* rejected redirect node_id \
          headers.* ignore on_connect",
     ),
     ("client.tls.", "ca cert key server_name verify"),

@@ -1,28 +1,28 @@
-//! Chooses the probes of the quorum, which run after the faults have ended.
+//! Performs the probes of the quorum, which run after the faults have ended.
 //!
-//! Each probe lets the cluster come to rest, disables some voters, and at once sends fresh writes. A *control* leaves a
-//! majority able. The others leave one node less: with the leader, which shows a follower that is counted too early, and
-//! without it, which shows a leader that counts itself too early.
+//! Each probe lets the cluster come to rest, disables some voters, and at once sends writes. `plan` chooses the probes,
+//! `faults` disables the voters, and `writers` sends the writes at the times in `window`.
 
 mod faults;
+mod plan;
 mod recall;
+#[cfg(test)]
+mod tests;
+mod window;
+mod writer;
 mod writers;
-
-use std::time::Duration;
 
 use tribunal_history::NodeId;
 use tribunal_world::World;
 
 use self::faults::ProbeFaults;
-use self::writers::{WriteKind, Writers};
+use self::plan::{Plan, ProbeOrder, ProbeRules, Purpose, Step};
+use self::writers::Writers;
 use super::PhaseRunner;
 use crate::checks::observations::Observations;
 use crate::checks::quorum::{Means, Obstacle, Probe, ProbeResponse, QuorumProbes};
 use crate::config::capabilities::Leadership;
-use crate::config::quorum::{QuorumExperiment, QuorumPromise};
-
-/// The number of times that a probe is tried until it gives a witness.
-const ATTEMPTS: u32 = 3;
+use crate::config::quorum::{QuorumExperiment, QuorumPromise, SILENCE_MIN};
 
 impl<W: World> PhaseRunner<'_, W> {
     pub(super) async fn probe_quorum(&self, seen: &mut Observations) -> Option<QuorumProbes> {
@@ -33,274 +33,144 @@ impl<W: World> PhaseRunner<'_, W> {
         }
 
         self.progress.notice("probing the quorum");
-        let voters = cluster.voters();
         let mut prober = Prober {
             run: self,
-            promise,
+            voters: cluster.voters(),
             faults: ProbeFaults::new(self, cluster),
             writers: Writers::start(self).await,
-            has_failed_over: false,
-            found: QuorumProbes {
-                bystanders: without(&cluster.nodes(), &voters),
-                replicas: self.spec.system.replicas.unwrap_or(usize::MAX).min(voters.len()),
-                voters,
-                ..QuorumProbes::default()
-            },
         };
-        if let Err(obstacle) = prober.run().await {
-            prober
-                .found
-                .obstacles
-                .entry(QuorumPromise::Replicated)
-                .or_insert(obstacle);
-        }
+        let found = prober.run(promise, without(&cluster.nodes(), &cluster.voters())).await;
 
         let errors = prober.faults.errors.iter();
         seen.harness_errors
             .extend(errors.map(|error| format!("a probe of the quorum could not be undone: {error}")));
-        Some(prober.found)
+        Some(found)
     }
 }
 
 struct Prober<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
-    promise: QuorumPromise,
+    voters: Vec<NodeId>,
     faults: ProbeFaults<'a, W>,
     writers: Writers<'a, W>,
-    has_failed_over: bool,
-    found: QuorumProbes,
 }
 
 impl<W: World> Prober<'_, W> {
-    async fn run(&mut self) -> Result<(), Obstacle> {
+    async fn run(&mut self, promise: QuorumPromise, bystanders: Vec<NodeId>) -> QuorumProbes {
         let spec = self.run.spec;
+        let rules = self.rules(promise);
+        let has_few_voters = self.voters.len() < 2 && !bystanders.is_empty();
+        let cluster = QuorumProbes {
+            voters: self.voters.clone(),
+            replicas: spec.system.replicas.unwrap_or(usize::MAX).min(self.voters.len()),
+            bystanders,
+            promises_failover: rules.failover_bound.is_some(),
+            ..QuorumProbes::default()
+        };
+
+        let mut plan = Plan::new(rules, cluster);
         if spec.nemesis.kinds.iter().any(|kind| kind.group() == "membership") {
-            return Err(Obstacle::MembersChanged);
-        }
-        if self.found.voters.len() < 2 && !self.found.bystanders.is_empty() {
-            return Err(Obstacle::TooFewVoters);
+            plan.give_up(Obstacle::MembersChanged);
+        } else if has_few_voters {
+            plan.give_up(Obstacle::TooFewVoters);
         }
 
-        self.writers.come_to_rest().await?;
-        self.found.has_served = true;
-        self.probe_promises().await;
+        loop {
+            match plan.next() {
+                Step::Rest => plan.rested(self.writers.come_to_rest().await),
+                Step::Probe(purpose, order) => plan.probed(self.probe(purpose, order).await),
+                Step::Failover(leader) => plan.failed_over(self.force_failover(leader).await),
+                Step::Done => return plan.finish(),
+            }
+        }
+    }
+
+    fn rules(&self, promise: QuorumPromise) -> ProbeRules {
+        let spec = self.run.spec;
+        let is_elected = spec.system.leadership == Leadership::Elected;
+        let (silence, measures) = match spec.config.quorum_experiment {
+            Some(QuorumExperiment::Measure { silence }) => (silence, true),
+            Some(QuorumExperiment::Confirm { silence }) => (silence, false),
+            Some(QuorumExperiment::Recall) | None => (spec.config.op_timeout().max(SILENCE_MIN), false),
+        };
 
         // After a walk, the leader already is one of many.
-        if !spec.has_walk() && self.found.violation(self.promise).is_none() && self.force_failover().await? {
-            self.has_failed_over = true;
-            self.probe_promises().await;
+        let is_repeated = matches!(spec.config.quorum_experiment, Some(QuorumExperiment::Confirm { .. }));
+        ProbeRules {
+            promise,
+            silence,
+            kinds: self.writers.kinds(),
+            measures,
+            forces_failover: !spec.has_walk() && !is_repeated,
+            failover_bound: (is_elected || spec.system.promises_failover).then(|| spec.failover_bound()),
+            has_one_leader: is_elected || !measures && spec.system.replicas.is_none(),
+            can_pause: self.faults.allows_any(Means::Pause),
+            can_cut: self.faults.allows_any(Means::Cut),
+            can_hold_syncs: spec.cluster.can_hold_syncs,
         }
-        self.writers.come_to_rest().await
-    }
-
-    async fn probe_promises(&mut self) {
-        for promise in QuorumPromise::ALL {
-            let is_open = promise <= self.promise && self.found.violation(self.promise).is_none();
-            let is_measured = self.silence().is_some() && !self.has_failed_over;
-            if (is_open || is_measured)
-                && !self.found.obstacles.contains_key(&promise)
-                && let Err(obstacle) = self.probe_promise(promise).await
-            {
-                self.found.obstacles.insert(promise, obstacle);
-            }
-        }
-    }
-
-    async fn probe_promise(&mut self, promise: QuorumPromise) -> Result<(), Obstacle> {
-        let means = match promise {
-            QuorumPromise::Replicated if self.found.voters.len() == 1 => return Ok(()),
-            QuorumPromise::Replicated if self.faults.allows_any(Means::Pause) => Means::Pause,
-            QuorumPromise::Replicated => Means::Cut,
-            QuorumPromise::Durable if self.run.spec.cluster.can_hold_syncs => Means::HoldSyncs,
-            QuorumPromise::Durable => return Err(Obstacle::NoDisks),
-        };
-
-        // Some node must run to answer the client.
-        let smallest = usize::from(promise == QuorumPromise::Replicated);
-        let mut was_acknowledged = false;
-        for size in (smallest..self.found.majority()).rev() {
-            if was_acknowledged && self.silence().is_none() || !self.is_acknowledged_with(means, size).await? {
-                break;
-            }
-            was_acknowledged = true;
-        }
-
-        if !was_acknowledged && !self.has_failed_over {
-            self.run_controls(means).await?;
-        }
-        Ok(())
-    }
-
-    /// Tries several sets of this size, which is less than a quorum.
-    async fn is_acknowledged_with(&mut self, means: Means, size: usize) -> Result<bool, Obstacle> {
-        // A store with partitions has more leaders than the one that it names.
-        let has_one_leader = self.run.spec.system.leadership == Leadership::Elected
-            || self.writers.leader.is_some() && self.silence().is_none() && self.run.spec.system.replicas.is_none();
-        let turns = match size {
-            0 => 1,
-            _ if has_one_leader => 2,
-            _ => self.found.voters.len(),
-        };
-
-        // Each pause may move an unknown leader out of the next set. A node that is cut off can still be asked.
-        let also_cuts = means == Means::Pause
-            && (self.writers.leader.is_none() || self.has_failed_over)
-            && self.faults.allows_any(Means::Cut);
-        let mut plan = Vec::from_iter(also_cuts.then_some((Means::Cut, 0, WriteKind::Fresh)));
-        plan.extend((0..turns).map(|turn| (means, turn, WriteKind::Fresh)));
-
-        // A write that waits for the syncs of a majority has also reached it, so a run needs these only once.
-        let has_registers = self.run.spec.clients.workload.profile().supports_pile_ups;
-        if has_registers && !self.has_failed_over && (means.promise() == self.promise || self.silence().is_some()) {
-            let first = plan[0].0;
-            plan.extend([WriteKind::Overwrite, WriteKind::Conditional].map(|kind| (first, 0, kind)));
-        }
-
-        let mut gap = None;
-        let mut has_witness = false;
-        for (used, turn, kind) in plan {
-            // Some stores give up on the quorum after a timeout.
-            let is_long = (turn == 0 || self.writers.leader.is_none() && self.silence().is_some())
-                && kind == WriteKind::Fresh
-                && !self.has_failed_over;
-            match self.probe_until_witnessed(used, size, turn, kind, is_long).await {
-                Ok(ProbeResponse::Acknowledged(_)) => return Ok(true),
-                Ok(response) => has_witness |= matches!(response, ProbeResponse::Blocked),
-                // The pauses decide if the nodes have another way to each other.
-                Err(Obstacle::Unconfirmed(_)) if used != means => {}
-                Err(obstacle @ (Obstacle::Forbidden | Obstacle::Rejected)) => gap = Some(obstacle),
-                Err(obstacle) => return Err(obstacle),
-            }
-        }
-        gap.or((!has_witness).then_some(Obstacle::Rejected))
-            .map_or(Ok(false), Err)
-    }
-
-    async fn probe_until_witnessed(
-        &mut self,
-        means: Means,
-        size: usize,
-        turn: usize,
-        kind: WriteKind,
-        is_long: bool,
-    ) -> Result<ProbeResponse, Obstacle> {
-        for _ in 0..ATTEMPTS {
-            self.writers.come_to_rest().await?;
-            let mut able = self.voters_from_leader();
-            able.rotate_left(turn);
-            able.truncate(size);
-
-            // A follower is expected to reject writes while its leader is paused.
-            let reaches_leader =
-                means != Means::Pause || self.writers.leader.is_some_and(|leader| able.contains(&leader));
-            match self.probe(means, able, kind, is_long).await? {
-                ProbeResponse::Rejected if reaches_leader => {}
-                response => return Ok(response),
-            }
-        }
-        Err(Obstacle::Rejected)
-    }
-
-    /// Finds the smallest set from a majority upward that suffices. A store may wait for certain followers.
-    async fn run_controls(&mut self, means: Means) -> Result<(), Obstacle> {
-        let voters = self.found.voters.len();
-        for size in self.found.majority()..voters {
-            for turn in 0..voters - 1 {
-                self.writers.come_to_rest().await?;
-                let mut able = self.voters_from_leader();
-                able[usize::from(self.writers.leader.is_some())..].rotate_left(turn);
-                able.truncate(size);
-                if let ProbeResponse::Acknowledged(_) = self.probe(means, able, WriteKind::Fresh, true).await? {
-                    return Ok(());
-                }
-            }
-        }
-        Ok(())
     }
 
     /// Pauses the leader until the others serve, and returns true if they do.
-    async fn force_failover(&mut self) -> Result<bool, Obstacle> {
-        self.writers.come_to_rest().await?;
-        let Some(leader) = self.writers.leader.filter(|_| self.found.voters.len() > 2) else {
-            return Ok(false);
-        };
-
-        let able = without(&self.found.voters, &[leader]);
-        let fault = match self.faults.start(Means::Pause, &able, Some(leader)).await {
-            Err(Obstacle::Forbidden) => return Ok(false),
-            started => started?,
-        };
+    async fn force_failover(&mut self, leader: NodeId) -> Result<bool, Obstacle> {
+        self.announce(&format!("pausing {leader} until another node leads"));
+        let able = without(&self.voters, &[leader]);
+        let fault = self.faults.start(Means::Pause, &able, Some(leader)).await?;
         let has_served = self.writers.await_service_without(leader).await;
         self.faults.stop(&fault).await;
         Ok(has_served)
     }
 
-    async fn probe(
-        &mut self,
-        means: Means,
-        mut able: Vec<NodeId>,
-        kind: WriteKind,
-        is_long: bool,
-    ) -> Result<ProbeResponse, Obstacle> {
+    async fn probe(&mut self, purpose: Purpose, order: ProbeOrder) -> Result<Probe, Obstacle> {
+        let means = order.means;
         let leader = self.writers.leader;
-        let longer = self.silence().unwrap_or(self.run.spec.config.op_timeout());
-        let window = self
-            .writers
-            .shortest_window()
-            .max(if is_long { longer } else { Duration::ZERO });
-        let is_control = able.len() >= self.found.majority();
-
-        let fault = self.faults.start(means, &able, leader).await?;
+        let is_control = purpose == Purpose::Control;
         let unasked = match means == Means::Pause || means == Means::Cut && is_control {
-            true => without(&self.found.voters, &able),
+            true => without(&self.voters, &order.able),
             false => Vec::new(),
         };
 
+        let prepared = self.writers.prepare(&order, &unasked).await;
+        let window = prepared.window;
+        let fault = self.faults.start(means, &order.able, leader).await?;
         let faults = &mut self.faults;
-        let written = self
-            .writers
-            .write_during_fault(kind, &unasked, window, async |is_acknowledged| {
-                let disks = match is_acknowledged && !is_control {
-                    true => faults.verify(&fault).await,
-                    false => Ok([].into()),
-                };
-                faults.stop(&fault).await;
-                disks
-            });
+        let written = self.writers.write_during_fault(prepared, async |is_acknowledged| {
+            let disks = match is_acknowledged && !is_control {
+                true => faults.verify(&fault).await,
+                false => Ok([].into()),
+            };
+            faults.stop(&fault).await;
+            disks
+        });
         let (mut response, disks) = written.await;
 
+        let mut able = order.able;
         if let ProbeResponse::Acknowledged(acknowledgment) = &mut response {
             acknowledgment.disks = disks?;
             let node = acknowledgment.node;
-            if means == Means::Cut && !is_control && self.found.voters.contains(&node) && !able.contains(&node) {
+            if means == Means::Cut && !is_control && self.voters.contains(&node) && !able.contains(&node) {
                 able = vec![node];
             }
         }
-        self.found.probes.push(Probe {
+
+        let probe = Probe {
             means,
             able,
             leader,
+            kinds: order.kinds,
             window,
-            response: response.clone(),
-        });
-        Ok(response)
-    }
-
-    /// The followers change places after the failover, so that others are tried.
-    fn voters_from_leader(&self) -> Vec<NodeId> {
-        let mut voters = self.found.voters.clone();
-        if self.has_failed_over {
-            voters.reverse();
+            response,
+        };
+        // The brief probes are too many for a line each.
+        if !order.silence.is_zero() || matches!(probe.response, ProbeResponse::Acknowledged(_)) {
+            self.announce(&probe.to_record(self.voters.len(), false).describe());
         }
-        voters.sort_by_key(|node| Some(*node) != self.writers.leader);
-        voters
+        Ok(probe)
     }
 
-    /// Returns `--silence` if this is `tribunal quorum`, which goes on to measure after a violation.
-    fn silence(&self) -> Option<Duration> {
-        match self.run.spec.config.quorum_experiment? {
-            QuorumExperiment::Measure { silence } => Some(silence),
-            QuorumExperiment::Recall => None,
+    /// Shows the progress of `tribunal quorum`. The probes are only a small part of a run.
+    fn announce(&self, line: &str) {
+        if self.run.spec.config.quorum_experiment.is_some() {
+            self.run.progress.notice(&format!("  {line}"));
         }
     }
 }

@@ -16,18 +16,21 @@ use anyhow::Context as _;
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime as _, Env as _};
+use tribunal_history::operation::pair;
 use tribunal_history::text::{listed, plural};
-use tribunal_history::{Direction, Event, Fault, NodeId, Property, Select, Value};
+use tribunal_history::{Direction, Ending, Fault, Finding, NodeId, Operation, Property, Select, Value};
 use tribunal_nemesis::{FaultContext, FaultError, Target as _};
 use tribunal_workload::Op;
 use tribunal_world::World;
 use tribunal_world_process::{Cluster, ToolEnv, ToolRuntime};
 
 use super::PhaseRunner;
-use super::writers::Writer;
+use super::writer::{Attempt, Writer};
 use crate::checks::observations::Observations;
+use crate::checks::quorum::MissedWrite;
 use crate::config::quorum::QuorumExperiment;
 use crate::execution::recorder::Recorder;
+use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -42,25 +45,38 @@ const FAULT: Duration = Duration::from_secs(3);
 /// Shortest time limit for a majority to answer reads after its start, on a busy machine too.
 const SERVES_WITHIN: Duration = Duration::from_secs(60);
 
+/// A write that was acknowledged.
+struct Written {
+    op: Op,
+    recorded: Operation,
+}
+
+/// The result, with an example if a write is missing.
+type Recalled = (Assessment, Option<Finding>);
+
 impl<W: World> PhaseRunner<'_, W> {
     /// The voters are down afterward.
-    pub(in crate::execution::phases) async fn recall_majorities(&self, seen: &mut Observations) -> Option<Property> {
+    pub(in crate::execution::phases) async fn recall_majorities(
+        &self,
+        seen: &mut Observations,
+    ) -> Option<(Property, Option<Finding>)> {
         let is_wanted = self.spec.config.quorum_experiment == Some(QuorumExperiment::Recall);
         let cluster = self.cluster.filter(|_| is_wanted && !seen.has_unrecovered_node())?;
         let recalled = unless_stopped(self.stop, self.crash_and_recall(cluster)).await?;
-        let assessment = recalled
+        let (assessment, finding) = recalled
             .map_err(|error| seen.harness_errors.push(format!("{error:#}")))
             .ok()?;
-        Some(BuiltInProperty::MajorityRecall.property(assessment))
+        Some((BuiltInProperty::MajorityRecall.property(assessment), finding))
     }
 
-    async fn crash_and_recall(&self, cluster: &Cluster) -> anyhow::Result<Assessment> {
+    async fn crash_and_recall(&self, cluster: &Cluster) -> anyhow::Result<Recalled> {
         let voters = cluster.voters();
         if !self.may_inject(&kill(&voters), &voters, None) {
-            return Ok(Assessment::untested(
-                "it kills all voters, which the system file rules out",
-            ));
+            let reason = "it kills all voters, which the system file rules out";
+            return Ok((Assessment::untested(reason), None));
         }
+        self.progress
+            .notice("writing under faults, and then killing all voters");
         let written = self.write_until_crash(&voters).await?;
 
         let image = |node: NodeId| cluster.data_dir(node).with_extension("crashed");
@@ -79,6 +95,7 @@ impl<W: World> PhaseRunner<'_, W> {
                     .context("cannot restore the nodes' data")?;
             }
 
+            self.progress.notice(&format!("  starting only {}", listed(&majority)));
             target.stop(&kill(&majority), &majority).await?;
             let mut serving = self.world.nodes();
             serving.retain(|node| majority.contains(node) || !voters.contains(node));
@@ -94,25 +111,28 @@ impl<W: World> PhaseRunner<'_, W> {
             .iter()
             .try_for_each(|node| fs::remove_dir_all(image(*node)))
             .context("cannot remove the copies")?;
-        Ok(assess_complete_recall(
-            majorities,
-            written.len(),
-            self.spec.disk_model().loses_unsynced_writes(),
-        ))
+        let loses_unsynced = self.spec.disk_model().loses_unsynced_writes();
+        Ok((assess_complete_recall(majorities, written.len(), loses_unsynced), None))
     }
 
     /// Returns the acknowledged writes.
-    async fn write_until_crash(&self, voters: &[NodeId]) -> Result<Vec<Op>, FaultError> {
+    async fn write_until_crash(&self, voters: &[NodeId]) -> Result<Vec<Written>, FaultError> {
         let pause = Cell::new(Some(PAUSE));
         let writers = Writer::at_each_node(self).await.into_iter().map(async |mut writer| {
             writer.state.recorder = self.side_recorder();
             let mut acknowledged = Vec::new();
             while let Some(pause) = pause.get() {
                 let attempt = writer.write(self.spec.config.op_timeout()).await;
-                acknowledged.extend(attempt.filter(|one| one.is_acknowledged).map(|one| one.op));
+                acknowledged.extend(attempt.filter(Attempt::is_acknowledged).map(|one| one.op));
                 ToolRuntime::sleep(pause).await;
             }
-            acknowledged
+            let recorded = self.successful_operations(&writer.state.recorder);
+            Vec::from_iter(
+                acknowledged
+                    .into_iter()
+                    .zip(recorded)
+                    .map(|(op, recorded)| Written { op, recorded }),
+            )
         });
 
         let faults = async {
@@ -169,14 +189,14 @@ impl<W: World> PhaseRunner<'_, W> {
     }
 
     /// Reads every write through a node, and returns why the majority fails the test, if it does.
-    async fn recall_on(&self, node: NodeId, majority: &[NodeId], written: &[Op]) -> Option<Assessment> {
+    async fn recall_on(&self, node: NodeId, majority: &[NodeId], written: &[Written]) -> Option<Recalled> {
         let bound = SERVES_WITHIN.max(self.spec.checks.liveness_bound);
         let mut state = self.new_client_state(node, self.spec.clients.count + u32::from(node.0) - 1);
         let mut missing = written.iter().collect_vec();
         let mut catches_up_by = None;
         loop {
             state.recorder = self.side_recorder();
-            let keys = BTreeSet::from_iter(missing.iter().flat_map(|op| state.generator.touched(op)));
+            let keys = BTreeSet::from_iter(missing.iter().flat_map(|write| state.generator.touched(&write.op)));
             let (worker, generator) = state.worker_and_generator();
             if !tribunal_workload::final_reads(worker, generator, &keys, bound)
                 .await
@@ -187,36 +207,52 @@ impl<W: World> PhaseRunner<'_, W> {
                     "without the other nodes, {} served no read on {node} within {bound:?}; --recall needs a store that fails over",
                     listed(majority)
                 );
-                return Some(Assessment::undecided(detail));
+                return Some((Assessment::undecided(detail), None));
             }
 
-            let events = state.recorder.events().expect("the recorder has no file");
-            let present = BTreeSet::from_iter(events.iter().flat_map(|event| match event {
-                Event::Ok(read) => numbers_in(&read.output),
-                _ => Vec::new(),
-            }));
-            missing.retain(|op| {
-                !numbers_in(&op.input)
+            let reads = self.successful_operations(&state.recorder);
+            let present = BTreeSet::from_iter(reads.iter().flat_map(|read| numbers_in(&read.output)));
+            missing.retain(|write| {
+                !numbers_in(&write.op.input)
                     .last()
                     .is_some_and(|value| present.contains(value))
             });
-            let first = missing.first()?;
+            let first = missing.iter().min_by_key(|write| write.recorded.invoked_ns)?;
 
             let now = self.recorder.elapsed();
             if !self.spec.checks.allows_stale_reads()
                 || now > *catches_up_by.get_or_insert(now + self.spec.checks.liveness_bound)
             {
-                return Some(Assessment::violated(format!(
-                    "without the other nodes, {} lost {} of {}, such as {} {} (read on {node})",
+                let detail = format!(
+                    "without the other nodes, {} lost {} of {}",
                     listed(majority),
                     missing.len(),
-                    plural(written.len(), "acknowledged write"),
-                    first.function,
-                    first.input
-                )));
+                    plural(written.len(), "acknowledged write")
+                );
+                let asked = state.generator.read(&first.op.key).input;
+                let missed = MissedWrite {
+                    write: &first.recorded,
+                    read: reads.iter().find(|read| read.input == asked),
+                    majority,
+                    loses_unsynced: self.spec.disk_model().loses_unsynced_writes(),
+                };
+                return Some((Assessment::violated(detail), Some(missed.finding())));
             }
             ToolRuntime::sleep(PAUSE).await;
         }
+    }
+
+    /// Returns the operations that have succeeded in a side recorder, with the times of the run.
+    fn successful_operations(&self, side: &Recorder) -> Vec<Operation> {
+        let offset_ns = nanos(self.recorder.elapsed().saturating_sub(side.elapsed()));
+        let events = side.events().expect("the recorder has no file");
+        let mut operations = pair(&events).expect("each client has one operation at a time");
+        operations.retain(|operation| operation.ending == Ending::Ok);
+        for operation in &mut operations {
+            operation.invoked_ns += offset_ns;
+            operation.completed_ns = operation.completed_ns.map(|time_ns| time_ns + offset_ns);
+        }
+        operations
     }
 
     fn side_recorder(&self) -> Recorder {

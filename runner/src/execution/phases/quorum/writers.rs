@@ -1,27 +1,25 @@
-//! The clients of the probes, one at each node. They run in the prober's task, so its steps and their responses have one order.
+//! The clients of the probes. They run in the prober's task, so its steps and their responses have one order.
+//!
+//! Each write of a probe has a client of its own, and waits until the fault has ended. One that waits thus holds up no other.
 
 use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
-use tribunal_history::{NodeId, ProcessId, Value};
+use tribunal_history::NodeId;
 use tribunal_nemesis::Target as _;
-use tribunal_workload::drive::perform_once;
-use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings, Worker};
+use tribunal_workload::{Op, WriteKind};
 use tribunal_world::World;
 use tribunal_world_process::ToolRuntime;
 
+use super::plan::ProbeOrder;
+use super::window::{Latency, UnacknowledgedWrite};
+use super::writer::{Attempt, Ending, Writer};
 use crate::checks::quorum::{Acknowledgment, Obstacle, ProbeResponse};
-use crate::execution::phases::{ClientState, PhaseRunner};
-use crate::execution::recorder::Recorder;
-use crate::support::waiting::unless_stopped;
-
-/// The number of the first key, above those of a walk.
-const FIRST_KEY: u64 = 900_000;
+use crate::execution::phases::PhaseRunner;
 
 /// The shortest time for the followers to catch up with a write.
 const REST_MIN: Duration = Duration::from_millis(30);
@@ -29,179 +27,78 @@ const REST_MIN: Duration = Duration::from_millis(30);
 /// The wait for all nodes to respond, after which those that do are enough.
 const ALL_SERVE_WITHIN: Duration = Duration::from_secs(3);
 
-/// A probe lasts for at least this time, and for so many usual writes.
-const WINDOW_MIN: Duration = Duration::from_millis(300);
-const WRITES_PER_WINDOW: u32 = 8;
-
-/// The same for a write that counts as blocked.
-const BLOCKED_MIN: Duration = Duration::from_millis(50);
-const WRITES_UNTIL_BLOCKED: u32 = 3;
-
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
-pub(super) struct Writer<'a, W: World> {
-    run: &'a PhaseRunner<'a, W>,
-    pub state: ClientState<W::Env, W::Client>,
-    next_key: u64,
-    /// The key of the last write, if that was acknowledged.
-    written_key: Option<String>,
-}
-
-/// A store may have a separate path for each of these. Only registers have the last two.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WriteKind {
-    Fresh,
-    Overwrite,
-    Conditional,
-}
-
-/// Records one operation, and keeps its completion.
-#[derive(Clone)]
-struct CompletionTap(Recorder, Arc<OnceLock<Completion>>);
-
-impl tribunal_workload::Recorder for CompletionTap {
-    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
-        self.0.invoked(process, node, function, input);
-    }
-
-    fn completed(&self, process: ProcessId, completion: &Completion) {
-        self.0.completed(process, completion);
-        self.1.get_or_init(|| completion.clone());
-    }
-
-    fn new_process(&self) -> ProcessId {
-        self.0.new_process()
-    }
-}
-
-/// A write that was sent.
-pub(super) struct Attempt {
-    pub op: Op,
-    pub is_acknowledged: bool,
-    took: Duration,
-    served_by: NodeId,
-}
-
-impl<'a, W: World> Writer<'a, W> {
-    /// They have the numbers of the final reads, whose clients never use their values.
-    pub async fn at_each_node(run: &'a PhaseRunner<'a, W>) -> Vec<Self> {
-        let numbers = run.spec.clients.count + run.spec.nodes_max()..;
-        let mut states = numbers
-            .zip(run.world.nodes())
-            .map(|(number, node)| run.new_client_state(node, number))
-            .collect_vec();
-
-        // A routed client would move to the leader as soon as it connects.
-        states.iter_mut().for_each(|state| state.client.stay_at_node());
-        run.start_clients(&mut states).await;
-        states
-            .into_iter()
-            .zip(FIRST_KEY..)
-            .map(|(state, next_key)| Self {
-                run,
-                state,
-                next_key,
-                written_key: None,
-            })
-            .collect()
-    }
-
-    /// Returns `None` if nothing could be sent, or if the run was stopped.
-    pub async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
-        let attempt = self.write_as(WriteKind::Fresh, timeout).await;
-
-        // A conditional write may follow under a fault that blocks reads, so its version is read now.
-        if let Some(key) = self.written_key.as_ref().filter(|_| self.run.spec.system.has_versions) {
-            self.state.process = self.state.recorder.new_process();
-            let (worker, generator) = self.state.worker_and_generator();
-            let read = generator.read(key);
-            if !perform_once(worker, generator, &read).await {
-                self.written_key = None;
-            }
-        }
-        attempt
-    }
-
-    async fn write_as(&mut self, kind: WriteKind, timeout: Duration) -> Option<Attempt> {
-        let Self { run, state, .. } = self;
-        state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
-        let generator = &mut *state.generator;
-        let op = match (kind, self.written_key.take()) {
-            (WriteKind::Overwrite, Some(key)) => generator.write(&key),
-            (WriteKind::Conditional, Some(key)) => generator.conditional_write(&key),
-            _ if run.spec.clients.workload.profile().supports_pile_ups => {
-                generator.write(&format!("k{}", self.next_key))
-            }
-            _ => generator.write(generator.keys().first()?),
-        };
-
-        let tap = CompletionTap(state.recorder.clone(), Arc::default());
-        let worker = Worker {
-            env: &state.env,
-            client: &mut state.client,
-            recorder: &tap,
-            // The last write may still take effect.
-            process: tap.new_process(),
-            lane: state.lane,
-            settings: Settings {
-                operation_timeout: timeout,
-                ..state.settings
-            },
-            stop: run.stop,
-            kept: None,
-        };
-        let began = run.recorder.elapsed();
-        unless_stopped(run.stop, perform_once(worker, generator, &op)).await?;
-
-        // A compare that fails has written nothing.
-        let completion = tap.1.get()?;
-        let is_acknowledged =
-            matches!(completion, Completion::Ok(reply) if reply.output.get("swapped") != Some(&false.into()));
-        self.written_key = is_acknowledged.then(|| op.key.clone());
-        if !matches!(completion, Completion::Fail(_)) {
-            self.next_key += u64::from(run.spec.nodes_max());
-        }
-        Some(Attempt {
-            op,
-            is_acknowledged,
-            took: run.recorder.elapsed() - began,
-            served_by: state.serving_node(),
-        })
-    }
-}
+/// The longest sleep of a write that waits for its time.
+const NAP_MAX: Duration = Duration::from_millis(20);
 
 pub(super) struct Writers<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
-    all: Vec<Writer<'a, W>>,
-    /// The leader and the duration of a write, at the last rest.
+    nodes: Vec<NodeWriters<'a, W>>,
+    /// The leader at the last rest.
     pub leader: Option<NodeId>,
-    latency: Duration,
-    is_at_rest: bool,
+    latency: Latency,
+}
+
+/// The clients of one node.
+struct NodeWriters<'a, W: World> {
+    /// The first one makes the operations of all.
+    clients: Vec<Writer<'a, W>>,
+    /// Whether the node has taken a write at the last rest, and whether it has acknowledged it.
+    is_reachable: bool,
+    is_serving: bool,
+}
+
+/// The writes of one probe.
+pub(super) struct PreparedWrites {
+    /// The time after which the fault ends, unless a write is acknowledged.
+    pub window: Duration,
+    /// For each node, the write of each client. `None` if the write that it needs before it has failed.
+    writes: Vec<Vec<Option<PreparedWrite>>>,
+    /// The nodes whose first write decides whether the probe is a witness.
+    deciding: Vec<NodeId>,
+    needs_every_node: bool,
+}
+
+struct PreparedWrite {
+    at: Duration,
+    kind: WriteKind,
+    op: Op,
 }
 
 impl<'a, W: World> Writers<'a, W> {
     pub async fn start(run: &'a PhaseRunner<'a, W>) -> Self {
-        let all = Writer::at_each_node(run).await;
+        let nodes = Writer::at_each_node(run).await.into_iter().map(|writer| NodeWriters {
+            clients: vec![writer],
+            is_reachable: false,
+            is_serving: false,
+        });
         Self {
             run,
-            all,
+            nodes: nodes.collect(),
             leader: None,
-            latency: Duration::ZERO,
-            is_at_rest: false,
+            latency: Latency::default(),
         }
     }
 
-    pub fn shortest_window(&self) -> Duration {
-        WINDOW_MIN.max(self.latency * WRITES_PER_WINDOW)
+    /// Returns the kinds of write that can be probed. All but the plain one need keys of their own.
+    pub fn kinds(&self) -> Vec<WriteKind> {
+        match self.nodes.first() {
+            Some(node) if !self.run.spec.clients.limits.binds_keys => node.clients[0].state.generator.write_kinds(),
+            _ => vec![WriteKind::Plain],
+        }
     }
 
-    /// Waits until the same leader has served twice in a row. A node that returns from the last probe may still depose one.
-    pub async fn come_to_rest(&mut self) -> Result<(), Obstacle> {
+    /// Waits until the same leader has served twice in a row, and returns it. A node that returns from the last probe may
+    /// still depose one.
+    pub async fn come_to_rest(&mut self) -> Result<Option<NodeId>, Obstacle> {
         let run = self.run;
+        run.wait_for_rate().await;
+
         let began = run.recorder.elapsed();
         let mut has_served = false;
-        while !self.is_at_rest {
+        loop {
             let waited = run.recorder.elapsed() - began;
             if run.is_stopped() || waited > run.spec.failover_bound() + ALL_SERVE_WITHIN {
                 return Err(Obstacle::NotServing);
@@ -209,11 +106,11 @@ impl<'a, W: World> Writers<'a, W> {
 
             let named = run.world.target().leader().await;
             let timeout = run.spec.config.op_timeout().max(waited / 4);
-            let attempts = join_all(self.all.iter_mut().map(|writer| writer.write(timeout))).await;
+            let attempts = join_all(self.nodes.iter_mut().map(|node| node.write_at_rest(timeout))).await;
             let served = attempts
                 .iter()
                 .flatten()
-                .filter(|one| one.is_acknowledged)
+                .filter(|one| one.is_acknowledged())
                 .collect_vec();
             let responding = match run.spec.system.routes_to_leader {
                 true => attempts.iter().flatten().count(),
@@ -228,81 +125,132 @@ impl<'a, W: World> Writers<'a, W> {
             let servers = BTreeSet::from_iter(served.iter().map(|one| one.served_by));
             let only_server = servers.into_iter().exactly_one().ok().filter(|_| attempts.len() > 1);
             let leader = only_server.or(named);
-            self.is_at_rest = has_served && leader == self.leader;
+            let is_stable = has_served && leader == self.leader;
             self.leader = leader;
-            self.latency = served.iter().map(|one| one.took).min().unwrap_or_default();
+            self.latency
+                .add(served.iter().map(|one| one.took).min().unwrap_or_default());
+            if is_stable {
+                return Ok(leader);
+            }
             has_served = true;
-            ToolRuntime::sleep(REST_MIN.max(self.latency)).await;
+            self.let_followers_catch_up().await;
         }
-        Ok(())
     }
 
     pub async fn await_service_without(&mut self, paused: NodeId) -> bool {
-        self.is_at_rest = false;
         let run = self.run;
         let until = run.recorder.elapsed() + run.spec.failover_bound();
         while run.recorder.elapsed() < until && !run.is_stopped() {
             ToolRuntime::sleep(RETRY_INTERVAL).await;
-            let others = self
-                .all
-                .iter_mut()
-                .filter(|writer| writer.state.client.node() != paused);
-            let attempts = join_all(others.map(|writer| writer.write(run.spec.config.op_timeout()))).await;
-            if attempts.iter().flatten().any(|one| one.is_acknowledged) {
+            let others = self.nodes.iter_mut().filter(|node| node.id() != paused);
+            let attempts = join_all(others.map(|node| node.clients[0].write(run.spec.config.op_timeout()))).await;
+            if attempts.iter().flatten().any(Attempt::is_acknowledged) {
                 return true;
             }
         }
         false
     }
 
-    /// Writes through the other nodes until one acknowledges, or for `window`. Then calls `end_fault`, which is told whether one
-    /// did. A later response does not count.
+    /// Starts the clients of a probe, and writes the values that its overwrites, compares and deletes need. The nodes in
+    /// `unasked` get no writes.
+    pub async fn prepare(&mut self, order: &ProbeOrder, unasked: &[NodeId]) -> PreparedWrites {
+        let run = self.run;
+        let latency = self.latency;
+        let asked = self.nodes.iter().filter(|node| !unasked.contains(&node.id()));
+        let serving = asked.filter(|node| node.is_serving).map(NodeWriters::id).collect_vec();
+
+        // A follower may be waiting for a leader, and not for a quorum.
+        let deciding = match self.leader.filter(|leader| serving.contains(leader)) {
+            Some(leader) => vec![leader],
+            None if !serving.is_empty() => serving,
+            None => order.able.clone(),
+        };
+
+        let writes = join_all(self.nodes.iter_mut().map(async |node| {
+            // The brief probes take each kind through every node, so a long one needs them only at one.
+            let has_every_kind = node.is_serving && (order.silence.is_zero() || deciding.first() == Some(&node.id()));
+            let kinds = if has_every_kind {
+                &order.kinds[..]
+            } else {
+                &[WriteKind::Plain]
+            };
+            let silence = if node.is_reachable {
+                order.silence
+            } else {
+                Duration::ZERO
+            };
+            match unasked.contains(&node.id()) {
+                true => Vec::new(),
+                false => {
+                    let schedule = latency.schedule(kinds, silence, run.spec.has_cheap_clients());
+                    node.prepare(run, &schedule, latency.wait()).await
+                }
+            }
+        }))
+        .await;
+
+        self.let_followers_catch_up().await;
+        PreparedWrites {
+            window: order.silence + latency.wait(),
+            writes,
+            deciding,
+            needs_every_node: order.needs_every_node,
+        }
+    }
+
+    /// Sends the writes until one is acknowledged, or until their window ends. Then calls `end_fault`, which is told whether
+    /// one was. A later response does not count.
     pub async fn write_during_fault<T>(
         &mut self,
-        kind: WriteKind,
-        unasked: &[NodeId],
-        window: Duration,
+        prepared: PreparedWrites,
         end_fault: impl AsyncFnOnce(bool) -> T,
     ) -> (ProbeResponse, T) {
-        self.is_at_rest = false;
         let run = self.run;
-        let until = run.recorder.elapsed() + window;
+        let latency = self.latency;
+        let began = run.recorder.elapsed();
+        let until = began + prepared.window;
         let first = OnceCell::new();
         let has_ended = Cell::new(false);
 
         // A timeout costs a client program its process, so its write gets the time to complete after the fault.
-        let grace = if run.spec.has_cheap_clients() {
-            RETRY_INTERVAL
-        } else {
-            run.spec.config.op_timeout()
+        let grace = match run.spec.has_cheap_clients() {
+            true => RETRY_INTERVAL,
+            false => run.spec.config.op_timeout(),
         };
-        let asked = self
-            .all
-            .iter_mut()
-            .filter(|writer| !unasked.contains(&writer.state.client.node()));
-        let writes = join_all(asked.map(async |writer| {
-            let mut first_wait = None;
-            while !has_ended.get() {
-                let time_left = until.saturating_sub(run.recorder.elapsed());
-                if let Some(attempt) = writer.write_as(kind, time_left + grace).await {
-                    first_wait.get_or_insert(attempt.took.min(time_left));
-                    if attempt.is_acknowledged
-                        && let Some(invoked) = run.recorder.last_invocation(writer.state.lane.index)
-                    {
-                        first.get_or_init(|| Acknowledgment {
-                            invoked,
-                            node: attempt.served_by,
-                            disks: [].into(),
-                        });
-                        break;
-                    }
-                }
-                if !has_ended.get() {
-                    ToolRuntime::sleep(RETRY_INTERVAL).await;
-                }
+        let send = async |client: &mut Writer<'a, W>, write: Option<PreparedWrite>| {
+            let PreparedWrite { at, kind, op } = write?;
+            while !has_ended.get() && run.recorder.elapsed() < began + at {
+                ToolRuntime::sleep((began + at).saturating_sub(run.recorder.elapsed()).min(NAP_MAX)).await;
             }
-            (writer.state.client.node(), first_wait)
-        }));
+            if has_ended.get() {
+                return None;
+            }
+
+            let timeout = until.saturating_sub(run.recorder.elapsed()) + grace;
+            let attempt = client.send(op, timeout).await?;
+            if attempt.is_acknowledged() {
+                first.get_or_init(|| Acknowledgment {
+                    invoked: attempt.invoked,
+                    node: attempt.served_by,
+                    kind,
+                    disks: [].into(),
+                });
+            }
+            Some(latency.classify(UnacknowledgedWrite {
+                took: attempt.took,
+                is_rejected: attempt.ending == Ending::Rejected,
+                has_outlasted_fault: has_ended.get(),
+            }))
+        };
+        let writes = self.nodes.iter_mut().zip(prepared.writes).map(async |(node, writes)| {
+            let sent = node
+                .clients
+                .iter_mut()
+                .zip(writes)
+                .map(|(client, write)| send(client, write));
+            let response = join_all(sent).await.into_iter().next().flatten();
+            (node.id(), response.unwrap_or(ProbeResponse::Unsent))
+        });
 
         let fault = async {
             while first.get().is_none() && run.recorder.elapsed() < until && !run.is_stopped() {
@@ -313,18 +261,86 @@ impl<'a, W: World> Writers<'a, W> {
             let ended = end_fault(in_time.is_some()).await;
             (in_time, ended)
         };
-        let (mut waits, (acknowledgment, ended)) = join(writes, fault).await;
+        let (responses, (acknowledgment, ended)) = join(join_all(writes), fault).await;
 
-        // A follower may be waiting for a leader, and not for a quorum.
-        if let Some(leader) = waits.iter().find(|(node, _)| Some(*node) == self.leader) {
-            waits = vec![*leader];
+        // Some servers have a small pool of threads, each of which an idle connection would block.
+        if run.spec.has_cheap_clients() {
+            self.nodes.iter_mut().for_each(|node| node.clients.truncate(1));
         }
-        let blocked_after = BLOCKED_MIN.max(self.latency * WRITES_UNTIL_BLOCKED);
+
+        let deciding = responses
+            .into_iter()
+            .filter(|(node, _)| prepared.deciding.contains(node));
+        let deciding = deciding.map(|(_, response)| response);
         let response = match acknowledgment {
-            Some(acknowledgment) => ProbeResponse::Acknowledged(acknowledgment),
-            None if waits.iter().any(|(_, wait)| *wait >= Some(blocked_after)) => ProbeResponse::Blocked,
-            None => ProbeResponse::Rejected,
+            Some(acknowledgment) => Some(ProbeResponse::Acknowledged(acknowledgment)),
+            None if prepared.needs_every_node => deciding.min_by_key(ProbeResponse::strength),
+            None => deciding.max_by_key(ProbeResponse::strength),
         };
-        (response, ended)
+        (response.unwrap_or(ProbeResponse::Unsent), ended)
+    }
+
+    async fn let_followers_catch_up(&self) {
+        ToolRuntime::sleep(REST_MIN.max(self.latency.latest())).await;
+    }
+}
+
+impl<'a, W: World> NodeWriters<'a, W> {
+    fn id(&self) -> NodeId {
+        self.clients[0].node()
+    }
+
+    async fn write_at_rest(&mut self, timeout: Duration) -> Option<Attempt> {
+        let attempt = self.clients[0].write(timeout).await;
+        self.is_reachable = attempt.is_some();
+        self.is_serving = attempt.as_ref().is_some_and(Attempt::is_acknowledged);
+        attempt
+    }
+
+    async fn prepare(
+        &mut self,
+        run: &'a PhaseRunner<'a, W>,
+        schedule: &[(Duration, WriteKind)],
+        timeout_min: Duration,
+    ) -> Vec<Option<PreparedWrite>> {
+        while self.clients.len() < schedule.len() {
+            self.clients.push(self.clients[0].companion());
+        }
+        if !run.spec.has_cheap_clients() {
+            join_all(self.clients[1..schedule.len()].iter_mut().map(Writer::start)).await;
+        }
+
+        let timeout = run.spec.config.op_timeout().max(timeout_min);
+        let mut writes = Vec::new();
+        for (index, &(at, kind)) in schedule.iter().enumerate() {
+            let op = self.prepare_write(run, index, kind, timeout).await;
+            writes.push(op.map(|op| PreparedWrite { at, kind, op }));
+        }
+        writes
+    }
+
+    /// Returns a write that will change something, for the client with this index.
+    async fn prepare_write(
+        &mut self,
+        run: &PhaseRunner<'a, W>,
+        index: usize,
+        kind: WriteKind,
+        timeout: Duration,
+    ) -> Option<Op> {
+        let mut plain = self.clients[0].plain_write();
+        if kind.needs_earlier_write() {
+            let attempt = self.clients[0].send(plain, timeout).await;
+            plain = attempt.filter(Attempt::is_acknowledged)?.op;
+        }
+
+        // The fault may block reads, so the client that will need a version reads it now.
+        if kind == WriteKind::CompareAndSet && run.spec.system.has_versions {
+            let read = self.clients[0].state.generator.read(&plain.key);
+            self.clients[index]
+                .send(read, timeout)
+                .await
+                .filter(Attempt::is_acknowledged)?;
+        }
+        Some(self.clients[0].state.generator.write_of_kind(kind, plain))
     }
 }

@@ -46,20 +46,36 @@ impl<W: World> PhaseRunner<'_, W> {
 
         let bound = self.final_reads_bound(seen);
         let tasks = clients.into_iter().zip(assignments).map(|(mut state, (node, share))| {
-            let share = BTreeSet::from_iter(share.iter().cloned());
-            state.process = state.recorder.new_process();
+            // Under a limit on the rate, each key waits for its turn.
+            let load = self.load.clone().filter(|_| self.spec.clients.limits.binds_rate);
+            let batches = share.chunks(if load.is_some() { 1 } else { share.len() });
+            let batches = Vec::from_iter(batches.map(|batch| BTreeSet::from_iter(batch.iter().cloned())));
             self.world.spawn(state.lane.index, async move {
-                let (worker, generator) = state.worker_and_generator();
-                let ended = tribunal_workload::final_reads(worker, generator, &share, bound).await;
-                NodeReads { node, ..ended }
+                let mut ended = Vec::new();
+                for batch in batches {
+                    if let Some(load) = &load {
+                        load.wait_for_rate::<W::Env>(&state.stop).await;
+                    }
+                    state.process = state.recorder.new_process();
+                    let (worker, generator) = state.worker_and_generator();
+                    let reads = tribunal_workload::final_reads(worker, generator, &batch, bound).await;
+                    let has_missed = !reads.unread.is_empty();
+                    ended.push(NodeReads { node, ..reads });
+                    if has_missed {
+                        break;
+                    }
+                }
+                ended
             })
         });
 
         let mut successes = 0;
-        for share in join_tasks(tasks.collect(), seen).await {
+        for share in join_tasks(tasks.collect(), seen).await.into_iter().flatten() {
             successes += share.counts.ok;
             if let Some(node) = reads.iter_mut().find(|node| node.node == share.node) {
-                node.unread.retain(|key| !share.read.contains(key));
+                for key in &share.read {
+                    node.unread.remove(key);
+                }
                 node.read.extend(share.read);
                 node.counts += share.counts;
             }

@@ -114,7 +114,11 @@ impl<W: World> PhaseRunner<'_, W> {
             clients.tick().await;
         }
 
-        let (sampled_keys, other_keys) = clients.keys.sample_and_rest();
+        let (mut sampled_keys, mut other_keys) = clients.keys.sample_and_rest();
+        if self.spec.clients.limits.binds_rate {
+            // Only the reads of the other keys are paced.
+            other_keys.extend(std::mem::take(&mut sampled_keys));
+        }
         WalkRemains {
             sampled_keys,
             other_keys,

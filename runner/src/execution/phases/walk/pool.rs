@@ -102,8 +102,9 @@ impl<'a, W: World> ClientPool<'a, W> {
             RequestKind::BurstWrite => self.limits.burst,
         };
         let is_serving = self.run.world.nodes().contains(&request.node);
+        let has_rate = self.run.load.as_ref().is_none_or(|load| load.has_reserved_rate());
         let open = self.clients_of(request.node).open(request.kind);
-        if *open >= limit || !is_serving {
+        if *open >= limit || !is_serving || !has_rate {
             return false;
         }
         *open += 1;
@@ -123,7 +124,8 @@ impl<'a, W: World> ClientPool<'a, W> {
         true
     }
 
-    /// If clients are routed, a follower promises nothing about its reads. A deposed leader that still takes writes does.
+    /// If clients are routed, followers get their reads from `follower_reads`, which backs off while they reject them. A deposed
+    /// leader that still takes writes gets these.
     pub fn may_read(&self, node: NodeId) -> bool {
         !self.run.spec.system.routes_to_leader || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
     }

@@ -1,0 +1,118 @@
+//! Extra clients that read a key from the other nodes directly after one node has acknowledged a write to it.
+//!
+//! A follower that serves its own copy is stale for only a moment, and routed clients never ask it at all. These clients
+//! stay at their nodes. A node may reject or redirect their reads, but what it serves is part of the history.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+
+use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_workload::drive::connect_and_perform;
+use tribunal_workload::{Client, Recorder as _, Settings};
+use tribunal_world::{TaskLost, World};
+
+use super::{ClientState, POLL_INTERVAL, PhaseRunner};
+use crate::checks::follower_reads::FollowerReads;
+use crate::execution::bursts::LoadControl;
+
+/// The reads at all nodes together, as a share of the run's rate. Those of a whole set are long, so they are rarer.
+const RATE_SHARE: f64 = 0.05;
+const SET_RATE_SHARE: f64 = 0.01;
+
+/// The longest time between two reads that a node serves, so that a short run at a low rate has some too.
+const INTERVAL_MAX: Duration = Duration::from_millis(500);
+
+/// The factor by which a node gets fewer reads while they fail, so that rejections do not fill the history.
+const BACKOFF: u32 = 5;
+
+/// The wait for a write, after which a reader checks its connection and the end of the workload again.
+const WRITE_WITHIN: Duration = Duration::from_millis(100);
+
+struct FollowerReader<E, C> {
+    state: ClientState<E, C>,
+    interval: Duration,
+    load: Arc<LoadControl>,
+    is_over: Arc<AtomicBool>,
+}
+
+impl<W: World> PhaseRunner<'_, W> {
+    /// Starts a reader at each node. They end when `is_over` is set.
+    pub(super) fn start_follower_readers(
+        &self,
+        is_over: &Arc<AtomicBool>,
+    ) -> Vec<impl Future<Output = Result<FollowerReads, TaskLost>>> {
+        let Some(load) = self.load.as_ref().filter(|_| self.spec.clients.reads_followers) else {
+            return Vec::new();
+        };
+
+        let nodes = self.world.nodes();
+        let share = match self.spec.clients.workload.profile().is_grow_only_set {
+            true => SET_RATE_SHARE,
+            false => RATE_SHARE,
+        };
+        let seconds = nodes.len() as f64 / (self.spec.clients.rate * share);
+        let interval = Duration::try_from_secs_f64(seconds).map_or(INTERVAL_MAX, |time| time.min(INTERVAL_MAX));
+
+        // They have the numbers of the liveness phase, whose values they do not use.
+        let readers = (self.spec.clients.count..).zip(nodes).map(|(number, node)| {
+            let mut state = self.new_client_state(node, number);
+            state.client.stay_at_node();
+            state.process = state.recorder.new_process();
+            let reader = FollowerReader {
+                state,
+                interval,
+                load: Arc::clone(load),
+                is_over: Arc::clone(is_over),
+            };
+            self.world.spawn(number, reader.run())
+        });
+        readers.collect()
+    }
+}
+
+impl<E: Env, C: Client> FollowerReader<E, C> {
+    async fn run(mut self) -> FollowerReads {
+        let mut reads = FollowerReads::default();
+        let mut next = Duration::ZERO;
+        while !self.is_over.load(Ordering::SeqCst) {
+            let now = self.state.recorder.elapsed();
+            if now < next || !self.load.has_spare_rate() {
+                E::Runtime::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+
+            // The connection is ready before the write, so that nothing delays the read.
+            let has_worked = match self.state.client.connect(Settings::CONNECT_TIMEOUT).await {
+                Ok(()) => {
+                    let written = self.state.recorder.next_write_except_on(self.state.client.node());
+                    let Ok(Ok(key)) = E::Runtime::timeout(WRITE_WITHIN, written).await else {
+                        continue;
+                    };
+                    self.read(&key, &mut reads).await
+                }
+                Err(_) => false,
+            };
+            next = self.state.recorder.elapsed() + self.interval * if has_worked { 1 } else { BACKOFF };
+        }
+        reads
+    }
+
+    /// Returns true if the read succeeds.
+    async fn read(&mut self, key: &str, reads: &mut FollowerReads) -> bool {
+        let (worker, generator) = self.state.worker_and_generator();
+        let read = generator.read(key);
+        let counts = connect_and_perform(worker, generator, &read).await;
+        if counts.info > 0 {
+            self.state.process = self.state.recorder.new_process();
+        }
+
+        let node = self.state.client.node();
+        reads.sent += counts.total();
+        if counts.ok > 0 && self.state.serving_node() == node {
+            reads.served += 1;
+            reads.serving_nodes.insert(node);
+        }
+        counts.ok > 0
+    }
+}

@@ -1,0 +1,178 @@
+//! One client of the probes, which stays at its node and sends one request at a time.
+
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use itertools::Itertools as _;
+use tribunal_history::{NodeId, ProcessId, Seq, Value};
+use tribunal_workload::drive::perform_once;
+use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings, Worker};
+use tribunal_world::World;
+
+use crate::execution::phases::{ClientState, PhaseRunner};
+use crate::execution::recorder::Recorder;
+use crate::support::waiting::unless_stopped;
+
+/// The number of the first key, above those of a walk.
+const FIRST_KEY: u64 = 900_000;
+
+pub(super) struct Writer<'a, W: World> {
+    run: &'a PhaseRunner<'a, W>,
+    pub state: ClientState<W::Env, W::Client>,
+    next_key: u64,
+}
+
+/// An operation that was sent.
+pub(super) struct Attempt {
+    pub op: Op,
+    pub invoked: Seq,
+    pub ending: Ending,
+    pub took: Duration,
+    pub served_by: NodeId,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Ending {
+    Acknowledged,
+    /// It certainly had no effect.
+    Rejected,
+    Indeterminate,
+}
+
+/// Records one operation, and keeps the number of its invocation and its completion.
+#[derive(Clone)]
+struct OperationTap {
+    recorder: Recorder,
+    client: u32,
+    invoked: Arc<OnceLock<Option<Seq>>>,
+    completion: Arc<OnceLock<Completion>>,
+}
+
+impl tribunal_workload::Recorder for OperationTap {
+    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
+        self.recorder.invoked(process, node, function, input);
+        // The writers that share this client's number run in one task, so none has come between.
+        self.invoked.get_or_init(|| self.recorder.last_invocation(self.client));
+    }
+
+    fn completed(&self, process: ProcessId, completion: &Completion) {
+        self.recorder.completed(process, completion);
+        self.completion.get_or_init(|| completion.clone());
+    }
+
+    fn new_process(&self) -> ProcessId {
+        self.recorder.new_process()
+    }
+}
+
+impl<'a, W: World> Writer<'a, W> {
+    /// They have the numbers of the final reads, whose clients never use their values.
+    pub async fn at_each_node(run: &'a PhaseRunner<'a, W>) -> Vec<Self> {
+        let first = run.spec.clients.count + run.spec.nodes_max();
+        let mut writers = (0..)
+            .zip(run.world.nodes())
+            .map(|(index, node)| Self::new(run, node, first + index, FIRST_KEY + u64::from(index)))
+            .collect_vec();
+        join_all(writers.iter_mut().map(Self::start)).await;
+        writers
+    }
+
+    /// Returns another client of the same node. It has the same values, so it must send only operations that this one has made.
+    pub fn companion(&self) -> Self {
+        Self::new(self.run, self.node(), self.state.lane.index, self.next_key)
+    }
+
+    fn new(run: &'a PhaseRunner<'a, W>, node: NodeId, number: u32, next_key: u64) -> Self {
+        let mut state = run.new_client_state(node, number);
+
+        // A routed client would move to the leader as soon as it connects.
+        state.client.stay_at_node();
+        Self { run, state, next_key }
+    }
+
+    /// Waits until a client program runs.
+    pub async fn start(&mut self) {
+        self.run.start_clients(std::slice::from_mut(&mut self.state)).await;
+    }
+
+    pub fn node(&self) -> NodeId {
+        self.state.client.node()
+    }
+
+    /// Makes a plain write, to a new key if the workload has registers and may add keys.
+    pub fn plain_write(&mut self) -> Op {
+        let spec = self.run.spec;
+        let generator = &mut *self.state.generator;
+        let key = if !spec.clients.workload.profile().supports_pile_ups {
+            generator.keys().swap_remove(0)
+        } else if spec.clients.limits.binds_keys {
+            let mut keys = generator.keys();
+            keys.swap_remove(self.next_key as usize % keys.len())
+        } else {
+            format!("k{}", self.next_key)
+        };
+        self.next_key += u64::from(spec.nodes_max());
+        generator.write(&key)
+    }
+
+    /// Sends a plain write.
+    pub async fn write(&mut self, timeout: Duration) -> Option<Attempt> {
+        let op = self.plain_write();
+        self.send(op, timeout).await
+    }
+
+    /// Returns `None` if nothing could be sent, or if the run was stopped.
+    pub async fn send(&mut self, op: Op, timeout: Duration) -> Option<Attempt> {
+        let Self { run, state, .. } = self;
+        state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
+
+        let tap = OperationTap {
+            recorder: state.recorder.clone(),
+            client: state.lane.index,
+            invoked: Arc::default(),
+            completion: Arc::default(),
+        };
+        let worker = Worker {
+            env: &state.env,
+            client: &mut state.client,
+            recorder: &tap,
+            // The last write may still take effect.
+            process: tap.new_process(),
+            lane: state.lane,
+            settings: Settings {
+                operation_timeout: timeout,
+                ..state.settings
+            },
+            stop: run.stop,
+            kept: None,
+        };
+        let began = run.recorder.elapsed();
+        unless_stopped(run.stop, perform_once(worker, &mut *state.generator, &op)).await?;
+
+        // A compare that fails has written nothing, and neither has a delete that found nothing.
+        let had_no_effect = |output: &Value| {
+            ["swapped", "deleted"]
+                .iter()
+                .any(|field| output.get(field) == Some(&false.into()))
+        };
+        let ending = match tap.completion.get()? {
+            Completion::Ok(reply) if !had_no_effect(&reply.output) => Ending::Acknowledged,
+            Completion::Ok(_) | Completion::Fail(_) => Ending::Rejected,
+            Completion::Info(_) => Ending::Indeterminate,
+        };
+        Some(Attempt {
+            op,
+            invoked: (*tap.invoked.get()?).unwrap_or_default(),
+            ending,
+            took: run.recorder.elapsed() - began,
+            served_by: state.serving_node(),
+        })
+    }
+}
+
+impl Attempt {
+    pub fn is_acknowledged(&self) -> bool {
+        self.ending == Ending::Acknowledged
+    }
+}
