@@ -6,8 +6,9 @@ use tribunal_history::operation::pair;
 use tribunal_history::picture::{Holding, MemberPicture, Standing};
 use tribunal_history::text::listed;
 use tribunal_history::{
-    AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, ProcessId, Seq, Term,
+    AnomalyClass, Ending, Event, Finding, MemberId, NodeId, Operation, Picture, ProcessId, Seq, Term, Value,
 };
+use tribunal_reports::brief;
 use tribunal_workload::FunctionRoles;
 use tribunal_world_process::cluster::observer::DiskProgress;
 
@@ -67,6 +68,13 @@ fn key_and_label(write: &Operation) -> (Option<String>, String) {
     (key, label)
 }
 
+fn read_label(read: &Operation) -> String {
+    match read.input.get("key").and_then(Value::as_name) {
+        Some(key) => format!("{} {key} → {}", read.function, brief(&read.output)),
+        None => format!("{} → {}", read.function, brief(&read.output)),
+    }
+}
+
 fn add_write(finding: &mut Finding, write: &Operation) {
     let (key, label) = key_and_label(write);
     let answered_ns = write.completed_ns.unwrap_or(write.invoked_ns);
@@ -106,7 +114,7 @@ impl MissedWrite<'_> {
         };
 
         // The two come from separate recordings, so they are numbered again.
-        let read = self.read.map(|read| labelled(read, operation_label(read)));
+        let read = self.read.map(|read| labelled(read, read_label(read)));
         let mut operations = Vec::from_iter([labelled(self.write, label)].into_iter().chain(read));
         for (index, operation) in (0..).zip(&mut operations) {
             operation.process = ProcessId(index);

@@ -200,7 +200,7 @@ impl Quorum {
                     .add(name, ProbeTable::load_within(&run_dir, ProbeTable::FILE)?);
             }
 
-            let answer = self.keep_results(report, part, &run_dir, results);
+            let answer = self.keep_results(report, part, results);
             if answer.verdict != Outcome::Pass || interrupted.load(Ordering::SeqCst) {
                 return Ok(answer);
             }
@@ -288,7 +288,7 @@ impl Quorum {
 
     /// Returns the result of the experiment under the name of this size, and keeps whatever else went wrong. The run is too
     /// short for its other passes and its coverage to mean anything.
-    fn keep_results(&self, mut report: Report, part: Part, dir: &Path, results: &mut Results) -> Property {
+    fn keep_results(&self, mut report: Report, part: Part, results: &mut Results) -> Property {
         let nodes = part.nodes;
         let (main, id) = match self.recall {
             true => (BuiltInProperty::MajorityRecall, format!("majority-recall-of-{nodes}")),
@@ -302,7 +302,6 @@ impl Quorum {
         for mut finding in report.findings {
             if finding.property == main.id() {
                 finding.property.clone_from(&answer.id);
-                finding.context += &format!(" The logs are in {}.", dir.display());
             }
             results.findings.push(finding);
         }

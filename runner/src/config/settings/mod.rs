@@ -82,7 +82,7 @@ pub struct RunConfig {
     /// Total operations per second [default: 200; 1000 for SQL]
     #[arg(help_heading = WORKLOAD, short, long, value_parser = rate)]
     pub(crate) rate: Option<f64>,
-    /// Shape of the load over time [default: steady]
+    /// Shape of the load [default: steady]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_enum, value_name = "SHAPE")]
     pub(crate) load: Option<LoadShape>,
     /// Share of reads, from 0 to 1 [default: 0.5, or that of the system file]
@@ -91,10 +91,10 @@ pub struct RunConfig {
     /// Share of `register` writes that delete their key; needs etcd's API [default: 0]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_parser = parse_share, value_name = "SHARE")]
     pub(crate) delete_share: Option<f64>,
-    /// Write some registers only once, so that a lost write stays missing
+    /// Write some registers only once, so that losses stay visible
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long)]
     pub(crate) write_once_keys: bool,
-    /// The flags that also bind extra clients [default: those given]
+    /// Flags that also bind extra clients [default: those given]
     #[arg(help_heading = WORKLOAD, hide_short_help = true, long, value_enum, value_delimiter = ',', value_name = "FLAGS")]
     pub(crate) limits: Vec<Limit>,
     /// Add no clients to --concurrency

@@ -49,7 +49,9 @@ pub(super) fn add_to_findings(report: &mut Report, events: &[Event]) {
             .filter(|one| !one.losses.is_empty())
             .unique_by(|one| one.node)
             .count();
-        if report.run.nodes == 1 || with_losses > report.run.nodes / 2 {
+        // A recall has shown the loss, and its sentence says so.
+        let needs_cause = finding.property != BuiltInProperty::MajorityRecall.id();
+        if needs_cause && (report.run.nodes == 1 || with_losses > report.run.nodes / 2) {
             finding.sentence.extend(describe_lost_write(
                 finding,
                 &relevant,
