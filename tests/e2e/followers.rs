@@ -49,7 +49,7 @@ fn follower_may_reject_or_redirect_reads() {
         let report = run(&dir, 0, &format!("followers={followers}"));
         let property = follower_reads(&report);
         assert!(
-            property.verdict == Outcome::Pass && property.detail.contains("all were rejected or redirected"),
+            property.verdict == Outcome::Pass && property.detail.contains("none was served"),
             "{property:?}"
         );
     }

@@ -190,7 +190,7 @@ fn quorum_is_answered_beside_another_violation() {
     let report = run(&dir, 1, "quorum --nodes 1 --silence 100ms --system store.toml");
     let headline = report.verdict.headline;
     assert!(
-        headline.starts_with("not linearizable") && headline.contains("the quorum holds"),
+        headline.starts_with("not linearizable") && headline.contains("the quorum test itself passed"),
         "{headline}"
     );
 }

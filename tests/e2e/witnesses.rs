@@ -59,7 +59,7 @@ fn broken_follower_fails_run_only_if_failover_is_required() {
     edit(dir, "store.toml", "failover = true", "");
     let untested = followers("60s");
     assert_eq!(untested.verdict, Outcome::Vacuous);
-    assert!(untested.detail.contains("n3 served no request"), "{untested:?}");
+    assert!(untested.detail.contains("n3 acknowledged no write"), "{untested:?}");
 }
 
 #[test]

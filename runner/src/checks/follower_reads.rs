@@ -42,7 +42,7 @@ impl FollowerReads {
         };
 
         let sentence = |sent| match self.served {
-            0 => format!("of {sent} reads directly after a write on another node, all were rejected or redirected"),
+            0 => format!("of {sent} reads directly after a write on another node, none was served without a redirect"),
             served => format!(
                 "of {sent} reads directly after a write on another node, {} served {}",
                 listed(&self.serving_nodes),

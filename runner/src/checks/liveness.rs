@@ -68,7 +68,7 @@ pub(crate) fn follower_liveness_property(
             listed(nodes)
         )),
         FollowerProbeResult::Skipped { followers, reason } => {
-            Assessment::untested(format!("{} served no request; {reason}", listed(followers)))
+            Assessment::untested(format!("{} acknowledged no write; {reason}", listed(followers)))
         }
         FollowerProbeResult::Failed { paused, running } => Assessment::violated(format!(
             "with {} paused, {} did not complete a write and a read within {:.0} s",

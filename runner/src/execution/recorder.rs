@@ -239,7 +239,7 @@ impl Recorder {
         self.lock().acknowledged_writes
     }
 
-    /// Returns the key of the next write that another node acknowledges.
+    /// Returns the key of a write as soon as another node acknowledges it. Callers take turns.
     pub(crate) fn next_write_except_on(&self, node: NodeId) -> oneshot::Receiver<String> {
         let (sender, receiver) = oneshot::channel();
         let listeners = &mut self.lock().write_listeners;
@@ -387,9 +387,13 @@ impl WorkloadRecorder for Recorder {
 
     fn key_written(&self, node: NodeId, key: &str) {
         let listeners = &mut self.lock().write_listeners;
-        for (_, listener) in listeners.extract_if(.., |(ignored, _)| *ignored != node) {
-            // A client that has stopped waiting asks again.
-            let _ = listener.send(key.to_owned());
+
+        // Only one client gets each key. If several nodes missed the same write, the checker would call it lost.
+        let is_waiting =
+            |(ignored, listener): &(NodeId, oneshot::Sender<String>)| *ignored != node && !listener.is_closed();
+        if let Some(index) = listeners.iter().position(is_waiting) {
+            // A client that has just stopped waiting asks again.
+            let _ = listeners.remove(index).1.send(key.to_owned());
         }
     }
 

@@ -126,8 +126,14 @@ pub fn run(args: CampaignArgs) -> CommandResult {
     drop(shown);
     if counts.skipped > 0 {
         say!(
-            "warning: skipped {} of {pending} runs to stay within the budget",
+            "warning: skipped {} of {pending} runs to stay within the budget; a run needs its time limit and about 10 s more",
             counts.skipped
+        );
+    }
+    if counts.shortened > 0 {
+        say!(
+            "warning: to stay within the budget, {} of {pending} runs had no majority walk, quorum probes or final restart",
+            counts.shortened
         );
     }
     let is_interrupted = interrupted.load(Ordering::SeqCst);

@@ -168,8 +168,8 @@ impl QuorumProbes {
             .max()
             .is_some_and(|furthest| *furthest < DiskProgress::SyncReached)
         {
-            finding.sentence += " No node had begun to sync it. If the store uses syncfs(2) or files outside {data}, which Tribunal \
-                                 cannot hold, declare quorum = \"replicated\".";
+            finding.sentence += " No node had begun to sync it. That is a bug, unless the store uses syncfs(2) or files outside {data}, which Tribunal \
+                                 cannot hold; then declare quorum = \"replicated\".";
         }
         Some(finding)
     }

@@ -50,7 +50,16 @@ pub(super) fn properties(spec: &RunSpec, probes: Option<&QuorumProbes>, has_evid
         (None, _, Some(promise)) => format!("not probed; add --quorum {}", promise.name()),
         (None, _, None) => r#"not declared; add quorum = "replicated" or "durable" to the system file"#.to_owned(),
     };
-    vec![BuiltInProperty::Quorum.property(Assessment::untested(reason))]
+
+    // The verdict names a promise of the user's file that this run has left out.
+    let is_promised = spec.system.quorum.is_some() && spec.system.has_configured_client;
+    let is_left_out = is_promised && spec.config.quorum.is_none() && spec.config.quorum_experiment.is_none();
+    let gap = is_left_out
+        .then(|| BuiltInProperty::QuorumProbes.property(Assessment::untested("only a default run probes it unasked")));
+    [BuiltInProperty::Quorum.property(Assessment::untested(reason))]
+        .into_iter()
+        .chain(gap)
+        .collect()
 }
 
 impl QuorumProbes {
@@ -176,20 +185,30 @@ impl QuorumProbes {
     fn describe_unavailable_majority(&self) -> Option<String> {
         let voters = self.voters.len();
         let majority = voters / 2 + 1;
-        let is_bare =
-            |probe: &&Probe| probe.means.promise() == QuorumPromise::Replicated && probe.able.len() == majority;
-        let longest = self.probes.iter().filter(is_bare).map(|probe| probe.window).max()?;
+        let controls = self.probes.iter().filter(|probe| {
+            probe.means.promise() == QuorumPromise::Replicated
+                && (self.majority()..=majority).contains(&probe.able.len())
+        });
+        let is_checked = self.promises_failover && !self.obstacles.contains_key(&QuorumPromise::Replicated);
 
-        let has_served = self
-            .acknowledged()
-            .any(|(probe, _)| probe.means.promise() == QuorumPromise::Replicated && probe.able.len() <= majority);
-        (self.promises_failover && !has_served && !self.obstacles.contains_key(&QuorumPromise::Replicated)).then(|| {
-            format!(
-                "the store promises failover, but {majority} of {voters} nodes acknowledged no write within {:.0} s; fix that, or \
-                 remove `failover` if it needs more than a majority",
-                longest.as_secs_f64()
-            )
-        })
+        // The controls for each kind of write, and those that begin late, end at their first acknowledgment.
+        let groups = controls
+            .filter(|_| is_checked)
+            .chunk_by(|probe| (probe.kinds[0], probe.delay));
+        let mut last_tries = groups.into_iter().filter_map(|(_, tries)| tries.last());
+        let failed = last_tries
+            .find(|probe| probe.able.len() == majority && !matches!(probe.response, ProbeResponse::Acknowledged(_)))?;
+        Some(format!(
+            "the store promises failover, but {majority} of {voters} nodes {} {} within {:.0} s; fix that, or remove `failover` \
+             if it needs more than a majority",
+            if failed.delay.is_zero() {
+                "acknowledged no"
+            } else {
+                "soon stopped serving, and acknowledged no further"
+            },
+            failed.kinds[0].name(),
+            failed.window.as_secs_f64()
+        ))
     }
 
     /// Says with how few able voters a write was acknowledged, after these words and with `link` before each verb.

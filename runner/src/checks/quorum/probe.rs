@@ -19,6 +19,8 @@ pub(crate) struct Probe {
     pub leader: Option<NodeId>,
     /// The kinds of write. The first one was sent first.
     pub kinds: Vec<WriteKind>,
+    /// The time from the start of the fault to the first write.
+    pub delay: Duration,
     /// The time after which the fault ended, unless a write was acknowledged.
     pub window: Duration,
     pub response: ProbeResponse,
@@ -128,7 +130,7 @@ impl Probe {
     }
 
     pub fn to_record(&self, voters: usize, is_violation: bool) -> ProbeRecord {
-        let milliseconds = |time: Duration| time.as_millis() as u64;
+        let milliseconds = |time: Duration| time.as_micros().div_ceil(1_000) as u64;
 
         let mut record = ProbeRecord::default();
         record.voters = voters;

@@ -27,6 +27,7 @@ fn probed(voters: u16, probes: &[(Means, u16, ProbeResponse)]) -> QuorumProbes {
         able: nodes(able),
         leader: Some(NodeId(1)),
         kinds: vec![WriteKind::Plain],
+        delay: Duration::ZERO,
         window: Duration::ZERO,
         response,
     });
@@ -120,6 +121,26 @@ fn promised_failover_needs_a_majority_that_serves() {
     ] {
         let mut probes = probed(3, &[(Pause, 1, Waited), (Pause, 2, control)]);
         probes.promises_failover = promises_failover;
+        assert_eq!(assess(&probes, Replicated)[1].verdict, verdict);
+    }
+}
+
+#[test]
+fn promised_failover_covers_every_kind_of_write() {
+    for (last_try, verdict) in [(acknowledged(), Outcome::Pass), (Waited, Outcome::Fail)] {
+        let mut probes = probed(
+            3,
+            &[
+                (Pause, 1, Waited),
+                (Pause, 2, acknowledged()),
+                (Pause, 2, Waited),
+                (Pause, 2, last_try),
+            ],
+        );
+        probes.promises_failover = true;
+        for probe in &mut probes.probes[2..] {
+            probe.kinds = vec![WriteKind::Remove];
+        }
         assert_eq!(assess(&probes, Replicated)[1].verdict, verdict);
     }
 }

@@ -59,6 +59,8 @@ pub struct RunCounts {
     pub finished: u64,
     /// Runs that did not fit into the budget.
     pub skipped: u64,
+    /// Default runs that fit only without their walk, their quorum probes and their final restart.
+    pub shortened: u64,
 }
 
 impl Campaign {
@@ -215,6 +217,7 @@ impl TestSource for CampaignSource<'_> {
             let mut config = case.settings.with_seed(case.settings.seed.unwrap_or(seed));
             config.is_short_of_time = is_short_of_time;
             config.spare_time = spare_time;
+            self.counts.shortened += u64::from(is_short_of_time);
             self.results.configure_run(&mut config);
             if is_saved_test(&self.campaign.plan.cases[index]) {
                 // Other requests might not show its failure.

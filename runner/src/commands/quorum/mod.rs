@@ -322,11 +322,7 @@ impl Quorum {
 
     fn headline(&self, outcome: RunOutcome, properties: &[Property], results: &Results) -> String {
         let usual = headline(outcome, properties, &results.findings, || {
-            let (answer, gap) = self.describe_pass(properties);
-            match &results.answers[..] {
-                [only] => format!("{answer} · {}{gap}", only.detail),
-                _ => format!("{answer}{gap}"),
-            }
+            self.describe_pass(properties, &results.answers)
         });
 
         let first_with = |verdict| results.answers.iter().find(|answer| answer.verdict == verdict);
@@ -336,15 +332,14 @@ impl Quorum {
             (None, RunOutcome::Violation) => {
                 match results.answers.iter().find(|answer| answer.verdict != Outcome::Pass) {
                     Some(gap) => format!("{usual} · no result for the quorum: {}", gap.detail),
-                    None => format!("{usual} · the quorum holds: {}", self.describe_pass(properties).0),
+                    None => format!("{usual} · the quorum test itself passed"),
                 }
             }
             _ => usual,
         }
     }
 
-    /// Returns what the test has shown, and the end of a headline that names what it has not.
-    fn describe_pass(&self, properties: &[Property]) -> (String, &'static str) {
+    fn describe_pass(&self, properties: &[Property], answers: &[Property]) -> String {
         let sizes = match self.sizes.clone().into_inner() {
             (first, last) if first == last => plural(last.into(), "node"),
             (first, last) => format!("{first} to {last} nodes"),
@@ -353,11 +348,15 @@ impl Quorum {
             true => (QuorumPromise::Replicated, "; not tested: syncs"),
             false => (self.promise(), ""),
         };
+        let numbers = match answers {
+            [only] => format!(" · {}", only.detail),
+            _ => String::new(),
+        };
         match self.recall {
-            true => (format!("with {sizes}, every majority has all acknowledged writes"), ""),
-            false => (
-                format!("with {sizes}, writes are {} on a majority", promise.name()),
-                gap,
+            true => format!("with {sizes}, every majority has all acknowledged writes"),
+            false => format!(
+                "with {sizes}, writes are {} on a majority{numbers}{gap}",
+                promise.name()
             ),
         }
     }

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Env};
-use tribunal_workload::drive::connect_and_perform;
-use tribunal_workload::{Client, Recorder as _, Settings};
+use tribunal_history::CauseCode;
+use tribunal_workload::{Client, Completion, Recorder as _, Settings};
 use tribunal_world::{TaskLost, World};
 
 use super::{ClientState, POLL_INTERVAL, PhaseRunner};
@@ -23,7 +23,8 @@ const SET_RATE_SHARE: f64 = 0.01;
 /// The longest time between two reads that a node serves, so that a short run at a low rate has some too.
 const INTERVAL_MAX: Duration = Duration::from_millis(500);
 
-/// The factor by which a node gets fewer reads while they fail, so that rejections do not fill the history.
+/// The factor by which a node gets fewer reads while it is unreachable, or while no rule matches its responses. Many of those
+/// would leave the run without a verdict.
 const BACKOFF: u32 = 5;
 
 /// The wait for a write, after which a reader checks its connection and the end of the workload again.
@@ -32,6 +33,8 @@ const WRITE_WITHIN: Duration = Duration::from_millis(100);
 struct FollowerReader<E, C> {
     state: ClientState<E, C>,
     interval: Duration,
+    /// True if the client gets ready before a write, so that nothing delays its read.
+    connects_early: bool,
     load: Arc<LoadControl>,
     is_over: Arc<AtomicBool>,
 }
@@ -62,6 +65,8 @@ impl<W: World> PhaseRunner<'_, W> {
             let reader = FollowerReader {
                 state,
                 interval,
+                // An idle connection would block a server that handles one at a time.
+                connects_early: !self.spec.system.has_declared_client,
                 load: Arc::clone(load),
                 is_over: Arc::clone(is_over),
             };
@@ -82,37 +87,41 @@ impl<E: Env, C: Client> FollowerReader<E, C> {
                 continue;
             }
 
-            // The connection is ready before the write, so that nothing delays the read.
-            let has_worked = match self.state.client.connect(Settings::CONNECT_TIMEOUT).await {
-                Ok(()) => {
-                    let written = self.state.recorder.next_write_except_on(self.state.client.node());
-                    let Ok(Ok(key)) = E::Runtime::timeout(WRITE_WITHIN, written).await else {
-                        continue;
-                    };
-                    self.read(&key, &mut reads).await
-                }
-                Err(_) => false,
-            };
-            next = self.state.recorder.elapsed() + self.interval * if has_worked { 1 } else { BACKOFF };
+            let is_ready = !self.connects_early || self.state.client.connect(Settings::CONNECT_TIMEOUT).await.is_ok();
+            let mut is_usable = false;
+            if is_ready {
+                let written = self.state.recorder.next_write_except_on(self.state.client.node());
+                let Ok(Ok(key)) = E::Runtime::timeout(WRITE_WITHIN, written).await else {
+                    continue;
+                };
+                is_usable = self.read(&key, &mut reads).await;
+            }
+            next = self.state.recorder.elapsed() + self.interval * if is_usable { 1 } else { BACKOFF };
         }
         reads
     }
 
-    /// Returns true if the read succeeds.
+    /// Returns false if the read was not sent, or got a response that the client cannot use.
     async fn read(&mut self, key: &str, reads: &mut FollowerReads) -> bool {
-        let (worker, generator) = self.state.worker_and_generator();
-        let read = generator.read(key);
-        let counts = connect_and_perform(worker, generator, &read).await;
-        if counts.info > 0 {
+        let read = self.state.generator.read(key);
+        let timeout = self.state.settings.operation_timeout;
+        let Some((_, completion)) = self.state.perform_tapped(&read, timeout).await else {
+            return false;
+        };
+        if let Completion::Info(_) = completion {
             self.state.process = self.state.recorder.new_process();
         }
 
         let node = self.state.client.node();
-        reads.sent += counts.total();
-        if counts.ok > 0 && self.state.serving_node() == node {
-            reads.served += 1;
-            reads.serving_nodes.insert(node);
+        reads.sent += 1;
+        match completion {
+            Completion::Ok(_) if self.state.serving_node() == node => {
+                reads.served += 1;
+                reads.serving_nodes.insert(node);
+                true
+            }
+            Completion::Ok(_) => true,
+            Completion::Fail(cause) | Completion::Info(cause) => cause.code != CauseCode::BadReply,
         }
-        counts.ok > 0
     }
 }

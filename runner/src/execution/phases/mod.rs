@@ -16,6 +16,7 @@ mod followers;
 mod pile_ups;
 mod quorum;
 mod restart;
+mod tap;
 mod walk;
 
 use std::collections::BTreeSet;
@@ -120,7 +121,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         };
         let followers = self.failed_failover(&walk, seen).or(followers);
         let quorum = match walk.outage {
-            None => self.probe_quorum(seen).await,
+            None => self.probe_quorum(&mut keys.main, seen).await,
             Some(_) => None,
         };
         if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {

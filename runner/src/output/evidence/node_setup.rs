@@ -2,7 +2,7 @@
 
 use itertools::Itertools as _;
 use regex_lite::Regex;
-use tribunal_history::{Property, Report};
+use tribunal_history::{AnomalyClass, Property, Report};
 use tribunal_reports::NODE_SETUP_PROPERTY;
 use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::system::file::{Route, SystemFile};
@@ -58,7 +58,9 @@ pub(super) fn note(file: &SystemFile) -> Option<Property> {
 
 /// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
 pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
-    let is_routed = file.details().is_ok_and(|details| details.route == Route::Leader);
+    // The file has already been loaded once, so it has no mistake.
+    let details = file.details().unwrap_or_default();
+    let is_routed = details.route == Route::Leader;
     let fault_ns = report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
     let early = report.findings.iter().filter(|finding| finding.time_ns < fault_ns);
     let operations = early.flat_map(|finding| &finding.operations).collect_vec();
@@ -69,12 +71,12 @@ pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
             "Compare-and-set may be declared wrongly. `tribunal doctor FILE` tests that.",
         ),
         (
-            has_several_nodes && is_routed,
+            has_several_nodes && is_routed && !details.has_stale_followers(),
             "If followers serve stale reads by design, set `stale_followers = true` in [client].",
         ),
         (
             has_several_nodes && !is_routed,
-            "The nodes may not form one cluster. For a single server, set `count = 1`.",
+            "A node may serve reads from its own copy, or the nodes may not form one cluster. For a single server, set `count = 1`.",
         ),
     ];
 
@@ -89,6 +91,11 @@ pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
             "A violation needed no fault, so check the system file if it is new",
             &lines,
         );
+
+        let former_leader = "It does not cover a former leader, which clients still ask. If that may be stale too, weaken `guarantees`.";
+        let is_surprise = details.has_stale_followers() && first.class == AnomalyClass::StaleRead;
+        let lines = Vec::from_iter(is_surprise.then(|| former_leader.to_owned()));
+        add_excerpt(first, "The system file sets `stale_followers`", &lines);
     }
 }
 

@@ -12,6 +12,8 @@ mod window;
 mod writer;
 mod writers;
 
+use std::collections::BTreeSet;
+
 use tribunal_history::NodeId;
 use tribunal_world::World;
 
@@ -25,7 +27,12 @@ use crate::config::capabilities::Leadership;
 use crate::config::quorum::{QuorumExperiment, QuorumPromise, SILENCE_MIN};
 
 impl<W: World> PhaseRunner<'_, W> {
-    pub(super) async fn probe_quorum(&self, seen: &mut Observations) -> Option<QuorumProbes> {
+    /// Adds to `keys` those that the final reads must cover.
+    pub(super) async fn probe_quorum(
+        &self,
+        keys: &mut BTreeSet<String>,
+        seen: &mut Observations,
+    ) -> Option<QuorumProbes> {
         let promise = self.spec.config.quorum?;
         let cluster = self.cluster?;
         if self.has_workload_ended() || seen.has_unrecovered_node() {
@@ -41,6 +48,7 @@ impl<W: World> PhaseRunner<'_, W> {
         };
         let found = prober.run(promise, without(&cluster.nodes(), &cluster.voters())).await;
 
+        keys.append(&mut prober.writers.late_keys);
         let errors = prober.faults.errors.iter();
         seen.harness_errors
             .extend(errors.map(|error| format!("a probe of the quorum could not be undone: {error}")));
@@ -157,11 +165,13 @@ impl<W: World> Prober<'_, W> {
             able,
             leader,
             kinds: order.kinds,
+            delay: order.delay,
             window,
             response,
         };
         // The brief probes are too many for a line each.
-        if !order.silence.is_zero() || matches!(probe.response, ProbeResponse::Acknowledged(_)) {
+        let is_violation = !is_control && matches!(probe.response, ProbeResponse::Acknowledged(_));
+        if !order.silence.is_zero() || is_violation {
             self.announce(&probe.to_record(self.voters.len(), false).describe());
         }
         Ok(probe)

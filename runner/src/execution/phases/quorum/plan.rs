@@ -69,6 +69,8 @@ pub(super) struct ProbeOrder {
     pub means: Means,
     pub able: Vec<NodeId>,
     pub kinds: Vec<WriteKind>,
+    /// The time from the start of the fault to the first write.
+    pub delay: Duration,
     /// The time for which writes keep coming. If it is zero, each node gets one.
     pub silence: Duration,
     /// True if the write of every node has to wait. Any of them may be the leader, and the others may only wait for that one.
@@ -91,8 +93,9 @@ struct Trial {
     size: usize,
     /// Selects the set. The first one has the leader.
     turn: usize,
-    /// The only kind of write in a brief probe.
+    /// The only kind of write, in a brief probe or a control.
     kind: Option<WriteKind>,
+    delay: Duration,
     silence: Duration,
     attempt: u32,
 }
@@ -271,6 +274,7 @@ impl Plan {
             size,
             turn,
             kind,
+            delay: Duration::ZERO,
             silence: kind.map_or(self.rules.silence, |_| Duration::ZERO),
             attempt: 1,
         };
@@ -302,6 +306,7 @@ impl Plan {
                 size,
                 turn,
                 kind: Some(WriteKind::Plain),
+                delay: Duration::ZERO,
                 silence,
                 attempt: 1,
             };
@@ -321,10 +326,10 @@ impl Plan {
 
     fn after_acknowledgment(&mut self, trial: Trial) {
         let promise = trial.means.promise();
-        self.drop_probes_of(promise);
         if trial.purpose == Purpose::Control {
-            return;
+            return self.after_control(trial);
         }
+        self.drop_probes_of(promise);
         self.found.obstacles.remove(&promise);
 
         // Some node must run to answer the client.
@@ -332,6 +337,33 @@ impl Plan {
         if self.rules.measures && trial.size > smallest {
             self.begin_size(Purpose::Smaller, self.usual_means(promise), trial.size - 1);
         }
+    }
+
+    /// A store that promises failover must serve every kind of write with this majority, and must keep serving.
+    fn after_control(&mut self, served: Trial) {
+        let is_alike =
+            |trial: &Trial| (trial.means, trial.kind, trial.delay) == (served.means, served.kind, served.delay);
+        self.tasks
+            .retain(|task| !matches!(task, Task::Probe(trial) if is_alike(trial)));
+
+        let is_first = served.kind == Some(WriteKind::Plain) && served.delay.is_zero();
+        let is_promised = served.means != Means::HoldSyncs && served.size <= self.found.voters.len() / 2 + 1;
+        let Some(bound) = self.rules.failover_bound.filter(|_| is_first && is_promised) else {
+            return;
+        };
+
+        // A run has already seen a majority keep serving, in its walk or in its test of the followers.
+        let late = self.rules.measures.then_some((WriteKind::Plain, self.rules.silence));
+        let others = self.rules.kinds[1..].iter().map(|kind| (*kind, Duration::ZERO));
+        let tries = others.chain(late).flat_map(|(kind, delay)| {
+            [Duration::ZERO, bound].map(|silence| Trial {
+                kind: Some(kind),
+                delay,
+                silence,
+                ..served
+            })
+        });
+        self.do_next(tries.collect());
     }
 
     /// Replaces a brief probe whose cut did not work with one for each set.
@@ -376,6 +408,7 @@ impl Plan {
             means: trial.means,
             able,
             kinds: trial.kind.map_or_else(|| self.rules.kinds.clone(), |kind| vec![kind]),
+            delay: trial.delay,
             silence: trial.silence,
             needs_every_node: self.leader.is_none() && trial.kind.is_none() && trial.means != Means::HoldSyncs,
         }

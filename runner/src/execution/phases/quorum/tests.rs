@@ -83,6 +83,7 @@ fn follow(
                     able: order.able.clone(),
                     leader,
                     kinds: order.kinds.clone(),
+                    delay: order.delay,
                     window: order.silence,
                     response,
                 }));
@@ -247,6 +248,7 @@ fn only_a_measurement_goes_on_after_a_violation() {
 fn controls_end_at_the_first_acknowledgment() {
     let promised = ProbeRules {
         promise: Replicated,
+        kinds: vec![WriteKind::Plain],
         failover_bound: Some(BOUND),
         ..rules()
     };
@@ -256,6 +258,35 @@ fn controls_end_at_the_first_acknowledgment() {
         assert!(controls.iter().all(|order| order.able.contains(&LEADER)));
         assert_eq!(controls.iter().map(|order| order.silence).collect_vec(), silences);
     }
+}
+
+#[test]
+fn promised_failover_gets_controls_of_every_kind_and_a_late_one() {
+    let promised = ProbeRules {
+        measures: true,
+        failover_bound: Some(BOUND),
+        can_hold_syncs: false,
+        ..rules()
+    };
+    let (orders, _) = follow_three(promised, |order| match order.kinds[0] {
+        WriteKind::CompareAndSet => ProbeResponse::Waited,
+        _ => correct(order),
+    });
+
+    let controls = with_purpose(&orders, Purpose::Control).into_iter();
+    assert_eq!(
+        controls
+            .map(|order| (order.kinds[0], order.delay, order.silence))
+            .collect_vec(),
+        [
+            (WriteKind::Plain, Duration::ZERO, SILENCE),
+            (WriteKind::Overwrite, Duration::ZERO, Duration::ZERO),
+            (WriteKind::CompareAndSet, Duration::ZERO, Duration::ZERO),
+            (WriteKind::CompareAndSet, Duration::ZERO, BOUND),
+            (WriteKind::Remove, Duration::ZERO, Duration::ZERO),
+            (WriteKind::Plain, SILENCE, Duration::ZERO),
+        ]
+    );
 }
 
 #[test]

@@ -1,17 +1,14 @@
 //! One client of the probes, which stays at its node and sends one request at a time.
 
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use futures_util::future::join_all;
 use itertools::Itertools as _;
-use tribunal_history::{NodeId, ProcessId, Seq, Value};
-use tribunal_workload::drive::perform_once;
-use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings, Worker};
+use tribunal_history::{NodeId, Seq, Value};
+use tribunal_workload::{Client as _, Completion, Op, Recorder as _, Settings};
 use tribunal_world::World;
 
 use crate::execution::phases::{ClientState, PhaseRunner};
-use crate::execution::recorder::Recorder;
 use crate::support::waiting::unless_stopped;
 
 /// The number of the first key, above those of a walk.
@@ -38,32 +35,6 @@ pub(super) enum Ending {
     /// It certainly had no effect.
     Rejected,
     Indeterminate,
-}
-
-/// Records one operation, and keeps the number of its invocation and its completion.
-#[derive(Clone)]
-struct OperationTap {
-    recorder: Recorder,
-    client: u32,
-    invoked: Arc<OnceLock<Option<Seq>>>,
-    completion: Arc<OnceLock<Completion>>,
-}
-
-impl tribunal_workload::Recorder for OperationTap {
-    fn invoked(&self, process: ProcessId, node: NodeId, function: &str, input: &Value) {
-        self.recorder.invoked(process, node, function, input);
-        // The writers that share this client's number run in one task, so none has come between.
-        self.invoked.get_or_init(|| self.recorder.last_invocation(self.client));
-    }
-
-    fn completed(&self, process: ProcessId, completion: &Completion) {
-        self.recorder.completed(process, completion);
-        self.completion.get_or_init(|| completion.clone());
-    }
-
-    fn new_process(&self) -> ProcessId {
-        self.recorder.new_process()
-    }
 }
 
 impl<'a, W: World> Writer<'a, W> {
@@ -127,28 +98,10 @@ impl<'a, W: World> Writer<'a, W> {
         let Self { run, state, .. } = self;
         state.client.connect(Settings::CONNECT_TIMEOUT).await.ok()?;
 
-        let tap = OperationTap {
-            recorder: state.recorder.clone(),
-            client: state.lane.index,
-            invoked: Arc::default(),
-            completion: Arc::default(),
-        };
-        let worker = Worker {
-            env: &state.env,
-            client: &mut state.client,
-            recorder: &tap,
-            // The last write may still take effect.
-            process: tap.new_process(),
-            lane: state.lane,
-            settings: Settings {
-                operation_timeout: timeout,
-                ..state.settings
-            },
-            stop: run.stop,
-            kept: None,
-        };
+        // The last write may still take effect.
+        state.process = state.recorder.new_process();
         let began = run.recorder.elapsed();
-        unless_stopped(run.stop, perform_once(worker, &mut *state.generator, &op)).await?;
+        let (invoked, completion) = unless_stopped(run.stop, state.perform_tapped(&op, timeout)).await??;
 
         // A compare that fails has written nothing, and neither has a delete that found nothing.
         let had_no_effect = |output: &Value| {
@@ -156,14 +109,14 @@ impl<'a, W: World> Writer<'a, W> {
                 .iter()
                 .any(|field| output.get(field) == Some(&false.into()))
         };
-        let ending = match tap.completion.get()? {
+        let ending = match completion {
             Completion::Ok(reply) if !had_no_effect(&reply.output) => Ending::Acknowledged,
             Completion::Ok(_) | Completion::Fail(_) => Ending::Rejected,
             Completion::Info(_) => Ending::Indeterminate,
         };
         Some(Attempt {
             op,
-            invoked: (*tap.invoked.get()?).unwrap_or_default(),
+            invoked,
             ending,
             took: run.recorder.elapsed() - began,
             served_by: state.serving_node(),

@@ -2,7 +2,7 @@
 //!
 //! Each write of a probe has a client of its own, and waits until the fault has ended. One that waits thus holds up no other.
 
-use std::cell::{Cell, OnceCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -39,6 +39,8 @@ pub(super) struct Writers<'a, W: World> {
     /// The leader at the last rest.
     pub leader: Option<NodeId>,
     latency: Latency,
+    /// The keys of the writes that were acknowledged once their fault had ended. A deposed leader may have done that wrongly.
+    pub late_keys: BTreeSet<String>,
 }
 
 /// The clients of one node.
@@ -79,6 +81,7 @@ impl<'a, W: World> Writers<'a, W> {
             nodes: nodes.collect(),
             leader: None,
             latency: Latency::default(),
+            late_keys: BTreeSet::new(),
         }
     }
 
@@ -168,7 +171,7 @@ impl<'a, W: World> Writers<'a, W> {
 
         let writes = join_all(self.nodes.iter_mut().map(async |node| {
             // The brief probes take each kind through every node, so a long one needs them only at one.
-            let has_every_kind = node.is_serving && (order.silence.is_zero() || deciding.first() == Some(&node.id()));
+            let has_every_kind = node.is_serving && (order.kinds.len() == 1 || deciding.first() == Some(&node.id()));
             let kinds = if has_every_kind {
                 &order.kinds[..]
             } else {
@@ -182,7 +185,8 @@ impl<'a, W: World> Writers<'a, W> {
             match unasked.contains(&node.id()) {
                 true => Vec::new(),
                 false => {
-                    let schedule = latency.schedule(kinds, silence, run.spec.has_cheap_clients());
+                    let mut schedule = latency.schedule(kinds, silence, run.spec.has_cheap_clients());
+                    schedule.iter_mut().for_each(|(at, _)| *at += order.delay);
                     node.prepare(run, &schedule, latency.wait()).await
                 }
             }
@@ -191,7 +195,7 @@ impl<'a, W: World> Writers<'a, W> {
 
         self.let_followers_catch_up().await;
         PreparedWrites {
-            window: order.silence + latency.wait(),
+            window: order.delay + order.silence + latency.wait(),
             writes,
             deciding,
             needs_every_node: order.needs_every_node,
@@ -211,6 +215,7 @@ impl<'a, W: World> Writers<'a, W> {
         let until = began + prepared.window;
         let first = OnceCell::new();
         let has_ended = Cell::new(false);
+        let late_keys = RefCell::new(&mut self.late_keys);
 
         // A timeout costs a client program its process, so its write gets the time to complete after the fault.
         let grace = match run.spec.has_cheap_clients() {
@@ -228,7 +233,9 @@ impl<'a, W: World> Writers<'a, W> {
 
             let timeout = until.saturating_sub(run.recorder.elapsed()) + grace;
             let attempt = client.send(op, timeout).await?;
-            if attempt.is_acknowledged() {
+            if attempt.is_acknowledged() && has_ended.get() {
+                late_keys.borrow_mut().insert(attempt.op.key);
+            } else if attempt.is_acknowledged() {
                 first.get_or_init(|| Acknowledgment {
                     invoked: attempt.invoked,
                     node: attempt.served_by,

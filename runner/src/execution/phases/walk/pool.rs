@@ -124,7 +124,7 @@ impl<'a, W: World> ClientPool<'a, W> {
         true
     }
 
-    /// If clients are routed, followers get their reads from `follower_reads`, which backs off while they reject them. A deposed
+    /// If clients are routed, followers get their reads from `follower_reads`, at a much lower rate. A deposed
     /// leader that still takes writes gets these.
     pub fn may_read(&self, node: NodeId) -> bool {
         !self.run.spec.system.routes_to_leader || self.nodes.get(&node).is_some_and(|clients| clients.accepts_writes)
