@@ -7,7 +7,7 @@ use std::path::Path;
 use tempfile::TempDir;
 use tribunal_history::picture::Holding;
 use tribunal_history::report::FaultSummary;
-use tribunal_history::{Outcome, Record as _, Report};
+use tribunal_history::{Finding, Outcome, Record as _, Report};
 
 use crate::reference_store::{copy_store, edit_system_file, tribunal};
 use crate::support::{program, skip};
@@ -143,16 +143,16 @@ fn run_probes_a_store_without_a_leader_command() {
 #[test]
 fn each_kind_of_write_is_probed() {
     let Some(dir) = store_with_disks("") else { return };
-    for (bug, flags, function, words) in [
-        ("overwrite-skips-quorum", "replicated", "write", "could receive"),
-        ("create-skips-quorum", "replicated", "cas", "could receive"),
-        ("cas-skips-sync", "durable", "cas", "could sync"),
-        ("remove-skips-sync", "durable", "remove", "could sync"),
+    // An entry that commits alone also commits the earlier ones, so any of their writes may be acknowledged first.
+    for (bug, flags, words) in [
+        ("overwrite-skips-quorum", "replicated", ["could receive", ""]),
+        ("create-skips-quorum", "replicated", ["could receive", ""]),
+        ("cas-skips-sync", "durable", ["could sync", "`cas "]),
+        ("remove-skips-sync", "durable", ["could sync", "`remove k"]),
         (
             "remove-skips-sync",
             "durable --workload listing",
-            "remove",
-            "could sync",
+            ["could sync", "`remove "],
         ),
     ] {
         let report = run(
@@ -160,12 +160,8 @@ fn each_kind_of_write_is_probed() {
             1,
             &format!("{PROBING_RUN} --system store.toml:bug={bug} --quorum {flags}"),
         );
-        let finding = report.findings.iter().find(|one| one.picture.is_some());
-        assert!(
-            finding.is_some_and(|one| one.operations[0].function == function && one.sentence.contains(words)),
-            "{bug}: {:?}",
-            report.findings
-        );
+        let is_found = |finding: &Finding| words.iter().all(|word| finding.sentence.contains(word));
+        assert!(report.findings.iter().any(is_found), "{bug}: {:?}", report.findings);
     }
 }
 

@@ -178,13 +178,13 @@ impl CampaignSource<'_> {
             return false;
         }
 
-        let pending = self.pending.iter().map(|(index, _)| &self.campaign.cases[*index]);
-        let others: Duration = pending
-            .filter(|other| !other.is_simulated)
-            .map(|other| self.expected_time(other, true))
-            .sum();
-        let others = others / self.campaign.jobs.max(1) as u32;
-
+        let others = || {
+            let pending = self.pending.iter().map(|(index, _)| &self.campaign.cases[*index]);
+            let times = pending
+                .filter(|other| !other.is_simulated)
+                .map(|other| self.expected_time(other, true));
+            times.sum::<Duration>() / self.campaign.jobs.max(1) as u32
+        };
         let [short, long] = [true, false].map(|is_short| self.expected_time(case, is_short));
         needs_short_run(short, long, others, time_left)
     }
@@ -192,8 +192,8 @@ impl CampaignSource<'_> {
 
 /// Returns true if only the short form of a run lets it, or the `others` after it, fit. If those cannot fit anyway, the budget
 /// cuts seeds instead.
-fn needs_short_run(short: Duration, long: Duration, others: Duration, time_left: Duration) -> bool {
-    long > time_left || short + others <= time_left && long + others > time_left
+fn needs_short_run(short: Duration, long: Duration, others: impl FnOnce() -> Duration, time_left: Duration) -> bool {
+    long > time_left || (short..long).contains(&time_left.saturating_sub(others()))
 }
 
 impl TestSource for CampaignSource<'_> {
@@ -328,7 +328,7 @@ mod tests {
         ] {
             let [short, long, others, time_left] = [40, 60, others, time_left].map(Duration::from_secs);
             assert_eq!(
-                needs_short_run(short, long, others, time_left),
+                needs_short_run(short, long, || others, time_left),
                 expected,
                 "{others:?} {time_left:?}"
             );

@@ -253,9 +253,11 @@ impl Plan {
 
     /// Plans the probes of the sets of one size, which is less than a quorum.
     fn begin_size(&mut self, purpose: Purpose, means: Means, size: usize) {
+        // A write that waits for the syncs of a majority has also reached it, so a run needs little of the weaker promise.
+        let is_thorough = self.rules.measures || means.promise() >= self.rules.promise || !self.rules.can_hold_syncs;
         let turns = match size {
             0 => 1,
-            _ if self.leader.is_some() && self.rules.has_one_leader => 2,
+            _ if self.leader.is_some() && self.rules.has_one_leader => 1 + usize::from(is_thorough),
             _ => self.found.voters.len(),
         };
         let each_turn = (0..turns).map(|turn| (means, turn));
@@ -280,9 +282,7 @@ impl Plan {
         };
         let mut trials = Vec::from_iter(sets.iter().map(|set| trial(set, None)));
 
-        // A write that waits for the syncs of a majority has also reached it, so a run needs the brief probes only once.
-        let is_strongest = means.promise() >= self.rules.promise || !self.rules.can_hold_syncs;
-        if !self.has_new_leader() && (is_strongest || self.rules.measures) {
+        if is_thorough && !self.has_new_leader() {
             let brief_sets = if cuts { &sets[..1] } else { &sets[..] };
             for set in brief_sets {
                 trials.extend(self.rules.kinds[1..].iter().map(|kind| trial(set, Some(*kind))));

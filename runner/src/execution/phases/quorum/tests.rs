@@ -110,7 +110,13 @@ fn with_purpose(orders: &Orders, wanted: Purpose) -> Vec<&ProbeOrder> {
 
 #[test]
 fn each_set_gets_the_whole_silence_with_every_kind() {
-    let (orders, found) = follow_three(rules(), correct);
+    let (orders, found) = follow_three(
+        ProbeRules {
+            measures: true,
+            ..rules()
+        },
+        correct,
+    );
     assert!(found.obstacles.is_empty() && found.violation(Durable).is_none());
 
     let long = with_purpose(&orders, Purpose::Minority);
@@ -166,10 +172,16 @@ fn probe_without_a_witness_is_tried_again() {
 
 #[test]
 fn follower_may_reject_while_its_leader_is_paused() {
-    let (orders, found) = follow_three(rules(), |order| match order.able.contains(&LEADER) {
-        false if order.means == Means::Pause => REJECTED,
-        _ => correct(order),
-    });
+    let (orders, found) = follow_three(
+        ProbeRules {
+            promise: Replicated,
+            ..rules()
+        },
+        |order| match order.able.contains(&LEADER) {
+            false if order.means == Means::Pause => REJECTED,
+            _ => correct(order),
+        },
+    );
     assert!(found.obstacles.is_empty() && with_purpose(&orders, Purpose::Retry).is_empty());
 }
 

@@ -7,7 +7,7 @@ use tribunal_workload::WriteKind;
 use crate::checks::quorum::ProbeResponse;
 
 /// The last write of a probe gets at least this time, and that of so many ordinary writes.
-const WAIT_MIN: Duration = Duration::from_millis(200);
+const WAIT_MIN: Duration = Duration::from_millis(250);
 const WRITES_PER_WAIT: u32 = 8;
 
 /// The same for a wait that counts as a witness.
