@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
 name, address, leader, followers, conditions = sys.argv[1:]
 lock = threading.Lock()
-entries = {}
+entries: dict[str, tuple[int, str]] = {}
 
 
 class Handler(BaseHTTPRequestHandler):
