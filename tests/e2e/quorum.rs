@@ -192,7 +192,6 @@ fn quorum_is_answered_beside_another_violation() {
 }
 
 #[test]
-#[ignore = "full tier: writes under faults for 20 seconds"]
 fn write_that_a_majority_misses_has_a_finding() {
     let Some(dir) = store_with_disks("") else { return };
     let report = run(

@@ -119,7 +119,7 @@ impl<W: World> PhaseRunner<'_, W> {
     async fn write_until_crash(&self, voters: &[NodeId]) -> Result<Vec<Written>, FaultError> {
         let pause = Cell::new(Some(PAUSE));
         let writers = Writer::at_each_node(self).await.into_iter().map(async |mut writer| {
-            writer.state.recorder = self.side_recorder();
+            writer.state.recorder = self.side_recorder(writer.state.lane.index);
             let mut acknowledged = Vec::new();
             while let Some(pause) = pause.get() {
                 let attempt = writer.write(self.spec.config.op_timeout()).await;
@@ -195,7 +195,7 @@ impl<W: World> PhaseRunner<'_, W> {
         let mut missing = written.iter().collect_vec();
         let mut catches_up_by = None;
         loop {
-            state.recorder = self.side_recorder();
+            state.recorder = self.side_recorder(state.lane.index);
             let keys = BTreeSet::from_iter(missing.iter().flat_map(|write| state.generator.touched(&write.op)));
             let (worker, generator) = state.worker_and_generator();
             if !tribunal_workload::final_reads(worker, generator, &keys, bound)
@@ -255,8 +255,8 @@ impl<W: World> PhaseRunner<'_, W> {
         operations
     }
 
-    fn side_recorder(&self) -> Recorder {
-        Recorder::in_memory(Box::new(*ToolEnv::new(0).clock()), self.spec.total_clients())
+    fn side_recorder(&self, client: u32) -> Recorder {
+        Recorder::in_memory(Box::new(*ToolEnv::new(0).clock()), self.spec.total_clients()).of_client(client)
     }
 }
 
