@@ -490,6 +490,52 @@ fn only_the_verdict_layer_creates_a_pass() {
     assert!(!creates_a_pass("RunOutcome::Pass => 0,") && !creates_a_pass("if verdict == Outcome::Pass {"));
 }
 
+/// Returns true if some code looks into a sentence that Tribunal has written.
+fn reads_a_sentence(code: &str) -> bool {
+    let texts = ".detail .sentence .headline .context .why .label .note())";
+    let methods = "contains( starts_with( ends_with( split rsplit strip_ find( rfind( replace lines( matches( trim_start_matches( parse";
+    let mut places = texts.split(' ').flat_map(|text| code.split(text).skip(1));
+    places.any(|rest| {
+        let method = rest.strip_prefix('.').unwrap_or_default();
+        methods.split(' ').any(|name| method.starts_with(name)) || rest.starts_with(" == ")
+    })
+}
+
+/// Rewording must change no verdict, ID or exit code. The compiler keeps the module that renders private to the output layer.
+#[test]
+fn layers_that_decide_read_no_sentence() {
+    let may_read = ["runner/src/output/render/", "runner/src/batch/earlier/"];
+
+    for (path, lines) in runner_code() {
+        let product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
+        let code = String::from_iter(product.map(String::as_str));
+        if path.starts_with("runner/") && !may_read.iter().any(|part| path.starts_with(part)) {
+            assert!(!reads_a_sentence(&code), "{path}: keep that fact in a type instead");
+        }
+        if !path.starts_with(may_read[0]) && !path.ends_with("verdict/note.rs") {
+            assert!(
+                !code.contains(".as_text_to_render()"),
+                "{path}: only the output layer reads a note"
+            );
+        }
+    }
+
+    let output = fs::read_to_string(root().join("runner/src/output/mod.rs")).expect("a source file");
+    assert!(output.contains("\nmod render;"));
+    assert!(reads_a_sentence("crash.detail.split(SEPARATOR)") && reads_a_sentence("one.detail == ENDED"));
+    assert!(!reads_a_sentence("finding.sentence.clone()"));
+}
+
+#[test]
+fn only_one_module_knows_how_faults_are_stored() {
+    let is_product = |path: &PathBuf| path.starts_with("runner/src") || path.starts_with("nemesis/src/drive");
+    for path in sources().into_iter().filter(is_product) {
+        let text = fs::read_to_string(root().join(&path)).expect("a source file");
+        let found = ["Recorded {", "INNER_STEPS"].map(|word| text.contains(&format!("::{word}")));
+        assert_eq!(found, [false; 2], "{}: use `Injected` and `FaultRole`", path.display());
+    }
+}
+
 #[test]
 fn every_built_in_property_has_positive_and_negative_tests() {
     let read = |path: &Path| fs::read_to_string(root().join(path)).expect("a source file");

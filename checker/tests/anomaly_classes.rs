@@ -317,6 +317,32 @@ fn empty_reads_on_all_nodes_are_stale_if_the_last_value_returns() {
     }
 }
 
+/// The write is overwritten in the end, so only the reads before that can tell a loss from a replay of the log.
+#[test]
+fn overwritten_value_is_lost_only_if_it_is_missing_after_recovery() {
+    for (has_recovered, restarts_again, class) in [
+        (false, false, AnomalyClass::StaleRead),
+        (true, false, AnomalyClass::LostWrite),
+        (true, true, AnomalyClass::StaleRead),
+    ] {
+        let mut history = History::default();
+        history.write(0, "a", 1).read(0, "a", Value::Null);
+        if has_recovered {
+            history.write(0, "b", 1);
+        }
+        if restarts_again {
+            history.start_node();
+        }
+        for client in 0..3 {
+            history.read(client, "a", Value::Null);
+        }
+        history.write(0, "a", 2);
+
+        let verdict = check("register", &history.events, &Options::default()).expect("a history of registers");
+        assert_eq!(verdict.findings[0].class, class, "{:#?}", verdict.findings);
+    }
+}
+
 /// Two values were written concurrently, and each was seen after the other.
 #[test]
 fn alternating_values_are_stale_read() {

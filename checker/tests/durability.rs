@@ -11,14 +11,18 @@ fn json(text: &str) -> Value {
 }
 
 /// Builds a history from lines of `PROCESS FUNCTION INPUT OUTPUT`, where the output may be `info` or `fail`. A line
-/// `--` starts the final reads, and `heal` ends the faults.
+/// `--` starts the final reads, `heal` ends the faults, and `liveness` starts that phase.
 pub(crate) fn history(lines: &str) -> Vec<Event> {
     let mut history = History::default();
     for line in lines.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let [process, function, input, output] = line.split(' ').collect::<Vec<_>>()[..] else {
             let seq = Seq(history.events.len() as u64);
             let time_ns = seq.0 * 1_000_000;
-            let phase = if line == "heal" { Phase::Heal } else { Phase::FinalReads };
+            let phase = match line {
+                "heal" => Phase::Heal,
+                "liveness" => Phase::Liveness,
+                _ => Phase::FinalReads,
+            };
             history.events.push(Event::Phase(PhaseEvent { seq, time_ns, phase }));
             continue;
         };
@@ -71,6 +75,27 @@ fn detects_lost_append_in_serializable_history() {
         check("list-append", &events, &options).expect("checked").outcome,
         Outcome::Pass
     );
+}
+
+#[test]
+fn store_that_has_not_recovered_has_lost_nothing_yet() {
+    for (response, verdict) in [
+        ("null", Outcome::Fail),
+        ("fail", Outcome::Vacuous),
+        ("info", Outcome::Vacuous),
+    ] {
+        let events = history(&format!(
+            r#"0 write {{"key":"x","value":1}} null
+            heal
+            liveness
+            1 write {{"key":"y","value":2}} {response}
+            --
+            2 read {{"key":"x"}} null"#
+        ));
+        let checked = durability::check("register", &events).expect("there are final reads");
+        assert_eq!(checked.property.verdict, verdict, "{response}");
+        assert_eq!(checked.findings.is_empty(), verdict != Outcome::Fail);
+    }
 }
 
 #[test]

@@ -72,9 +72,8 @@ pub struct Accepted {
     pub until: String,
 }
 
-/// Result of a run: a line of `runs.jsonl`.
+/// Result of a run: a line of `runs.jsonl`. The line also has the run's `results`, from which a summary is computed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
 pub struct CampaignRun {
     /// Index of the run's case in the plan.
     pub case: usize,
@@ -102,7 +101,9 @@ pub struct CampaignRun {
 
 impl Record for CampaignRun {
     const FORMAT: &'static str = "tribunal-campaign-run";
-    const VERSION: u32 = 1;
+    /// Version 2 has `results`.
+    const VERSION: u32 = 2;
+    const VERSION_MIN: u32 = 1;
 }
 
 /// A failure of a run.

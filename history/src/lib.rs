@@ -15,6 +15,8 @@ pub mod binary;
 #[doc(hidden)]
 pub mod campaign;
 mod check_settings;
+#[doc(hidden)]
+pub mod crash;
 pub mod event;
 pub mod evidence;
 #[cfg(feature = "import")]

@@ -26,6 +26,48 @@ const CALENDAR: [&str; 19] = [
     "Fri", "Sat", "Sun",
 ];
 
+/// Lowercase texts that mark a line as a report of a problem.
+const PROBLEM_MARKS: [&str; 31] = [
+    "error",
+    "fatal",
+    "panic",
+    "exception",
+    "caused by",
+    "fail",
+    "abort",
+    "denied",
+    "assert",
+    "corrupt",
+    "crashed",
+    "critical",
+    "mismatch",
+    "violat",
+    "severe",
+    "[err]",
+    " err ",
+    "[emerg]",
+    "cannot",
+    "can't",
+    "could not",
+    "unable",
+    "invalid",
+    "unknown",
+    "unrecognized",
+    "not found",
+    "no such",
+    "already in use",
+    "hint:",
+    "\"s\":\"f\"",
+    "\"s\":\"e\"",
+];
+
+/// Phrases of the errors that any kill, pause or partition causes, with only their letters.
+const ROUTINE: &str = "connectionrefused connectionreset connectionabort connectionclosed connectionlos connectionerror \
+    connectionbroken connectionwasclosed closedconnection closedtheconnection closednetworkconnection connectionfail \
+    connectexception toconnect notconnect errorconnecting disconnect brokenpipe socketexception \
+    socketclosed closedsocket closedchannel timedout timeout deadline unreachable noroutetohost endofstream eofexception \
+    incompleteread interrupted cancel noleader notleader nottheleader unavailable noresponse";
+
 /// A line that a node logged. Its `Display` form is the line in a stamped copy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -121,4 +163,36 @@ fn json_message(line: &str) -> Option<String> {
     let message = fields.get("msg").or_else(|| fields.get("message"));
     let message = message.or_else(|| fields.get("fields")?.get("message"));
     message?.as_str().map(str::to_owned)
+}
+
+/// Returns true for an error that says only that a node could not be reached in time.
+pub fn is_routine(text: &str) -> bool {
+    let letters = text
+        .replace(|c: char| !c.is_ascii_alphabetic(), "")
+        .to_ascii_lowercase();
+    ["ECONN", "EPIPE"].iter().any(|code| text.contains(code))
+        || ROUTINE.split(' ').any(|phrase| letters.contains(phrase))
+}
+
+/// Returns true if a line of a log looks like the report of a problem.
+pub fn is_problem(line: &str) -> bool {
+    // The format of glog begins with the level and the date, as in `F0102`.
+    let date = line.strip_prefix(['E', 'F']).and_then(|rest| rest.split_once(' '));
+    let has_level = date.is_some_and(|(date, _)| date.len() >= 4 && date.bytes().all(|byte| byte.is_ascii_digit()));
+
+    // Stack frames name exceptions and panics too.
+    let line = line.to_ascii_lowercase();
+    let is_frame = line.starts_with([' ', '\t']) && (line.contains('(') || line.contains(", line "));
+    let is_reported = |mark: &&str| {
+        let mut places = line.match_indices(mark);
+        places.any(|(index, _)| !is_count_of_zero(&line[..index], &line[index + mark.len()..]))
+    };
+    has_level || !is_frame && PROBLEM_MARKS.iter().any(is_reported)
+}
+
+/// Returns true if the text around a word makes it a statistic such as `0 errors` or `failures=0`.
+fn is_count_of_zero(before: &str, after: &str) -> bool {
+    let value = after.trim_start_matches(char::is_alphabetic).strip_prefix([':', '=']);
+    let value = value.and_then(|rest| rest.trim_start().split([' ', ',', ')']).next());
+    before == "0 " || before.ends_with(", 0 ") || before.ends_with(": 0 ") || value == Some("0")
 }

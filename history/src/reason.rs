@@ -1,12 +1,57 @@
 //! Reasons in [`Blocked::why`](crate::Blocked) from which a report draws a picture.
 //!
-//! A finding stores each reason as a sentence. These types write such sentences and read them back, so the checker and
-//! the reports share one definition of their form.
+//! The released [`Finding`] has only a sentence for each, so their form is fixed. [`Reasons::of`] reads them once, when the
+//! checker has returned a finding. From then on they are stored as data.
 
 use std::fmt;
 
+use serde::{Deserialize, Serialize};
+
+use crate::{Finding, Record};
+
+/// The reasons of one finding, each with the index of its operation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Reasons {
+    /// The edges of a dependency cycle, in order.
+    pub cycle: Vec<(usize, Dependency)>,
+    /// The place at which a watch went wrong.
+    pub watch: Option<(usize, WatchViolation)>,
+}
+
+impl Reasons {
+    /// Reads the reasons of a finding from the checker, or from a run directory of an earlier release.
+    pub fn of(finding: &Finding) -> Self {
+        let blocked = || finding.blocked.iter();
+        Self {
+            cycle: Vec::from_iter(blocked().filter_map(|one| Some((one.operation, Dependency::parse(&one.why)?)))),
+            watch: blocked()
+                .next()
+                .and_then(|one| Some((one.operation, WatchViolation::parse(&one.why)?))),
+        }
+    }
+}
+
+/// The part of a run's `results.json` from which pictures are drawn.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct StoredReasons {
+    /// The reasons of each finding of the report.
+    pub findings: Vec<Reasons>,
+}
+
+impl StoredReasons {
+    /// The name of the file in a run directory.
+    pub const FILE: &str = "results.json";
+}
+
+impl Record for StoredReasons {
+    const FORMAT: &'static str = "tribunal-results";
+    const VERSION: u32 = 1;
+}
+
 /// An edge of a dependency cycle: `T1 must precede T2 (write-read on k3): T2 read …`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Dependency {
     /// Number of the earlier transaction, from 1.
@@ -57,7 +102,7 @@ impl fmt::Display for Dependency {
 }
 
 /// The place at which a watch went wrong: `at revision 7, watch 2 of this stream never received …`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct WatchViolation {
     /// ID of the watch in its stream, from 1.

@@ -6,7 +6,7 @@ use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize};
 
 use crate::event::Ending;
-use crate::fault::{Fault, FaultKind};
+use crate::fault::{Fault, FaultKind, FaultRole};
 use crate::finding::Finding;
 use crate::id::NodeId;
 use crate::record::Record;
@@ -217,12 +217,18 @@ pub struct FaultSummary {
 impl FaultSummary {
     /// The step numbers of the faults that are not in the schedule: the parts of a walk, and the quorum probes.
     #[doc(hidden)]
-    pub const INNER_STEPS: Range<u32> = 500_000_000..1_000_000_000;
+    pub const INNER_STEPS: Range<u32> = crate::fault::INNER_STEPS;
+
+    /// Returns the part that the fault plays in the run.
+    #[doc(hidden)]
+    pub fn role(&self) -> FaultRole {
+        FaultRole::of(self.step, &self.fault)
+    }
 
     /// Returns true for a quorum probe, which does not count as a fault of the run.
     #[doc(hidden)]
     pub fn is_quorum_probe(&self) -> bool {
-        self.kind == FaultKind::Recorded && Self::INNER_STEPS.contains(&self.step)
+        self.role() == FaultRole::QuorumProbe
     }
 }
 

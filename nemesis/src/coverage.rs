@@ -2,9 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::{
-    Event, Fault, FaultKind, NemesisAction, NemesisEvent, Outcome, Property, PropertyClass, Schedule,
-};
+use tribunal_history::fault::{FaultRole, Injected};
+use tribunal_history::{Event, FaultKind, NemesisAction, NemesisEvent, Outcome, Property, PropertyClass, Schedule};
 
 /// Effects of the faults in a run, by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -34,7 +33,7 @@ impl Coverage {
         let mut effective: BTreeSet<u32> = BTreeSet::new();
         let nemesis = events.into_iter().filter_map(|event| match event {
             // A walk counts as one fault, since many of its own are too short to be proved.
-            Event::Nemesis(event) if !crate::walk::INNER_STEPS.contains(&event.step) => Some(event),
+            Event::Nemesis(event) if FaultRole::of(event.step, &event.fault) == FaultRole::Whole => Some(event),
             _ => None,
         });
         for NemesisEvent {
@@ -75,8 +74,14 @@ impl Coverage {
         self.property_with(&[], &[])
     }
 
-    /// Like [`Coverage::property`], with each of the faults `names` ([`Fault::Recorded`]) counted separately in `events`.
+    /// Like [`Coverage::property`], with each of the faults `names` counted separately in `events`.
     pub fn property_with(&self, names: &[&str], events: &[Event]) -> Property {
+        self.property_and_misses(names, events).0
+    }
+
+    /// Like [`Coverage::property_with`], and also returns the beginning of the detail if some faults never took effect.
+    #[doc(hidden)]
+    pub fn property_and_misses(&self, names: &[&str], events: &[Event]) -> (Property, Option<String>) {
         let kinds = self
             .kinds
             .iter()
@@ -87,9 +92,7 @@ impl Coverage {
         let not_tried = self.not_tried.iter().filter(|kind| **kind != FaultKind::Recorded);
         let mut not_tried: Vec<&str> = not_tried.map(|kind| kind.name()).collect();
         for name in names {
-            let named = Fault::Recorded {
-                name: (*name).to_owned(),
-            };
+            let named = Injected::Named(name).to_fault();
             let own = events
                 .iter()
                 .filter(|event| matches!(event, Event::Nemesis(event) if event.fault == named));
@@ -118,16 +121,18 @@ impl Coverage {
             parts.push(format!("not tried: {}", not_tried.join(", ")));
         }
         let all = parts.join("; ");
-        Property {
+        let misses = (!missed.is_empty()).then(|| format!("never took effect: {}", missed.join("; ")));
+        let property = Property {
             id: "faults-effective".to_owned(),
             title: "Injected faults that took effect".to_owned(),
             class: PropertyClass::Coverage,
             verdict,
-            detail: match missed.as_slice() {
-                [] => all,
-                missed => format!("never took effect: {} · all kinds: {all}", missed.join("; ")),
+            detail: match &misses {
+                None => all,
+                Some(misses) => format!("{misses} · all kinds: {all}"),
             },
-        }
+        };
+        (property, misses)
     }
 }
 
@@ -163,7 +168,7 @@ pub fn is_certain(kind: FaultKind) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{NodeId, Select, Seq, Step};
+    use tribunal_history::{Fault, NodeId, Select, Seq, Step};
 
     use super::*;
 

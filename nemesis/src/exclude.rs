@@ -14,7 +14,7 @@ use crate::resolve::with_target;
 
 /// Returns true if `word` is the name of the fault or of its group.
 pub fn is_called(fault: &Fault, word: &str) -> bool {
-    fault_name(fault) == word || fault.kind() != FaultKind::Recorded && fault.kind().selectors().contains(&word)
+    fault_name(fault) == word || fault.injected().is_built_in() && fault.kind().selectors().contains(&word)
 }
 
 /// A target that faults must avoid, written as `TARGET` or `FAULT:TARGET`.

@@ -100,7 +100,7 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
     let kind = like.kind();
     let layer = ResourceKind::from_fault_kind(like.kind());
     let fault = match like {
-        Fault::Recorded { .. } => like.clone(),
+        _ if !like.injected().is_built_in() => like.clone(),
         _ => draw_fault(plan, kind, label, label),
     };
     let is_disk = |kind: FaultKind| kind.group() == "disk";
@@ -114,7 +114,7 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
     let is_wide = |other: &&Fault| matches!(other.select(), Select::Majority { .. } | Select::All);
     let has_room =
         layer == ResourceKind::Process && !rivals.iter().any(is_wide) && rivals.len() + 2 <= plan.nodes.into();
-    let is_repeated = kind == FaultKind::Recorded && rivals.contains(&like);
+    let is_repeated = !like.injected().is_built_in() && rivals.contains(&like);
     (has_room && !is_repeated).then(|| {
         let rng = &mut plan.rng(label, DrawPurpose::SingleLink);
         let place = rng.random_range(1..plan.nodes);
@@ -125,8 +125,5 @@ fn compatible_fault(plan: &Plan, like: &Fault, round: &[Step], label: u32) -> Op
 
 /// Returns the name of a fault in flags: that of its kind, or the one that its author gave it.
 pub fn fault_name(fault: &Fault) -> &str {
-    match fault {
-        Fault::Recorded { name } => name,
-        other => other.kind().name(),
-    }
+    fault.injected().name()
 }

@@ -44,7 +44,7 @@ impl PlacementContext<'_> {
         let is_movable = match select {
             Select::Follower { .. } | Select::Restarted { .. } => true,
             Select::Leader { .. } => self.view.leader.is_none(),
-            Select::Nodes { .. } => matches!(fault, Fault::Recorded { .. }),
+            Select::Nodes { .. } => !fault.injected().is_built_in(),
             Select::Majority { .. } | Select::All | Select::Spare => false,
         };
         if let (true, [node]) = (is_movable, nodes.as_mut_slice()) {

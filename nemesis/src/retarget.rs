@@ -103,7 +103,7 @@ fn pause_every_node(schedule: &mut Schedule, nodes: u16) {
             Fault::Pause { select } => fallback_node(select).is_none_or(|node| !seen.insert(node)),
             Fault::Kill { select: Select::All } => !kinds.insert(None),
             // All named faults have this kind.
-            other if other.kind() == FaultKind::Recorded => false,
+            other if !other.injected().is_built_in() => false,
             other => !kinds.insert(Some(other.kind())),
         };
         if is_repeated && let Some(node) = missing.pop() {

@@ -21,6 +21,7 @@ use std::time::Duration;
 
 use rand::RngExt as _;
 use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, FaultKind, Moment, Schedule, Select, Step};
 
 use crate::fault_parameters::draw_fault;
@@ -63,7 +64,7 @@ pub fn draw(plan: &Plan) -> Schedule {
 }
 
 /// Like [`draw`], with additional faults that have only a name. They come first, take turns with the other kinds
-/// afterward, and appear in the schedule as [`Fault::Recorded`].
+/// afterward, and appear in the schedule as [`Injected::Named`].
 pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
     assert!(plan.nodes > 0, "a cluster has nodes");
     let kinds = plan.applicable();
@@ -103,7 +104,7 @@ pub fn draw_with(plan: &Plan, names: &[&str]) -> Schedule {
                 open.remove(&track);
             }
             let fault = match drawn {
-                SlotFault::Named(name) => Fault::Recorded { name: name.to_owned() },
+                SlotFault::Named(name) => Injected::Named(name).to_fault(),
                 SlotFault::Kind(drawn) => {
                     let feasible = match cycle {
                         Some(_) => Some(drawn),

@@ -9,6 +9,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use rand::RngExt as _;
+use tribunal_history::fault::Injected;
 use tribunal_history::{
     ClockEffect, Direction, DiskEffect, Fault, FaultKind, FolderEffect, LinkEffect, Needs, NodeId, Schedule, Select,
     Step,
@@ -187,8 +188,7 @@ impl SequenceStep {
 
     fn build_fault(&self, plan: &Plan, label: u32, select: Option<Select>, node: NodeId) -> Fault {
         let Some(kind) = self.kind() else {
-            let name = self.fault.clone();
-            return Fault::Recorded { name };
+            return Injected::Named(&self.fault).to_fault();
         };
         let mut fault = draw_fault(plan, kind, label, label);
         if let Some(select) = select {
@@ -331,7 +331,7 @@ impl Sequence {
             };
             let earlier = earlier.map(|(step, ..)| step);
             let select = match (&written.target, earlier.map(|step| &step.fault)) {
-                (_, Some(fault)) if fault.kind() != FaultKind::Recorded => Some(fault.select().clone()),
+                (_, Some(fault)) if fault.injected().is_built_in() => Some(fault.select().clone()),
                 (Some(Role::Random), _) => Some(Role::Random.select(plan.random_node(rng))),
                 (role, _) => role.as_ref().map(|role| role.select(stand_in)),
             };

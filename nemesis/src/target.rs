@@ -33,7 +33,7 @@ pub trait Target: Send + 'static {
         None
     }
 
-    /// Returns the nodes for the next turn of a fault that has only a name ([`Fault::Recorded`]), or `None` if the
+    /// Returns the nodes for the next turn of a fault that has only a name, or `None` if the
     /// target does not know that name.
     fn choose(&mut self, _name: &str) -> Option<Vec<NodeId>> {
         None

@@ -68,7 +68,7 @@ impl Firing {
     pub fn aimed(node: NodeId, fault: Fault, target: Select, duration_ms: u64) -> Self {
         Self {
             node,
-            target: matches!(fault, Fault::Recorded { .. }).then(|| target.clone()),
+            target: (!fault.injected().is_built_in()).then(|| target.clone()),
             fault: Some((with_target(fault, target), duration_ms)),
         }
     }

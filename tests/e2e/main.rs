@@ -41,6 +41,7 @@ mod races;
 mod received;
 mod reference_store;
 mod requests;
+mod results;
 mod s3;
 mod search;
 mod secret_options;

@@ -4,6 +4,7 @@ use std::time::Duration;
 use tribunal_history::text::plural;
 
 use crate::contended::ContentionGenerator;
+use crate::definition::ReadResult;
 use crate::definition::{self, GeneratorContext, Profile, Protocol};
 use crate::generator::{Generator, Workload};
 use crate::lease::TTL_SECONDS;
@@ -61,7 +62,19 @@ impl definition::Workload for Workload {
     }
 
     fn profile(&self) -> Profile {
+        let (reads, quorum_rank) = match self {
+            Self::Register => (ReadResult::Value, Some(0)),
+            Self::Set => (ReadResult::Elements, Some(1)),
+            Self::Append => (ReadResult::List, Some(3)),
+            Self::Queue => (ReadResult::Dequeued, Some(5)),
+            Self::Counter => (ReadResult::Sum, Some(6)),
+            Self::Bank => (ReadResult::Balances, None),
+            _ => (ReadResult::Other, None),
+        };
         let mut profile = Profile {
+            reads,
+            quorum_rank,
+            reads_only_latest: matches!(self, Self::Register | Self::Append),
             is_built_in: true,
             can_read_after_write: matches!(self, Self::Register | Self::Append | Self::Set | Self::Counter),
             ..Profile::default()

@@ -58,7 +58,7 @@ pub fn of_message(body: Body) -> Result<Response, Failure> {
                 ErrorCode::TIMEOUT => CauseCode::Timeout,
                 _ => CauseCode::Unknown,
             },
-            text: format!("error {code}: {text}"),
+            text: error_text(code, text),
         }),
         _ => Ok(Response::Message(body)),
     }
@@ -75,8 +75,20 @@ pub(crate) fn definite_error_cause(code: ErrorCode, text: &str) -> Cause {
     };
     Cause {
         code: class,
-        text: format!("error {code}: {text}"),
+        text: error_text(code, text),
     }
+}
+
+/// Returns the form in which a history stores an error of Maelstrom's protocol. [`stored_error`] reads it.
+fn error_text(code: ErrorCode, message: &str) -> String {
+    format!("error {code}: {message}")
+}
+
+/// Returns the code and the message of an error of Maelstrom's protocol in a history.
+#[doc(hidden)]
+pub fn stored_error(cause: &Cause) -> Option<(ErrorCode, &str)> {
+    let (code, message) = cause.text.strip_prefix("error ")?.split_once(": ")?;
+    Some((ErrorCode(code.split(' ').next()?.parse().ok()?), message))
 }
 
 /// Evidence that an operation had no effect and never will.

@@ -171,6 +171,44 @@ pub struct Profile {
     /// True if a read has no effect and shows the writes to its key, so that any client may send one after a write.
     #[doc(hidden)]
     pub can_read_after_write: bool,
+    /// What a read returns.
+    #[doc(hidden)]
+    pub reads: ReadResult,
+    /// True if its requests to etcd's API are plain writes and reads of the latest revision, so that anyone may compact.
+    #[doc(hidden)]
+    pub reads_only_latest: bool,
+    /// Its rank among the workloads for a test of the quorum, the best first. Only a workload whose writes always change
+    /// data has one. A unique ID, for example, may come from a range that is already reserved.
+    #[doc(hidden)]
+    pub quorum_rank: Option<u8>,
+}
+
+/// What the read of a built-in workload returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub enum ReadResult {
+    /// The value that was written last.
+    Value,
+    /// All values that were added.
+    Elements,
+    /// The values that were appended, within the result of a transaction.
+    List,
+    /// The sum of all values.
+    Sum,
+    /// The next value, which the read removes.
+    Dequeued,
+    /// The balances of all accounts.
+    Balances,
+    /// Anything else.
+    Other,
+}
+
+impl ReadResult {
+    /// Returns true if a later read can tell whether each single write has survived.
+    pub fn shows_each_write(self) -> bool {
+        matches!(self, Self::Value | Self::Elements | Self::List)
+    }
 }
 
 impl Default for Profile {
@@ -188,6 +226,9 @@ impl Default for Profile {
             is_built_in: false,
             supports_pile_ups: false,
             can_read_after_write: false,
+            reads: ReadResult::Other,
+            reads_only_latest: false,
+            quorum_rank: None,
         }
     }
 }

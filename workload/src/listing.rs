@@ -13,6 +13,7 @@ use tribunal_maelstrom::Body;
 
 use crate::classify::Access;
 use crate::client::{Call, Response};
+use crate::definition::ReadResult;
 use crate::definition::{GeneratorContext, Profile, Protocol, Workload};
 use crate::generator::{BadReply, Generator, Next, Op, UniqueValues};
 use crate::messages::{Function, read_function, write_function};
@@ -68,6 +69,8 @@ impl Workload for Listing {
         Profile {
             is_built_in: true,
             can_read_after_write: true,
+            reads: ReadResult::Elements,
+            quorum_rank: Some(2),
             ..Profile::default()
         }
     }

@@ -84,6 +84,7 @@ impl Workload for Log {
         Profile {
             recovery_time: RECOVERY_TIME,
             is_built_in: true,
+            quorum_rank: Some(4),
             ..Profile::default()
         }
     }

@@ -3,6 +3,7 @@
 //! Weak models accept a history that loses writes: a serializable store may order every later read before them. So the
 //! final reads of a run, which go through each node after all faults were healed, are compared with the writes that were
 //! acknowledged before the heal. A write is lost only if *no* node returns it, so a replica that lags is not accused.
+//! Neither is a store that has acknowledged no write since the heal, because it may not have replayed its log.
 //!
 //! | specification | a write is lost if |
 //! |---|---|
@@ -24,6 +25,7 @@ use tribunal_history::{
     AnomalyClass, Ending, Event, Finding, Operation, Outcome, Phase, Property, PropertyClass, Seq, Value,
 };
 
+use crate::explanations::explain::recovery::has_failed_to_recover;
 use crate::explanations::explain::{Anomaly, describe_client, labelled};
 use crate::guarantees::invariants::bank::for_each_balance;
 use crate::spec::fields::{self, abbreviate_value};
@@ -40,6 +42,8 @@ const FINDINGS_MAX: usize = 3;
 pub struct Durability {
     /// The property. It is vacuous if the final reads cover no acknowledged write.
     pub property: Property,
+    /// The number of acknowledged writes that the final reads had to show.
+    pub witnesses: usize,
     /// The first lost writes.
     pub findings: Vec<Finding>,
 }
@@ -56,7 +60,16 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
         lost,
         mut shown,
     } = rule(&operations, phases)?;
+    let is_down = !shown.is_empty() && has_failed_to_recover(events, &operations);
+    if is_down {
+        shown.clear();
+    }
+
     let (verdict, detail) = match (due, shown.first()) {
+        _ if is_down => (
+            Outcome::Vacuous,
+            "the final reads lack writes, but the store had not recovered; fix its outage first".to_owned(),
+        ),
         (0, _) if unchecked == 0 => (Outcome::Vacuous, "no write was acknowledged".to_owned()),
         (0, _) => (
             Outcome::Vacuous,
@@ -100,6 +113,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
             .into_finding(ID, events, operations.len(), draw)
     });
     Some(Durability {
+        witnesses: due,
         findings: findings.collect(),
         property: Property {
             id: ID.to_owned(),

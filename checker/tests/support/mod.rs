@@ -6,7 +6,9 @@ use std::collections::BTreeMap;
 
 use rand::{RngExt, SeedableRng};
 use rand_chacha::ChaCha8Rng;
-use tribunal_history::{Cause, CauseCode, Completion, Event, Invocation, NodeId, ProcessId, Seq, Value};
+use tribunal_history::{
+    Cause, CauseCode, Completion, Event, Incarnation, Invocation, NodeEvent, NodeId, NodeState, ProcessId, Seq, Value,
+};
 
 /// Returns the number of random cases to try: `all` with `TRIBUNAL_THOROUGH=1` and otherwise a quarter.
 pub fn cases<T: From<u8> + std::ops::Div<Output = T>>(all: T) -> T {
@@ -39,6 +41,18 @@ impl History {
             input,
         }));
         self
+    }
+
+    pub fn start_node(&mut self) {
+        let (seq, time_ns) = self.next();
+        self.events.push(Event::Node(NodeEvent {
+            seq,
+            time_ns,
+            node: NodeId(1),
+            incarnation: Incarnation(2),
+            state: NodeState::Started,
+            detail: String::new(),
+        }));
     }
 
     fn completion(&self, process: u32, output: Value, code: Option<CauseCode>) -> Completion {

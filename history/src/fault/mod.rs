@@ -4,6 +4,7 @@
 //! depends on the moment, such as the leader, is a [`Select`] and is resolved when the fault starts.
 
 mod data_directory;
+mod injected;
 mod kind;
 
 use std::fmt;
@@ -13,6 +14,9 @@ use serde::{Deserialize, Serialize};
 use crate::id::NodeId;
 use crate::record::Record;
 pub use data_directory::{FolderEffect, FolderPart};
+pub(crate) use injected::INNER_STEPS;
+#[doc(hidden)]
+pub use injected::{FaultRole, Injected};
 pub use kind::{Declaration, FaultKind, Needs, ParseFaultKind};
 
 /// A fault that can be applied to a cluster. Most are undone when their time is over; those that cannot be undone (a
@@ -150,7 +154,7 @@ pub enum Fault {
         /// The affected nodes.
         select: Select,
     },
-    /// An action of another tool's nemesis, under its original name. Never part of a schedule.
+    /// The stored form of a fault that has no kind of its own, such as a user's or another tool's.
     Recorded {
         /// The name, such as `start-partition`.
         name: String,

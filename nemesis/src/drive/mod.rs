@@ -548,7 +548,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             Some(Retarget::To(select)) => select,
             Some(Retarget::Triggered) if let Some(node) = event_node => Select::Nodes { nodes: vec![node] },
             Some(Retarget::SameAs(earlier)) if let Some(nodes) = self.nodes_hit_by(&earlier) => Select::Nodes { nodes },
-            _ if let Fault::Recorded { name } = fault
+            _ if let Some(name) = fault.injected().own_name()
                 && let Some(nodes) = self.target.choose(name) =>
             {
                 Select::Nodes { nodes }

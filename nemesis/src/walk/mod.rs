@@ -20,23 +20,21 @@ use std::ops::Range;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, NodeId, Schedule, Step};
 
 use crate::drive::StoreObserver;
 use crate::schedule::{WARM_UP, millis};
 
 /// The name of the walk in flags, schedules and histories.
-pub const NAME: &str = "majority-walk";
+pub const NAME: &str = Injected::WALK;
 
 /// The smallest cluster that has more than one majority.
 pub const NODES_MIN: u16 = 3;
 
-/// The step numbers of the faults that a walk consists of. No schedule is that long.
-pub const INNER_STEPS: Range<u32> = tribunal_history::report::FaultSummary::INNER_STEPS;
-
 /// Returns true if this fault of a schedule stands for a whole walk.
 pub fn is_walk(fault: &Fault) -> bool {
-    matches!(fault, Fault::Recorded { name } if name == NAME)
+    fault.injected() == Injected::Walk
 }
 
 /// Adds a walk to a schedule, for this part of the run.
@@ -45,7 +43,7 @@ pub fn add_to(schedule: &mut Schedule, span: Range<Duration>) {
     let step = Step {
         at_ms: millis(start),
         duration_ms: millis(span.end.saturating_sub(start)),
-        fault: Fault::Recorded { name: NAME.to_owned() },
+        fault: Injected::Walk.to_fault(),
     };
     let index = schedule.steps.partition_point(|other| other.at_ms < step.at_ms);
     schedule.steps.insert(index, step);
@@ -162,3 +160,8 @@ impl<'a> WalkLink<'a> {
         self.orders.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
+
+// Names from earlier releases.
+#[cfg(not(without_aliases))]
+#[doc(hidden)]
+pub const INNER_STEPS: Range<u32> = tribunal_history::report::FaultSummary::INNER_STEPS;

@@ -24,6 +24,9 @@ pub struct RecordedRate {
     pub clean: u64,
     /// The start of the campaign since which it counts as fixed.
     pub fixed: Option<String>,
+    /// False if the ID is that of an earlier release, in which several failures may share it.
+    #[serde(default)]
+    pub has_current_id: bool,
 }
 
 /// The rates in a summary. Those of earlier releases have none.

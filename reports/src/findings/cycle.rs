@@ -2,7 +2,7 @@
 //!
 //! The boxes form a column and the last arrow leads back to the top, so a cycle of any length fits a phone.
 
-use tribunal_history::reason::Dependency;
+use tribunal_history::reason::{Dependency, Reasons};
 use tribunal_history::text::plural;
 use tribunal_history::{DrawnOperation, Finding};
 
@@ -32,12 +32,9 @@ const STEPS_MAX: usize = 4;
 const STEP_CHARS_MAX: usize = 42;
 
 /// Returns the transactions of a cycle in order, each with its outgoing edge; none for other findings.
-pub(super) fn edges(finding: &Finding) -> Vec<(&DrawnOperation, Dependency)> {
-    let edges = finding.blocked.iter().filter_map(|blocked| {
-        let operation = finding.operations.get(blocked.operation)?;
-        Some((operation, Dependency::parse(&blocked.why)?))
-    });
-    edges.collect()
+pub(super) fn edges<'a>(finding: &'a Finding, reasons: &Reasons) -> Vec<(&'a DrawnOperation, Dependency)> {
+    let edges = reasons.cycle.iter();
+    Vec::from_iter(edges.filter_map(|(index, edge)| Some((finding.operations.get(*index)?, edge.clone()))))
 }
 
 /// Returns the label of an edge: `write-read on k3`.

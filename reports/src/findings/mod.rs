@@ -19,6 +19,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use minijinja::{Value as TemplateValue, context};
+use tribunal_history::reason::Reasons;
 use tribunal_history::{Event, Finding, Picture, Report, Seq, Sequence};
 
 use crate::svg::{messages, sequence, timeline};
@@ -56,6 +57,8 @@ pub(crate) struct FindingSources<'a> {
     pub trace: Option<&'a Sequence>,
     /// The run directory, which has the messages of a Maelstrom test.
     pub dir: Option<&'a Path>,
+    /// The stored reasons. The directories of earlier releases have none.
+    pub reasons: Option<&'a Reasons>,
 }
 
 /// A finding, ready for the page.
@@ -78,7 +81,8 @@ pub(crate) struct RenderedFinding {
 pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: FindingSources<'_>) -> RenderedFinding {
     let finding = &report.findings[index];
     let name = format!("drawing-{}", index + 1);
-    let edges = cycle::edges(finding);
+    let reasons = extras.reasons.cloned().unwrap_or_else(|| Reasons::of(finding));
+    let edges = cycle::edges(finding, &reasons);
     let is_drawn = index < DRAWN_MAX;
     let figure = is_drawn.then(|| match extras.trace {
         Some(trace) => Some(Figure {
@@ -87,7 +91,7 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
         }),
         None => cycle::draw(&name, finding, &edges)
             .or_else(|| quorum::draw(&name, finding))
-            .or_else(|| watch::draw(&name, finding))
+            .or_else(|| watch::draw(&name, finding, &reasons))
             .or_else(|| set::draw(&name, finding, report, events))
             .or_else(|| lock::draw(&name, finding, report, events)),
     });

@@ -1,10 +1,10 @@
 //! The sentences around the picture of a finding.
 
+use tribunal_history::reason::Reasons;
 use tribunal_history::text::{grouped, plural};
 use tribunal_history::time::is_time;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, Finding, NodeId, Report};
 
-use super::cycle;
 use crate::words;
 
 /// Maximum length of the line of a folded finding, in characters.
@@ -12,7 +12,7 @@ const SUMMARY_CHARS_MAX: usize = 110;
 
 /// Returns the sentence of a finding as lines: one, or for a dependency cycle one more for each edge.
 pub fn finding_lines(finding: &Finding) -> Vec<String> {
-    let edges = cycle::edges(finding).into_iter().map(|(_, edge)| edge.to_string());
+    let edges = Reasons::of(finding).cycle.into_iter().map(|(_, edge)| edge.to_string());
     let edges = edges.filter(|_| opening_sentence(finding).len() < finding.sentence.len());
     [opening_sentence(finding).to_owned()]
         .into_iter()
@@ -23,7 +23,7 @@ pub fn finding_lines(finding: &Finding) -> Vec<String> {
 /// Returns the sentence without the edges of a cycle, which are listed separately.
 pub(super) fn opening_sentence(finding: &Finding) -> &str {
     let edges = finding.sentence.find(" T1 must precede T");
-    let edges = edges.filter(|_| !cycle::edges(finding).is_empty());
+    let edges = edges.filter(|_| !Reasons::of(finding).cycle.is_empty());
     &finding.sentence[..edges.unwrap_or(finding.sentence.len())]
 }
 

@@ -21,7 +21,7 @@ use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, evidence, write_report};
+use crate::output::{RealNodes, RunError, Sources, evidence};
 use crate::verdict::outcome::ExitPolicy;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
@@ -128,21 +128,21 @@ pub(crate) fn check_and_report(
     let closed = recorder.close().map_err(RunError::write(&history))?;
     let unreadable = |error| RunError::write(&history)(io::Error::other::<ReadError>(error));
 
-    let build_report = |checked: CheckedHistory<'_>| test.build_report(dir.path(), finished, checked, policy);
+    let evaluate = |checked: CheckedHistory<'_>| test.evaluate(dir.path(), finished, checked);
 
     // A long history takes seconds to compress and to read.
     let (evaluated, compressed) = std::thread::scope(|scope| {
         let compressing = scope.spawn(|| jsonl::compress(&history));
-        (recording::evaluate(spec, closed, build_report), compressing.join())
+        (recording::evaluate(spec, closed, evaluate), compressing.join())
     });
-    let (mut report, events) = evaluated.map_err(unreadable)?;
+    let (results, events) = evaluated.map_err(unreadable)?;
 
     progress.stage(Stage::Report);
     compressed
         .unwrap_or_else(|_| Err(io::Error::other("its compression panicked")))
         .and_then(|_| std::fs::remove_file(&history))
         .map_err(RunError::write(&history))?;
-    if !spec.config.keep_data && report.verdict.outcome == RunOutcome::Pass {
+    if !spec.config.keep_data && results.outcome() == RunOutcome::Pass {
         remove_node_data(dir);
     }
     write_panics(dir, seen)?;
@@ -151,19 +151,27 @@ pub(crate) fn check_and_report(
         let table = probes.table(spec.clients.workload.name(), promise);
         table.save(&path).map_err(RunError::write(path))?;
     }
-    test.backend.driver().attach(spec, dir.path(), &report, seen)?;
     if let Some(dumps) = &seen.holdings {
         evidence::save_dumps(dumps, test.backend.system_file(), |node| {
             dir.path().join(format!("nodes/{node}"))
         })?;
     }
-    if !spec.system.has_virtual_time {
-        evidence::add_to_report(&mut report, &events, dir.path(), test.backend.system_file());
-        evidence::prepare_for_sharing(&mut report, test.backend.system_file());
-    }
-    crate::output::walk_steps::add_to_findings(&mut report);
-    write_report(&mut report, dir, &events, &[])?;
-    Ok(report)
+
+    let real_nodes = (!spec.system.has_virtual_time).then_some(RealNodes {
+        dir: dir.path(),
+        events: &events,
+        power_losses: &finished.measured.power_losses,
+    });
+    let mut rendered = results.render(
+        policy,
+        Sources {
+            real_nodes,
+            ..test.report_sources()
+        },
+    );
+    test.backend.driver().attach(spec, dir.path(), &rendered.report, seen)?;
+    rendered.write(dir, &events, &[])?;
+    Ok(rendered.report)
 }
 
 /// Writes the backtraces of the panics, if there were any.

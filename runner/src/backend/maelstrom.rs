@@ -11,7 +11,7 @@ use anyhow::{Context as _, bail, ensure};
 use futures_util::future::LocalBoxFuture;
 use itertools::Itertools as _;
 use tribunal_checker::Consistency;
-use tribunal_history::{CauseCode, Ending, Operation, Property, Report};
+use tribunal_history::{CauseCode, Ending, Operation, Report};
 use tribunal_nemesis::walk;
 use tribunal_reports::{function_counts, plural, shell_word};
 use tribunal_workload::definition::Protocol;
@@ -35,6 +35,7 @@ use crate::output::RunError;
 use crate::support::grouped;
 use crate::support::program::program;
 use crate::support::waiting::unless_stopped;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, harness_status, measurement_property};
 
 /// Time limit for the final reads of an eventually consistent workload, whose verdict depends on them.
@@ -217,7 +218,8 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
             return (seen, Measurements::default());
         }
     };
-    let mut extra_final_reads = 0;
+    let mut of_phases = Measurements::default();
+    let mut exits = Vec::new();
     match unless_stopped(stop, world.ready()).await {
         Some(Ok(())) => {
             seen.started = true;
@@ -229,10 +231,11 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
                 std::future::pending().await
             };
             tokio::select! {
-                measured = phases.run(run.schedule, &mut seen) => extra_final_reads = measured.extra_final_reads,
+                measured = phases.run(run.schedule, &mut seen) => of_phases = measured,
                 () = supervised => {}
             }
             seen.unexpected_exits = world.failures();
+            exits = world.crashes();
         }
         Some(Err(error)) => seen.harness_errors.push(not_started(error)),
         None => {}
@@ -245,7 +248,10 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
         statistics.map(|statistics| network_properties(&statistics, counts.ok + counts.fail + counts.info));
     let measured = Measurements {
         properties: properties.unwrap_or_default(),
-        extra_final_reads,
+        extra_final_reads: of_phases.extra_final_reads,
+        has_final_restart: of_phases.has_final_restart,
+        unreadable_keys: of_phases.unreadable_keys,
+        exits,
         ..Measurements::default()
     };
     (seen, measured)
@@ -253,7 +259,7 @@ async fn run_cluster(config: &Config, run: ActiveRun<'_>) -> (Observations, Meas
 
 /// Describes the traffic of a run. None of these properties can fail: a new leader, for example, may repeat a response
 /// of its predecessor, and correct nodes need not send each other anything.
-fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Property> {
+fn network_properties(statistics: &Statistics, operations: u64) -> Vec<Assessed> {
     let per_op = |messages: u64| messages as f64 / operations.max(1) as f64;
     let traffic = format!(
         "msgs-per-op {:.2} between servers, {:.2} in all; {} between servers, {} with clients",
@@ -325,7 +331,9 @@ impl Check for FunctionSuccessCheck {
         let detail = functions.chain(silent.sorted()).join("; ");
         let assessment = match counts.iter().map(|count| count.ok).min() {
             None => Assessment::untested("no operation was sent"),
-            Some(fewest) => Assessment::from_observation_count(fewest, detail).fail_if_untested(),
+            Some(fewest) => Assessment::from_observation_count(fewest, detail)
+                .with_remedy("see the errors in the report, and the logs of the nodes")
+                .fail_if_untested(),
         };
         BuiltInProperty::EveryFunction.property(assessment).into()
     }

@@ -1,11 +1,11 @@
-//! Turns the recording of a run into its report, without loading a long history unless the report needs it.
+//! Turns the recording of a run into its results, without loading a long history unless the report needs it.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use tribunal_history::Event;
 use tribunal_history::jsonl::{self, ReadError, Reader};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Event, Report};
 use tribunal_reports::FaultSuccesses;
 
 use crate::checks::activity::ClientActivity;
@@ -14,21 +14,22 @@ use crate::checks::streamed::{EVENTS_HELD_MAX, OnlineCheck, supersedes_stream};
 use crate::config::CheckResult;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::ClosedRecording;
+use crate::output::TestResults;
 
 /// Number of operations on the page of a long run without a violation.
 const OPERATIONS_SHOWN: u64 = EVENTS_HELD_MAX / 2;
 
-/// Checks a recording, and returns its report with the events to show. A long history may keep only its first operations.
+/// Checks a recording, and returns its results with the events to show. A long history may keep only its first operations.
 pub(super) fn evaluate(
     spec: &RunSpec,
     recording: ClosedRecording,
-    build_report: impl Fn(CheckedHistory<'_>) -> Report,
-) -> Result<(Report, Vec<Event>), ReadError> {
+    evaluate_checked: impl Fn(CheckedHistory<'_>) -> TestResults,
+) -> Result<(TestResults, Vec<Event>), ReadError> {
     let events = match recording {
         ClosedRecording::Memory(events) => events,
         ClosedRecording::File { path, count } => {
             if count > EVENTS_HELD_MAX
-                && let Some(evaluated) = evaluate_as_stream(spec, &path, &build_report)?
+                && let Some(evaluated) = evaluate_as_stream(spec, &path, &evaluate_checked)?
             {
                 return Ok(evaluated);
             }
@@ -36,16 +37,16 @@ pub(super) fn evaluate(
         }
     };
 
-    let report = build_report(CheckedHistory::check_in_memory(spec, &events));
-    Ok((report, events))
+    let results = evaluate_checked(CheckedHistory::check_in_memory(spec, &events));
+    Ok((results, events))
 }
 
 /// Returns `None` unless a single pass over the file decides the history.
 fn evaluate_as_stream(
     spec: &RunSpec,
     path: &Path,
-    build_report: impl Fn(CheckedHistory<'_>) -> Report,
-) -> Result<Option<(Report, Vec<Event>)>, ReadError> {
+    evaluate_checked: impl Fn(CheckedHistory<'_>) -> TestResults,
+) -> Result<Option<(TestResults, Vec<Event>)>, ReadError> {
     let checks = &spec.checks;
     let Some(online) = sole_specification(spec).and_then(|name| OnlineCheck::new(name, checks.model())) else {
         return Ok(None);
@@ -71,29 +72,29 @@ fn evaluate_as_stream(
         {
             *loaded = streamed.judgement.into();
         }
-        return Ok(Some((build_report(checked), events)));
+        return Ok(Some((evaluate_checked(checked), events)));
     }
 
     let counts = streamed.counted.functions;
-    let results = vec![CheckResult::from(streamed.judgement)];
-    let report = build_report(CheckedHistory {
+    let checks = vec![CheckResult::from(streamed.judgement)];
+    let results = evaluate_checked(CheckedHistory {
         events: &streamed.marks,
         activity,
         fault_successes,
         counts: counts.clone(),
-        results: results.clone(),
+        results: checks.clone(),
     });
-    if !matches!(report.verdict.outcome, RunOutcome::Violation | RunOutcome::Inconclusive) {
+    if !matches!(results.outcome(), RunOutcome::Violation | RunOutcome::Inconclusive) {
         return Ok(Some((
-            report,
+            results,
             with_first_operations(streamed.marks, path, OPERATIONS_SHOWN)?,
         )));
     }
 
     // A run with a valid history can still fail, as in an outage. Only the operations can explain that.
     let events = jsonl::read(path)?;
-    let report = build_report(CheckedHistory::new(spec, &events, counts, results));
-    Ok(Some((report, events)))
+    let results = evaluate_checked(CheckedHistory::new(spec, &events, counts, checks));
+    Ok(Some((results, events)))
 }
 
 /// Adds the first `count` operations of the history in `path` to its other events.
@@ -126,7 +127,7 @@ mod tests {
     use crate::checks::observations::{Measurements, Observations};
     use crate::checks::run::FinishedRun;
     use crate::config::resolve::tests::resolved;
-    use crate::output::report::build_run_report;
+    use crate::output::{Sources, report::evaluate_run};
     use crate::verdict::outcome::ExitPolicy;
 
     /// A write, and then two reads during a pause, of which one matches no rule.
@@ -142,7 +143,7 @@ mod tests {
 "#;
 
     /// Evaluates [`HISTORY`] as the recording of a declared client that has `count` events.
-    fn evaluate_with_length(count: u64, seen: &Observations) -> (Report, Vec<Event>) {
+    fn evaluate_with_length(count: u64, seen: &Observations) -> (tribunal_history::Report, Vec<Event>) {
         let file = tempfile::NamedTempFile::new().expect("a file");
         std::fs::write(file.path(), HISTORY).expect("written");
         let path = file.path().to_owned();
@@ -159,9 +160,13 @@ mod tests {
             load: &MachineLoad::default(),
         };
         let evaluated = evaluate(spec, ClosedRecording::File { path, count }, |checked| {
-            build_run_report(finished, checked, String::new(), Vec::new(), &ExitPolicy::default())
+            evaluate_run(finished, checked, String::new(), Vec::new())
         });
-        evaluated.expect("a history")
+        let (results, events) = evaluated.expect("a history");
+        (
+            results.render(&ExitPolicy::default(), Sources::default()).report,
+            events,
+        )
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tribunal_history::{Report, Schedule};
+use tribunal_history::Schedule;
 use tribunal_world_process::NetworkMode;
 
 use crate::backend::Backend;
@@ -17,9 +17,8 @@ use crate::config::settings::draw_seed;
 use crate::config::spec::RunSpec;
 use crate::config::{Registry, RunConfig};
 use crate::execution::triggers::CrashPointHistory;
-use crate::output::report;
+use crate::output::{Sources, TestResults, report};
 use crate::support::STAMP;
-use crate::verdict::outcome::ExitPolicy;
 
 /// A test that is ready to run: a system, a workload, checks, faults and settings. Start with [`Test::builder`].
 #[derive(Clone)]
@@ -111,16 +110,19 @@ impl Test {
         Self::from_spec(self.backend.clone(), spec)
     }
 
-    /// Creates the report of the run in `dir`.
-    pub(crate) fn build_report(
-        &self,
-        dir: &Path,
-        finished: FinishedRun<'_>,
-        checked: CheckedHistory<'_>,
-        policy: &ExitPolicy,
-    ) -> Report {
+    /// Evaluates the run in `dir`.
+    pub(crate) fn evaluate(&self, dir: &Path, finished: FinishedRun<'_>, checked: CheckedHistory<'_>) -> TestResults {
         let (name, commands) = self.backend.driver().name_and_commands(finished.spec, dir);
-        report::build_run_report(finished, checked, name, commands, policy)
+        report::evaluate_run(finished, checked, name, commands)
+    }
+
+    /// Returns what each report of this test draws on.
+    pub(crate) fn report_sources(&self) -> Sources<'_> {
+        Sources {
+            file: self.backend.system_file(),
+            node_names: &self.spec.system.node_names,
+            real_nodes: None,
+        }
     }
 
     /// Returns the seed, from which all faults and requests derive.

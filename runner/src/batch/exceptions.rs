@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tribunal_history::campaign::CampaignRun;
-use tribunal_history::log;
-use tribunal_reports::{EXCEPTIONS_PROPERTY, plural};
+use tribunal_reports::plural;
+
+use super::record::RunRecord;
 
 /// Largest number of exceptions that are listed. Each keeps a run directory.
 const KINDS_MAX: usize = 20;
@@ -20,15 +20,16 @@ struct Example {
 }
 
 impl SurvivedExceptions {
-    pub fn add(&mut self, run: &CampaignRun) {
-        for (kind, line) in exceptions_of(run) {
+    pub fn add(&mut self, run: &RunRecord) {
+        for exception in &run.course.exceptions {
+            let kind = exception.kind();
             if let Some(known) = self.0.get_mut(&kind) {
                 known.runs += 1;
             } else if self.0.len() < KINDS_MAX {
                 self.0.insert(
                     kind,
                     Example {
-                        line: line.to_owned(),
+                        line: exception.to_string(),
                         dir: run.dir.clone(),
                         runs: 1,
                     },
@@ -37,8 +38,13 @@ impl SurvivedExceptions {
         }
     }
 
-    pub fn would_list_run(&self, run: &CampaignRun) -> bool {
-        self.0.len() < KINDS_MAX && exceptions_of(run).any(|(kind, _)| !self.0.contains_key(&kind))
+    pub fn would_list_run(&self, run: &RunRecord) -> bool {
+        self.0.len() < KINDS_MAX
+            && run
+                .course
+                .exceptions
+                .iter()
+                .any(|one| !self.0.contains_key(&one.kind()))
     }
 
     pub fn lines(&self) -> Vec<String> {
@@ -48,14 +54,4 @@ impl SurvivedExceptions {
         });
         lines.collect()
     }
-}
-
-fn exceptions_of(run: &CampaignRun) -> impl Iterator<Item = (String, &str)> {
-    let notes = run
-        .properties
-        .iter()
-        .filter(|property| property.id == EXCEPTIONS_PROPERTY);
-    notes
-        .flat_map(|note| note.detail.lines())
-        .filter_map(|line| Some((log::kind(line.split_once(": ")?.1), line)))
 }

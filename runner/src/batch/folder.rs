@@ -12,7 +12,9 @@ use tribunal_clients::redact_argument;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::{Record as _, RecordError, file};
 
+use super::earlier;
 use super::plan::{CASES_MAX, RUNS_MAX, contains, redact_cases, sanitize_name};
+use super::record::RunRecord;
 
 /// Name of the file with the plan.
 pub(super) const PLAN_FILE: &str = "campaign.json";
@@ -150,7 +152,11 @@ impl Folder {
     /// # Errors
     /// If the line cannot be written.
     pub fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
-        let line = format!("{}\n", run.to_json_line());
+        self.append_record(&earlier::read_run(run))
+    }
+
+    pub(crate) fn append_record(&mut self, run: &RunRecord) -> Result<(), FolderError> {
+        let line = format!("{}\n", run.to_line());
         let written = self.log.write_all(line.as_bytes());
         written.map_err(io_error(&self.path.join(LOG_FILE)))
     }
@@ -263,6 +269,15 @@ fn describe_shard(plan: &CampaignPlan) -> String {
 /// # Errors
 /// If the log cannot be read at all.
 pub fn visit(path: &Path, plan: &CampaignPlan, mut each: impl FnMut(CampaignRun)) -> Result<Vec<String>, FolderError> {
+    visit_records(path, plan, |run| each(run.to_campaign_run()))
+}
+
+/// Like [`visit`], with the results of each run.
+pub(crate) fn visit_records(
+    path: &Path,
+    plan: &CampaignPlan,
+    mut each: impl FnMut(RunRecord),
+) -> Result<Vec<String>, FolderError> {
     let name = path.join(LOG_FILE);
     let log = file::within(path, LOG_FILE).and_then(|_| File::open(&name));
     let mut reader = BufReader::new(log.map_err(io_error(&name))?);
@@ -309,10 +324,13 @@ enum InvalidRun {
     TooLarge,
     #[error("its run directory is outside the campaign directory")]
     OutsideDirectory,
+    #[error("its `results` are damaged, or do not match its properties")]
+    Results,
 }
 
-fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun> {
-    let mut run = CampaignRun::from_json(std::str::from_utf8(line)?)?;
+fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<RunRecord, InvalidRun> {
+    let line = std::str::from_utf8(line)?;
+    let mut run = CampaignRun::from_json(line)?;
     if !contains(plan, (run.case, run.seed)) {
         return Err(InvalidRun::NotPlanned);
     }
@@ -329,7 +347,7 @@ fn read_run(plan: &CampaignPlan, line: &[u8]) -> Result<CampaignRun, InvalidRun>
             run.command = run.command.replace(&word, &redact_argument(&word));
         }
     }
-    Ok(run)
+    RunRecord::from_line(run, line).ok_or(InvalidRun::Results)
 }
 
 /// Returns true if a relative path does not lead out of its directory.

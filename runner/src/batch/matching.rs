@@ -6,61 +6,48 @@
 use std::path::{Component, Path};
 
 use tribunal_history::campaign::{Accepted, CampaignPlan, CampaignSummary, CaseSummary, SeenFailure};
-use tribunal_history::{AnomalyClass, FaultKind};
-use tribunal_reports::outage;
 
+use super::earlier::{FormerIds, starts_with_fault};
 use super::summary::system_of;
-use crate::verdict::BuiltInProperty;
-
-/// Returns the ID of a failure without its last part, the requested faults.
-fn strip_fault_suffix(id: &str) -> &str {
-    id.rsplit_once('/').map_or(id, |(rest, _)| rest)
-}
-
-/// Returns true if `stem` is the ID without its faults. Earlier releases named no cause of an outage, apart from the file
-/// of a panic, so such a stem stands for all the other causes.
-fn has_stem(id: &str, stem: &str) -> bool {
-    let own = strip_fault_suffix(id);
-    let is_any_cause = |(property, cause): (&str, &str)| property == stem && !cause.ends_with("_rs");
-    own == stem || outage::PROPERTIES.contains(&stem) && own.split_once('/').is_some_and(is_any_cause)
-}
-
-pub(crate) fn is_lost_write(id: &str) -> bool {
-    id.split('/').nth(1) == Some(AnomalyClass::LostWrite.name())
-}
+use crate::verdict::{BuiltInProperty, FailureId};
 
 /// Returns true if `id` is a lost write that only the final reads have shown, and `known` is a lost write too. Which
 /// check sees a loss first is a matter of chance.
-fn is_known_lost_write(known: &str, id: &str) -> bool {
-    is_lost_write(known) && is_lost_write(id) && id.split('/').next() == Some(BuiltInProperty::Durability.id())
+fn is_known_lost_write(known: &FailureId, id: &FailureId) -> bool {
+    known.is_lost_write() && id.is_lost_write() && id.property() == BuiltInProperty::Durability.id()
 }
 
-/// Returns true if `id` is a recurrence of the failure `known` of a baseline.
-pub(super) fn is_same_failure(known: &str, id: &str) -> bool {
-    has_stem(id, strip_fault_suffix(known)) || is_known_lost_write(known, id)
+/// Returns true if `failure` is a recurrence of the failure `known` of a baseline. `former` are its earlier IDs, if the
+/// baseline has such an ID.
+pub(super) fn is_same_failure(known: &SeenFailure, failure: &SeenFailure, former: Option<&FormerIds>) -> bool {
+    let [(known_id, _), (id, _)] = [known, failure].map(|one| FailureId::with_faults(&one.id));
+    known_id == id || is_known_lost_write(&known_id, &id) || former.is_some_and(|former| former.include(known, &id))
 }
 
 /// Returns true if an `[[accepted]]` entry matches a failure of a campaign with these cases.
-pub(super) fn matches_accepted_entry(accepted: &Accepted, failure: &SeenFailure, cases: &[CaseSummary]) -> bool {
-    let rest = failure.id.strip_prefix(accepted.failure.as_str());
+pub(super) fn matches_accepted_entry(
+    accepted: &Accepted,
+    failure: &SeenFailure,
+    former: &FormerIds,
+    cases: &[CaseSummary],
+) -> bool {
+    let entry = accepted.failure.as_str();
+    let (id, faults) = FailureId::with_faults(&failure.id);
+    let rest = failure.id.strip_prefix(entry);
     let is_prefix = rest.is_some_and(|rest| rest.is_empty() || rest.starts_with('/'));
+
     // The entry may be a prefix, whose last part is not a list of faults and must not be ignored.
-    let has_other_faults = accepted
-        .failure
-        .rsplit_once('/')
-        .is_some_and(|(rest, last)| is_fault_list(last) && has_stem(&failure.id, rest));
-    let is_earlier_id = failure
-        .id
-        .rsplit_once('/')
-        .zip(accepted.failure.rsplit_once('/'))
-        .is_some_and(|((_, faults), (stem, last))| faults == last && has_stem(&failure.id, stem));
+    let (entry_id, last) = FailureId::with_faults(entry);
+    let has_other_faults = entry_id == id && starts_with_fault(last);
+
     let is_its_system = |wanted: &String| {
         is_same_path(wanted, &failure.system)
             || system_name(&failure.system, cases)
                 .and_then(|name| name.strip_prefix(wanted.as_str()))
                 .is_some_and(|version| version.is_empty() || version.starts_with([' ', ',']))
     };
-    (is_prefix || is_earlier_id || has_other_faults || is_known_lost_write(&accepted.failure, &failure.id))
+    let is_loss = is_known_lost_write(&FailureId::from(entry.to_owned()), &id);
+    (is_prefix || has_other_faults || is_loss || former.are_named_by(entry, faults))
         && accepted.system.as_ref().is_none_or(is_its_system)
 }
 
@@ -84,7 +71,12 @@ pub(super) fn unused_acceptances(plan: &CampaignPlan, summary: &CampaignSummary)
     }
     let is_unused = |accepted: &&Accepted| {
         let mut seen = summary.failures.iter().filter(|failure| failure.runs > 0);
-        !seen.any(|failure| matches_accepted_entry(accepted, failure, &summary.cases))
+        !seen.any(|failure| {
+            let mut former = FormerIds::default();
+            former.add(&FailureId::with_faults(&failure.id).0, None);
+            failure.accepted.as_ref() == Some(accepted)
+                || matches_accepted_entry(accepted, failure, &former, &summary.cases)
+        })
     };
     let warning = |accepted: &Accepted| {
         let system = accepted.system.as_ref().map(|system| format!(" on system {system:?}"));
@@ -119,13 +111,4 @@ fn is_same_path(one: &str, other: &str) -> bool {
     let [one, other] = [one, other].map(tribunal_clients::redact_argument);
     let parts = |path| Path::new(path).components().filter(|part| *part != Component::CurDir);
     parts(&one).eq(parts(&other))
-}
-
-/// Returns true if a part of an ID starts with the name of a fault or of a group of faults.
-fn is_fault_list(part: &str) -> bool {
-    let names = FaultKind::ALL.into_iter().flat_map(FaultKind::selectors);
-    let mut rests = names
-        .chain(["all", "none", "delay"])
-        .filter_map(|name| part.strip_prefix(name));
-    rests.any(|rest| rest.is_empty() || rest.starts_with('-'))
 }

@@ -3,9 +3,9 @@
 //! A command supplies a `TestSource`, and `Batch` runs its tests. Campaigns and searches also keep their results
 //! in a directory, from which they can be resumed, merged, and compared with known failures.
 
+pub(crate) mod earlier;
 mod exceptions;
 mod executor;
-pub mod failure;
 pub mod folder;
 pub(crate) mod matching;
 pub(crate) mod plan;
@@ -20,3 +20,8 @@ mod totals;
 pub(crate) use self::executor::{Batch, FinishedTest, TestSource};
 pub use self::executor::{StopRule, in_turn};
 pub use self::totals::Totals;
+
+/// The failures of a report.
+pub mod failure {
+    pub use crate::batch::earlier::failures;
+}

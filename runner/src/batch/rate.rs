@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::campaign::{CampaignRun, CampaignSummary, CaseSummary, SeenFailure};
-use tribunal_history::report::RunOutcome;
+use tribunal_history::campaign::{CampaignSummary, CaseSummary, SeenFailure};
 use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::campaign::RecordedRate;
 
+use super::record::RunRecord;
 use super::summary::system_of;
+use crate::verdict::{Assessed, FailureId};
 
 /// The accepted probability that all of those runs have missed a failure that is still there.
 const MISS_PROBABILITY: f64 = 0.01;
@@ -18,34 +19,27 @@ const FACTORS_MAX: u64 = 100_000;
 /// The runs of a case that could have shown a failure.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Chances {
-    decided: u64,
-    /// For each property, the number of those runs that did not check it.
-    unchecked: BTreeMap<String, u64>,
+    /// For each property, the number of whole runs that checked it.
+    checked: BTreeMap<String, u64>,
 }
 
 impl Chances {
-    pub fn add(&mut self, run: &CampaignRun) {
-        if matches!(
-            run.outcome,
-            RunOutcome::Pass | RunOutcome::Violation | RunOutcome::InsufficientCoverage
-        ) {
-            self.decided += 1;
-            for property in run
+    pub fn add(&mut self, run: &RunRecord) {
+        if run.has_verdict() && !run.course.is_cut_short {
+            let checked = run
                 .properties
                 .iter()
-                .filter(|one| !matches!(one.verdict, Outcome::Pass | Outcome::Fail))
-            {
-                *self.unchecked.entry(property.id.clone()).or_default() += 1;
+                .filter(|one| matches!(one.verdict(), Outcome::Pass | Outcome::Fail));
+            for id in BTreeSet::from_iter(checked.map(Assessed::id)) {
+                *self.checked.entry(id.to_owned()).or_default() += 1;
             }
         }
     }
 
     /// Returns the number for a failure. A case proves no fix if it has lost its faults, or has a gap such as a missing disk.
     pub fn of(&self, failure: &SeenFailure, case: &CaseSummary) -> u64 {
-        let had_faults = failure
-            .id
-            .rsplit_once('/')
-            .is_some_and(|(_, faults)| faults != "all" && !faults.starts_with("none"));
+        let (_, faults) = FailureId::with_faults(&failure.id);
+        let had_faults = !["", "all"].contains(&faults) && !faults.starts_with("none");
         let lacks_faults = had_faults && case.flags.iter().any(|flag| flag == "--nemesis=none");
         let mut coverage = case
             .properties
@@ -53,9 +47,7 @@ impl Chances {
             .filter(|one| one.class == PropertyClass::Coverage);
         match lacks_faults || case.failing == 0 && coverage.any(|one| one.verdict == Outcome::Fail) {
             true => 0,
-            false => self
-                .decided
-                .saturating_sub(self.unchecked.get(&failure.property).copied().unwrap_or(0)),
+            false => self.checked.get(&failure.property).copied().unwrap_or(0),
         }
     }
 }

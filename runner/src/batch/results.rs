@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::Context as _;
-use tribunal_history::Property;
-use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, FailureStatus};
+use tribunal_history::campaign::{CampaignPlan, CampaignSummary, FailureStatus};
 use tribunal_reports::EXCEPTIONS_TITLE;
 use tribunal_reports::campaign::{Notes, RecordedRates};
 
@@ -14,9 +13,11 @@ use super::folder;
 use super::folder::{Folder, FolderError};
 use super::matching::unused_acceptances;
 use super::plan::{Planned, runs};
+use super::record::RunRecord;
 use super::summary::{Comparison, Tally, today};
 use crate::config::RunConfig;
 use crate::config::settings::CoverageFlags;
+use crate::verdict::Assessed;
 use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::untested::CoverageGap;
 
@@ -46,7 +47,7 @@ impl Results {
         let folder = Folder::open(path, &mut plan)?;
         let mut done = BTreeSet::new();
         let mut exceptions = SurvivedExceptions::default();
-        folder::visit(path, &plan, |run| {
+        folder::visit_records(path, &plan, |run| {
             exceptions.add(&run);
             done.insert((run.case, run.seed));
         })?;
@@ -83,14 +84,14 @@ impl Results {
         runs(&self.plan).filter(|run| !self.done.contains(run)).collect()
     }
 
-    pub(crate) fn append(&mut self, run: &CampaignRun) -> Result<(), FolderError> {
+    pub(crate) fn append(&mut self, run: &RunRecord) -> Result<(), FolderError> {
         self.done.insert((run.case, run.seed));
         self.exceptions.add(run);
-        self.folder.append(run)
+        self.folder.append_record(run)
     }
 
     /// Returns true if the logs of a run are the first with some exception.
-    pub(crate) fn has_new_exception(&self, run: &CampaignRun) -> bool {
+    pub(crate) fn has_new_exception(&self, run: &RunRecord) -> bool {
         self.exceptions.would_list_run(run)
     }
 
@@ -131,7 +132,7 @@ impl Results {
     }
 
     /// Returns the IDs of the failures of a run that would fail the batch.
-    pub(crate) fn unexpected_failures(&self, run: &CampaignRun) -> Vec<String> {
+    pub(crate) fn unexpected_failures(&self, run: &RunRecord) -> Vec<String> {
         if run.failures.is_empty() {
             return Vec::new();
         }
@@ -143,7 +144,7 @@ impl Results {
             policy: &ExitPolicy::default(),
         };
         let mut tally = self.new_tally();
-        tally.add(run);
+        tally.add_record(run);
         let failures = tally.finish(&comparison, Vec::new(), false).failures.into_iter();
         failures
             .filter(|failure| failure.counts && failure.status != FailureStatus::Follows)
@@ -160,11 +161,11 @@ impl Results {
     ) -> anyhow::Result<(CampaignSummary, Notes)> {
         let path = self.path();
         let mut tally = self.new_tally();
-        let damaged = folder::visit(path, &self.plan, |mut run| {
+        let damaged = folder::visit_records(path, &self.plan, |mut run| {
             if let Some(own) = &mut own {
                 own.count(&mut run);
             }
-            tally.add(&run);
+            tally.add_record(&run);
         })?;
         tally.allowed.clone_from(&self.allowed);
         if let Some(own) = &own {
@@ -195,10 +196,10 @@ impl Results {
 /// The part of the summary of a batch whose tests are drawn, and so have no coverage to meet one by one.
 pub(crate) trait BatchCoverage {
     /// Takes over the coverage properties of a run.
-    fn count(&mut self, run: &mut CampaignRun);
+    fn count(&mut self, run: &mut RunRecord);
 
     /// Returns the coverage of all runs together.
-    fn properties(&self) -> Vec<Property>;
+    fn properties(&self) -> Vec<Assessed>;
 
     /// Returns the words for the untested faults in the headline.
     fn untested_faults(&self) -> String;

@@ -212,7 +212,11 @@ mod tests {
     fn with_one_result(dir: &Path) -> Results {
         let (mut results, _) = start(dir, "old", Reuse::Unfinished);
         results
-            .append(&run(1, &[], tribunal_history::Outcome::Pass))
+            .append(&crate::batch::earlier::read_run(&run(
+                1,
+                &[],
+                tribunal_history::Outcome::Pass,
+            )))
             .expect("written");
         results
     }

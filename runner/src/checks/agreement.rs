@@ -15,12 +15,13 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime, Clock as _, Env};
-use tribunal_history::{AnomalyClass, Finding, NodeId, Property};
+use tribunal_history::{AnomalyClass, Finding, NodeId};
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::mvccpb::KeyValue;
 use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceResponse};
 
 use crate::support::{counted, nanos};
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Time limit of a request while clients work. A member answers in milliseconds; one that does not is paused, cut off
@@ -325,7 +326,7 @@ impl Agreement {
     }
 
     /// Returns the property that all members hold the same.
-    pub fn property(&self, nodes: usize) -> Property {
+    pub(crate) fn assess(&self, nodes: usize) -> Assessed {
         let when = match (self.at_rest, self.compared) {
             (false, _) => "",
             (true, 1) => " after all writes had stopped",

@@ -10,15 +10,14 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::moment;
-use tribunal_history::{
-    Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Property, Value,
-};
+use tribunal_history::{Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Value};
 use tribunal_workload::{FunctionRoles, Role};
 
 use crate::checks::coverage::fault_name;
 use crate::checks::liveness::{describe_stall, make_inconclusive};
 use crate::checks::load::MachineLoad;
 use crate::support::nanos;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
 
 /// Shortest outage that is recorded. It limits their number to ten a second.
@@ -102,7 +101,7 @@ impl WriteTimeline {
     }
 
     /// Returns the measurement of the longest outage, unless no write was ever acknowledged.
-    pub fn longest_outage(&self, faults: &[FaultSummary]) -> Option<Property> {
+    pub fn longest_outage(&self, faults: &[FaultSummary]) -> Option<Assessed> {
         self.first_write_ns?;
         let detail = match self.outages.iter().max_by_key(|outage| span_duration(&outage.span_ns)) {
             Some(outage) => describe_outage(&outage.span_ns, faults),
@@ -172,7 +171,7 @@ pub(crate) struct AvailabilityCheck<'a> {
 
 impl AvailabilityCheck<'_> {
     /// Returns the property itself, and the one that says whether a fault was long enough to test it.
-    pub fn properties(&self, writes: &WriteTimeline) -> [Property; 2] {
+    pub fn properties(&self, writes: &WriteTimeline) -> [Assessed; 2] {
         let limit = humantime::format_duration(self.limit);
         let periods = self.minority_fault_periods();
         let outages = writes.outages.iter().cartesian_product(&periods);
@@ -189,7 +188,7 @@ impl AvailabilityCheck<'_> {
         };
         let tests = self.faults.iter().filter(is_test).count();
         let reason = match self.members {
-            0..3 => "a cluster needs three nodes to have a minority".to_owned(),
+            0..3 => "a cluster needs three nodes to have a minority; raise --nodes".to_owned(),
             _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
         };
 
@@ -230,7 +229,7 @@ impl AvailabilityCheck<'_> {
     }
 
     /// Returns the property that writes succeed within the limit although every link is slow.
-    pub fn slow_links_property(&self, writes: &WriteTimeline) -> Property {
+    pub fn slow_links_property(&self, writes: &WriteTimeline) -> Assessed {
         let limit = humantime::format_duration(self.limit);
         let longest = writes
             .outages
@@ -370,10 +369,10 @@ mod tests {
     }
 
     fn outcomes(events: &[Event], load: &MachineLoad) -> [Outcome; 2] {
-        properties(events, load).map(|property| property.verdict)
+        properties(events, load).map(|property| property.verdict())
     }
 
-    fn properties(events: &[Event], load: &MachineLoad) -> [Property; 2] {
+    fn properties(events: &[Event], load: &MachineLoad) -> [Assessed; 2] {
         let check = AvailabilityCheck {
             limit: Duration::from_secs(4),
             members: 3,
@@ -435,7 +434,7 @@ mod tests {
             ClientActivity::from_events(&events, &FunctionRoles::default())
                 .outages
                 .longest_outage(&faults)
-                .map(|property| property.detail)
+                .map(|property| property.detail())
         };
         for (outage, expected) in [
             (
@@ -473,7 +472,7 @@ mod tests {
             _ => !(3 * SECOND..9 * SECOND).contains(&event.time_ns()),
         });
         let [hung, _] = properties(&events, &idle);
-        assert!(hung.detail.contains("for 7.0 s"), "{hung:?}");
+        assert!(hung.detail().contains("for 7.0 s"), "{hung:?}");
         BuiltInProperty::MaxOutage.assert_expected_outcomes([served, hung, untested]);
         BuiltInProperty::MinorityFault.assert_expected_outcomes([exercised, too_short]);
     }

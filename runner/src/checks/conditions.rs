@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 
 use tribunal_history::{Ending, Operation, Seq, Value};
 use tribunal_maelstrom::ErrorCode;
+use tribunal_workload::classify::stored_error;
 
 use super::exercised::ATTEMPTS_MIN;
 use crate::config::{Check, CheckResult, History};
@@ -68,8 +69,8 @@ fn is_rejected_by_condition(operation: &Operation) -> bool {
         ErrorCode::KEY_DOES_NOT_EXIST,
         ErrorCode::KEY_ALREADY_EXISTS,
     ];
-    let text = operation.cause.as_ref().map_or("", |cause| &cause.text);
-    operation.ending == Ending::Fail && codes.iter().any(|code| text.starts_with(&format!("error {code}:")))
+    let error = operation.cause.as_ref().and_then(stored_error);
+    operation.ending == Ending::Fail && error.is_some_and(|(code, _)| codes.contains(&code))
 }
 
 /// Describes what is wrong with the result of a conditional request that met one of these writes.
@@ -87,7 +88,7 @@ fn describe_contradiction(operation: &Operation, met: &[Option<&Operation>]) -> 
         return Some(format!(
             "A conditional write of key {key} was rejected although its condition was true. The key {state}, and no \
              concurrent or indeterminate write could have changed that. The response was: {}",
-            operation.cause.as_ref()?.text.split_once(": ")?.1
+            stored_error(operation.cause.as_ref()?)?.1
         ));
     }
     let has_deleted = operation.ending == Ending::Ok && operation.function == "remove";
@@ -148,6 +149,8 @@ impl Check for ConditionCheck {
     }
 }
 
+const SWAP_REMEDY: &str = "see their errors in the report, or raise --time-limit";
+
 /// The witness that swaps and creates were tested. Both are recorded as `cas`, so its count says nothing about either.
 pub(super) struct CasCoverageCheck;
 
@@ -163,7 +166,7 @@ impl Check for CasCoverageCheck {
         if creates as u64 >= ATTEMPTS_MIN && !history.successful("cas").any(|cas| is_create(&cas)) {
             let reason = "no write with If-None-Match succeeded, so creates were not tested";
             return BuiltInProperty::Swaps
-                .property(Assessment::untested(reason).fail_if_untested())
+                .property(Assessment::untested(reason).with_remedy(SWAP_REMEDY).fail_if_untested())
                 .into();
         }
 
@@ -172,7 +175,9 @@ impl Check for CasCoverageCheck {
             |count| format!("{} succeeded", count.format_with_noun("swap")),
             "no write with If-Match succeeded, so swaps were not tested",
         );
-        BuiltInProperty::Swaps.property(assessment.fail_if_untested()).into()
+        BuiltInProperty::Swaps
+            .property(assessment.with_remedy(SWAP_REMEDY).fail_if_untested())
+            .into()
     }
 }
 
@@ -236,7 +241,7 @@ mod tests {
             .assert_expected_outcomes(cases.map(|lines| result_of(&ConditionCheck, lines).property));
 
         let cases = [&swapped[..], &created].map(|lines| result_of(&CasCoverageCheck, lines).property);
-        assert_eq!(cases[1].verdict, Outcome::Fail);
+        assert_eq!(cases[1].verdict(), Outcome::Fail);
         BuiltInProperty::Swaps.assert_expected_outcomes(cases);
 
         let never_creates = [&swapped[..], &[CREATE, "2 fail 30"].repeat(ATTEMPTS_MIN as usize)].concat();

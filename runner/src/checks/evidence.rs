@@ -8,21 +8,17 @@ use std::path::{Path, PathBuf};
 use tribunal_checker::raft::{Changes, DurableLog, Files, IncarnationEvents, Proof, prove_with_finding};
 use tribunal_history::evidence::{self, Decoded, SnapshotOrigin};
 use tribunal_history::text::plural;
-use tribunal_history::{Evidence, Finding, Incarnation, NodeId, Property};
+use tribunal_history::{Evidence, Finding, Incarnation, NodeId};
 
+pub use crate::compat::outcome::acknowledged;
 use crate::support::grouped;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Id of the property that acknowledged writes were durable on a majority.
 pub const ACKNOWLEDGED: &str = BuiltInProperty::QuorumDurability.id();
 
-/// Checks that each acknowledged write was committed before the acknowledgement and durable on a majority, by the
-/// evidence of the nodes and by the disks that they left. `dir` is the run directory; its nodes have ended.
-pub fn acknowledged(dir: &Path) -> Property {
-    check_acknowledged_writes(dir).0
-}
-
-pub(crate) fn check_acknowledged_writes(dir: &Path) -> (Property, Option<Finding>) {
+pub(crate) fn check_acknowledged_writes(dir: &Path) -> (Assessed, Option<Finding>) {
     let (assessment, finding) = match read_folder(&dir.join("evidence")) {
         Err(why) => (Assessment::undecided(format!("not checked: {why}")), None),
         Ok(RunEvidence { lives, .. }) => {
@@ -237,7 +233,7 @@ impl Snapshots {
     }
 
     /// Returns the property that members were brought up to date by a snapshot; vacuous if none had to be.
-    pub fn property(self) -> Property {
+    pub(crate) fn assess(self) -> Assessed {
         let Self { made, received, purges } = self;
         let detail = format!(
             "{} received, {} taken, {}",
@@ -263,6 +259,7 @@ pub fn lives(folder: &Path) -> Result<RunEvidence, String> {
 
 #[cfg(test)]
 mod tests {
+    use tribunal_history::Property;
     use tribunal_history::evidence::{Stamped, encode};
     use tribunal_history::{LogIndex, Outcome, Term};
 
@@ -299,19 +296,22 @@ mod tests {
             on_disks: Some(on_disks),
             against: Vec::new(),
         };
-        let Property { verdict, detail, .. } =
-            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(633, 633)));
+        let Property { verdict, detail, .. } = BuiltInProperty::QuorumDurability
+            .property(assess_durability_proof(&proof(633, 633)))
+            .into();
         assert_eq!(verdict, Outcome::Fail);
         assert!(
             detail.starts_with("1,223 of 1,856 logged requests had no proof"),
             "{detail}"
         );
-        let Property { verdict, detail, .. } =
-            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(1_856, 1_855)));
+        let Property { verdict, detail, .. } = BuiltInProperty::QuorumDurability
+            .property(assess_durability_proof(&proof(1_856, 1_855)))
+            .into();
         assert_eq!(verdict, Outcome::Fail);
         assert!(detail.contains("; 1 no longer on a majority"), "{detail}");
-        let Property { verdict, detail, .. } =
-            BuiltInProperty::QuorumDurability.property(assess_durability_proof(&proof(1_856, 1_856)));
+        let Property { verdict, detail, .. } = BuiltInProperty::QuorumDurability
+            .property(assess_durability_proof(&proof(1_856, 1_856)))
+            .into();
         assert_eq!(verdict, Outcome::Pass);
         assert!(detail.starts_with("1,856 logged requests, each durable"), "{detail}");
     }
@@ -372,7 +372,7 @@ mod tests {
         }
         fs::write(folder.join("n2-0.bin"), "no evidence").expect("written");
         let counted = Snapshots::count(dir.path());
-        assert_eq!((counted.purges, counted.property().verdict), (2, Outcome::Vacuous));
+        assert_eq!((counted.purges, counted.assess().verdict()), (2, Outcome::Vacuous));
     }
 
     #[test]

@@ -3,9 +3,11 @@
 use std::collections::{BTreeSet, HashSet};
 
 use tribunal_checker::durability;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Property, Value};
+use tribunal_history::Property;
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, Outcome, Value};
 
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Number of attempts after which a function that has never succeeded counts as not exercised.
@@ -16,7 +18,7 @@ pub(crate) const ATTEMPTS_MIN: u64 = 20;
 pub(super) fn add_durability_check(
     specification: &str,
     events: &[Event],
-    properties: &mut Vec<Property>,
+    properties: &mut Vec<Assessed>,
     findings: &mut Vec<Finding>,
 ) -> bool {
     let Some(checked) = durability::check(specification, events) else {
@@ -24,7 +26,17 @@ pub(super) fn add_durability_check(
     };
     // This check accepts more than the model's own, so its pass would contradict a violation that the other one found.
     if findings.is_empty() || checked.property.verdict != Outcome::Pass {
-        properties.push(checked.property);
+        let Property {
+            id,
+            title,
+            class,
+            verdict,
+            detail,
+            ..
+        } = checked.property;
+        properties.push(
+            Assessment::from_external_verdict(verdict, checked.witnesses, detail).into_property(&id, &title, class),
+        );
     }
     let is_lost = |findings: &[Finding]| findings.iter().any(|finding| finding.class == AnomalyClass::LostWrite);
     if findings.is_empty() || is_lost(&checked.findings) && !is_lost(findings) {
@@ -35,7 +47,7 @@ pub(super) fn add_durability_check(
 
 /// Points out a client of registers without `cas`, the only function that tests atomicity. A run of the other functions
 /// is still linearizable, so the verdict would not show the difference.
-pub(super) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Property> {
+pub(super) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<String>>) -> Option<Assessed> {
     let reason = "the client does not list `cas`; if the store has it, add it to `functions.register`, or declare `register.cas`";
     (workload == "register" && !functions?.contains("cas"))
         .then(|| BuiltInProperty::CompareAndSet.property(Assessment::untested(reason)))
@@ -43,7 +55,7 @@ pub(super) fn missing_cas_property(workload: &str, functions: Option<&BTreeSet<S
 
 /// Returns the property that no loss can hide in a valid history of a queue. A valid history may lack acknowledged
 /// values, as long as indeterminate dequeues can have taken them.
-pub(super) fn hidden_queue_loss_property(specification: &str, events: &[Event]) -> Option<Property> {
+pub(super) fn hidden_queue_loss_property(specification: &str, events: &[Event]) -> Option<Assessed> {
     if !durability::is_part_of(specification) {
         return None;
     }
@@ -64,10 +76,10 @@ pub(super) fn hidden_queue_loss_property(specification: &str, events: &[Event]) 
             "no value was enqueued",
         ),
         missing => Assessment::untested(format!(
-            "{} never came out of the queue, but indeterminate dequeues can explain that; let your client \
-             receive and acknowledge separately",
+            "{} never came out of the queue, but indeterminate dequeues can explain that",
             counted(missing, "acknowledged value")
-        )),
+        ))
+        .with_remedy("let your client receive and acknowledge separately"),
     };
     // The other eventually consistent workloads have no queue.
     (!enqueues.is_empty()).then(|| BuiltInProperty::LostWrites.property(assessment.fail_if_untested()))
@@ -103,7 +115,7 @@ mod tests {
             ];
             hidden_queue_loss_property("total-queue", &events(&lines.concat())).expect("a queue")
         });
-        assert_eq!(cases[1].verdict, Outcome::Fail);
+        assert_eq!(cases[1].verdict(), Outcome::Fail);
         BuiltInProperty::LostWrites.assert_expected_outcomes(cases);
     }
 

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_history::NodeId;
 use tribunal_history::text::listed;
-use tribunal_history::{NodeId, Property};
 
 use crate::config::spec::RunSpec;
 use crate::support::grouped;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The reads that were sent to a node directly after another one had acknowledged a write.
@@ -26,7 +27,7 @@ impl FollowerReads {
     }
 
     /// Returns the coverage of the followers. A run whose ordinary clients read from every node has no gap without these reads.
-    pub(super) fn property(&self, spec: &RunSpec) -> Option<Property> {
+    pub(super) fn property(&self, spec: &RunSpec) -> Option<Assessed> {
         let nodes = u32::from(spec.cluster.nodes);
         let misses_nodes = nodes > 1 && (spec.system.routes_to_leader || spec.clients.count < nodes);
         let reason = if !spec.system.takes_extra_clients || !misses_nodes && self.sent == 0 {
@@ -58,7 +59,7 @@ mod tests {
     use super::*;
     use crate::config::resolve::tests::resolved;
 
-    fn property(flags: &[&str], is_routed: bool, is_stale: bool, sent: u64) -> Option<Property> {
+    fn property(flags: &[&str], is_routed: bool, is_stale: bool, sent: u64) -> Option<Assessed> {
         let spec = resolved(flags, |machine| {
             machine.system.takes_extra_clients = true;
             machine.system.routes_to_leader = is_routed;
@@ -83,7 +84,7 @@ mod tests {
             (&["--concurrency=1"], false, false, 9, "extra clients"),
         ] {
             let gap = property(flags, is_routed, is_stale, sent).expect(reason);
-            assert!(gap.detail.contains(reason), "{gap:?}");
+            assert!(gap.detail().contains(reason), "{gap:?}");
             BuiltInProperty::FollowerReads.assert_expected_outcomes([asked(), gap]);
         }
         assert_eq!(property(&["--no-pile-ups"], false, false, 9), None);

@@ -2,6 +2,7 @@
 //!
 //! The machine's CPU pressure alone explains nothing: a deadlocked store is as broken on a busy machine as on an idle
 //! one. What counts is whether the nodes themselves wanted to run and could not. Linux reports that for each thread.
+//! The time that a thread has lost to the store's own threads is not the machine's doing, and is subtracted.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -9,6 +10,7 @@ use std::sync::Mutex;
 use std::time::Duration;
 
 use tribunal_history::NodeId;
+use tribunal_world_process::cluster::ThreadTimes;
 
 use crate::support::nanos;
 use crate::support::threads::lock;
@@ -26,8 +28,11 @@ const OVERLOADED_SHARE: f64 = 0.8;
 /// Shortest stall of Tribunal that is recorded.
 const STALL_MIN: Duration = Duration::from_millis(100);
 
-/// The total time that each thread has waited for a CPU, by node and thread id.
-pub(crate) type CpuWaits = BTreeMap<(NodeId, u32), Duration>;
+/// Share of the time from which a thread that runs, or wants to, counts as spinning.
+const SPINNING_SHARE: f64 = 0.9;
+
+/// The times of each thread, by node and thread id.
+pub(crate) type NodeThreads = BTreeMap<(NodeId, u32), ThreadTimes>;
 
 /// The load of the machine over the time of a run. It is empty for a simulation.
 #[derive(Debug, Default)]
@@ -46,7 +51,7 @@ struct LoadRecord {
 struct CpuWaitCounters {
     time_ns: u64,
     pressure: Option<Duration>,
-    waits: CpuWaits,
+    threads: NodeThreads,
 }
 
 #[derive(Debug)]
@@ -54,36 +59,81 @@ struct LoadSample {
     span_ns: Range<u64>,
     /// The share of the time in which some task of the machine waited for a CPU.
     pressure: Option<f64>,
-    /// For each node on this machine, that share for its thread that waited most.
-    nodes: BTreeMap<NodeId, f64>,
+    /// The nodes on this machine.
+    nodes: BTreeMap<NodeId, NodeLoad>,
+}
+
+/// Shares of the time, each for the thread of a node that has the highest.
+#[derive(Clone, Copy, Debug, Default)]
+struct NodeLoad {
+    /// It ran, or waited for a CPU.
+    runnable: f64,
+    /// It waited, and the threads of its own node do not explain that.
+    waited_for_others: f64,
+    /// It waited, and no thread of the store explains that.
+    waited_for_machine: f64,
+    /// It waited for threads of the store.
+    waited_for_store: f64,
+}
+
+/// Returns the load of each node between two samples. `share` divides the growth of a counter by their distance.
+fn node_loads(
+    now: &NodeThreads,
+    before: &NodeThreads,
+    share: impl Fn(Duration, Duration) -> f64,
+) -> BTreeMap<NodeId, NodeLoad> {
+    let threads = Vec::from_iter(now.iter().map(|(thread, times)| {
+        let earlier = before.get(thread).copied().unwrap_or_default();
+        (
+            thread.0,
+            times,
+            share(times.ran, earlier.ran),
+            share(times.waited, earlier.waited),
+        )
+    }));
+    let ran_in_all: f64 = threads.iter().map(|(_, _, ran, _)| ran).sum();
+
+    let mut nodes = BTreeMap::<_, NodeLoad>::new();
+    for of_node in threads.chunk_by(|one, next| one.0 == next.0) {
+        let ran_in_node: f64 = of_node.iter().map(|(_, _, ran, _)| ran).sum();
+        let usual_niceness = of_node.iter().map(|(_, times, ..)| times.niceness).min();
+        for &(node, times, ran, waited) in of_node {
+            let load = nodes.entry(node).or_default();
+            load.runnable = load.runnable.max(ran + waited);
+
+            let lost_to = |ran_together: f64| waited.min((ran_together - ran) / times.cpus.max(1) as f64);
+            load.waited_for_store = load.waited_for_store.max(lost_to(ran_in_all));
+            // A thread that has lowered its priority has chosen to wait.
+            if Some(times.niceness) == usual_niceness {
+                load.waited_for_others = load.waited_for_others.max(waited - lost_to(ran_in_node));
+                load.waited_for_machine = load.waited_for_machine.max(waited - lost_to(ran_in_all));
+            }
+        }
+    }
+    nodes
 }
 
 impl MachineLoad {
     /// Reads the machine's CPU pressure, and adds a sample for the time since the last call.
-    pub fn sample(&self, time_ns: u64, waits: CpuWaits) {
-        self.add_sample(time_ns, total_pressure(), waits);
+    pub fn sample(&self, time_ns: u64, threads: NodeThreads) {
+        self.add_sample(time_ns, total_pressure(), threads);
     }
 
-    pub fn add_sample(&self, time_ns: u64, pressure: Option<Duration>, waits: CpuWaits) {
+    pub fn add_sample(&self, time_ns: u64, pressure: Option<Duration>, threads: NodeThreads) {
         let record = &mut *lock(&self.0);
         if let Some(last) = record.last.take().filter(|last| last.time_ns < time_ns) {
             let length = Duration::from_nanos(time_ns - last.time_ns);
             let share = |now: Duration, before| now.saturating_sub(before).div_duration_f64(length).min(1.0);
-            let mut nodes = BTreeMap::new();
-            for (thread, waited) in &waits {
-                let worst: &mut f64 = nodes.entry(thread.0).or_default();
-                *worst = worst.max(share(*waited, last.waits.get(thread).copied().unwrap_or_default()));
-            }
             record.samples.push(LoadSample {
                 span_ns: last.time_ns..time_ns,
                 pressure: pressure.zip(last.pressure).map(|(now, before)| share(now, before)),
-                nodes,
+                nodes: node_loads(&threads, &last.threads, share),
             });
         }
         record.last = Some(CpuWaitCounters {
             time_ns,
             pressure,
-            waits,
+            threads,
         });
     }
 
@@ -128,11 +178,34 @@ impl MachineLoad {
 
     /// Describes the overload of the machine over the whole run, if it was overloaded.
     pub fn describe_overload(&self) -> Option<String> {
-        self.cpu_pressure().and_then(describe_pressure)
+        let foreign_pressure = |sample: &LoadSample| {
+            let own = sample
+                .nodes
+                .values()
+                .map(|load| load.waited_for_store)
+                .fold(0.0, f64::max);
+            Some(sample.pressure? - own)
+        };
+        self.mean(&(0..u64::MAX), foreign_pressure).and_then(describe_pressure)
     }
 
-    /// Returns the node that waited most for a CPU in a period, with its share of that time.
+    /// Returns the node that other programs kept longest from a CPU in a period, with its share of that time.
     pub fn most_cpu_starved_node(&self, span_ns: &Range<u64>) -> Option<(NodeId, f64)> {
+        self.highest(span_ns, |load| load.waited_for_machine)
+    }
+
+    /// Describes a node that wanted a CPU for a whole period, if there was one.
+    pub fn describe_spinning(&self, span_ns: &Range<u64>) -> Option<String> {
+        let (node, share) = self.highest(span_ns, |load| load.runnable.min(1.0))?;
+        (share >= SPINNING_SHARE).then(|| {
+            format!(
+                "{node} was spinning: it was busy {} of that time",
+                format_percent(share)
+            )
+        })
+    }
+
+    fn highest(&self, span_ns: &Range<u64>, share: fn(&NodeLoad) -> f64) -> Option<(NodeId, f64)> {
         let mut nodes: Vec<NodeId> = lock(&self.0)
             .samples
             .iter()
@@ -141,7 +214,7 @@ impl MachineLoad {
             .collect();
         nodes.sort_unstable();
         nodes.dedup();
-        let share_of = |node| Some((node, self.mean(span_ns, |sample| sample.nodes.get(&node).copied())?));
+        let share_of = |node| Some((node, self.mean(span_ns, |sample| sample.nodes.get(&node).map(share))?));
         nodes
             .into_iter()
             .filter_map(share_of)
@@ -152,10 +225,19 @@ impl MachineLoad {
     /// starved node counts, because the others may depend on it.
     pub fn describe_cpu_starvation(&self, span_ns: &Range<u64>) -> Option<String> {
         match self.most_cpu_starved_node(span_ns) {
-            Some((node, share)) => (share >= STARVED_SHARE).then(|| {
+            Some((node, share)) if share >= STARVED_SHARE => {
                 let share = format_percent(share);
-                format!("the machine was overloaded ({node} waited for a CPU {share} of that time)")
-            }),
+                Some(format!(
+                    "the machine was overloaded ({node} waited for a CPU {share} of that time)"
+                ))
+            }
+            // One node may spin and starve the others, or the machine may be too small for all of them.
+            Some(_) => {
+                let (node, share) = self.highest(span_ns, |load| load.waited_for_others)?;
+                let (percent, is_starved) = (format_percent(share), share >= STARVED_SHARE);
+                is_starved
+                    .then(|| format!("the nodes competed for the CPUs, and {node} got none for {percent} of that time"))
+            }
             // The nodes cannot be observed, but they or their clients may run on this machine.
             None => self.mean(span_ns, |sample| sample.pressure).and_then(describe_pressure),
         }
@@ -187,6 +269,46 @@ pub(crate) mod tests {
 
     pub const SECOND: u64 = 1_000_000_000;
 
+    fn thread(time: Duration, ran: f64, waited: f64) -> ThreadTimes {
+        let mut times = ThreadTimes::default();
+        times.ran = time.mul_f64(ran);
+        times.waited = time.mul_f64(waited);
+        times.cpus = 1;
+        times
+    }
+
+    /// Returns 20 seconds in which a thread of each of these nodes spins, all on one CPU.
+    fn spinning(nodes: [u16; 3]) -> MachineLoad {
+        let load = MachineLoad::default();
+        for second in 0..=20 {
+            let time = Duration::from_secs(second);
+            let threads = (0..)
+                .zip(nodes)
+                .map(|(id, node)| ((NodeId(node), id), thread(time, 0.33, 0.67)));
+            load.add_sample(second * SECOND, Some(time), threads.collect());
+        }
+        load
+    }
+
+    #[test]
+    fn own_threads_of_the_store_are_no_overload() {
+        let span = 5 * SECOND..15 * SECOND;
+        let alone = spinning([1, 1, 1]);
+        assert_eq!(
+            [alone.describe_cpu_starvation(&span), alone.describe_overload()],
+            [None, None]
+        );
+        assert!(
+            alone
+                .describe_spinning(&span)
+                .is_some_and(|text| text.starts_with("n1 was spinning"))
+        );
+
+        let together = spinning([1, 2, 3]).describe_cpu_starvation(&span);
+        assert!(together.is_some_and(|text| text.starts_with("the nodes competed")));
+        assert_eq!(busy_machine(Some(0.3)).describe_spinning(&span), None);
+    }
+
     /// Returns 20 seconds under full pressure, in which two threads of n2 each wait for this share of the time.
     pub fn busy_machine(node_share: Option<f64>) -> MachineLoad {
         let load = MachineLoad::default();
@@ -194,7 +316,7 @@ pub(crate) mod tests {
             let time = Duration::from_secs(second);
             let threads = node_share
                 .into_iter()
-                .flat_map(|share| [7, 8].map(|id| ((NodeId(2), id), time.mul_f64(share))));
+                .flat_map(|share| [7, 8].map(|id| ((NodeId(2), id), thread(time, 0.0, share))));
             load.add_sample(second * SECOND, Some(time), threads.collect());
         }
         load

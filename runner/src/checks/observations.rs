@@ -5,16 +5,18 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-#[cfg(feature = "bundled")]
 use tribunal_checker::raft::PropertyResult;
 #[cfg(feature = "bundled")]
 use tribunal_history::Outcome;
+#[cfg(feature = "bundled")]
+use tribunal_history::crash::NodeExit;
 use tribunal_history::text::listed;
-use tribunal_history::{Event, Finding, NodeId, Phase, Property, Value};
+use tribunal_history::{Event, Finding, NodeId, Phase, Value};
 use tribunal_reports::grouped;
 #[cfg(feature = "bundled")]
 use tribunal_reports::plural;
 use tribunal_workload::{NodeProgress, NodeReads};
+use tribunal_world_process::cluster::PowerLoss;
 #[cfg(feature = "bundled")]
 use tribunal_world_simulation::Audited;
 
@@ -26,8 +28,8 @@ use crate::checks::quorum::QuorumProbes;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::extensions::NodeOutput;
 use crate::support::counted;
-use crate::verdict::headline::EXIT_SEPARATOR;
-use crate::verdict::{Assessment, BuiltInProperty, harness_status};
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, BuiltInProperty, Cause, harness_status};
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -55,7 +57,7 @@ pub struct Observations {
     /// The request that makes the members differ, if it was found.
     pub narrowed: Option<MinimalRepro>,
     /// The property that acknowledged writes were durable; none for nodes that record no evidence.
-    pub acknowledged: Option<Property>,
+    pub acknowledged: Option<tribunal_history::Property>,
     /// Counts of snapshots and purges, if the run has any.
     pub snapshots: Option<Snapshots>,
     /// Violations of the protocol by clients that are processes, and how often each occurred.
@@ -96,7 +98,7 @@ impl Observations {
 #[derive(Debug, Default)]
 pub(crate) struct Measurements {
     /// The properties that a backend, a built-in client or the triggers have decided themselves.
-    pub properties: Vec<Property>,
+    pub properties: Vec<Assessed>,
     pub output: NodeOutput,
     /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
     pub followers: Option<FollowerProbeResult>,
@@ -114,6 +116,15 @@ pub(crate) struct Measurements {
     pub overlapping_transactions: Option<u64>,
     /// The number of successful final reads of the keys of a walk that are not in its sample.
     pub extra_final_reads: u64,
+    /// The exits that [`Observations::unexpected_exits`] describes.
+    pub exits: Vec<NodeExit>,
+    /// The cause of the first of [`Observations::faulty_code`].
+    pub panic_cause: Option<Cause>,
+    pub power_losses: Vec<PowerLoss>,
+    /// For each node that kept serving other keys, those that it never returned.
+    pub unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
+    /// True if all nodes were restarted at the end.
+    pub has_final_restart: bool,
 }
 
 /// The result of making a majority depend on each follower.
@@ -156,7 +167,7 @@ pub struct FaultyCode {
 
 /// Returns the property for an invariant of the protocol.
 #[cfg(feature = "bundled")]
-pub(super) fn invariant_property(judged: &PropertyResult) -> Property {
+pub(super) fn invariant_property(judged: &PropertyResult) -> Assessed {
     let times = plural(judged.judged, "check");
     let detail = match judged.outcome {
         Outcome::Vacuous => "no relevant event occurred".to_owned(),
@@ -175,7 +186,7 @@ pub(super) fn invariant_property(judged: &PropertyResult) -> Property {
 pub const ENDED_BEFORE_FINAL_READS: &str = "the run ended before its final reads";
 
 /// Returns the property that each key was read through each node at the end, which shows writes that were lost late.
-pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_required: bool) -> Property {
+pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_required: bool) -> Assessed {
     let reads = seen.final_reads.as_deref().unwrap_or_default();
     let read: usize = reads.iter().map(|node| node.read.len()).sum();
     let unread: Vec<String> = reads
@@ -184,9 +195,10 @@ pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_re
         .map(|node| format!("{} on {}", counted(node.unread.len(), "key"), node.node))
         .collect();
     let assessment = if reads.is_empty() {
-        Assessment::untested(ENDED_BEFORE_FINAL_READS)
+        Assessment::untested(ENDED_BEFORE_FINAL_READS).fail_if_required_and_untested(is_required && seen.is_cut_short)
     } else if !unread.is_empty() {
         Assessment::untested(format!("{} not read in time", unread.join(", ")))
+            .with_remedy("see the errors in the report, or raise --liveness-bound")
             .fail_if_required_and_untested(is_required)
     } else if (1..reads.len()).contains(&served.len()) {
         let detail = format!("{}, all served by {}", counted(read, "read"), listed(served));
@@ -222,8 +234,8 @@ pub(super) fn describe_final_set_sizes(events: &[Event]) -> Option<String> {
 }
 
 /// Returns the property that no node exited while the cluster handled this many requests.
-pub(super) fn no_crash_property(seen: &Observations, requests: u64) -> Property {
-    let exits = seen.unexpected_exits.iter().unique().join(EXIT_SEPARATOR);
+pub(super) fn no_crash_property(seen: &Observations, crashes: &[NodeExit], requests: u64) -> Assessed {
+    let exits = seen.unexpected_exits.iter().unique().join(" · ");
     BuiltInProperty::NoCrash.property(if !seen.started {
         Assessment::untested("the cluster never started")
     } else if exits.is_empty() {
@@ -244,12 +256,14 @@ pub(super) fn no_crash_property(seen: &Observations, requests: u64) -> Property 
         ))
     } else {
         Assessment::violated(exits)
+            .with_brief(seen.unexpected_exits.first())
+            .with_causes(crashes.iter().map(Cause::of_exit))
     })
 }
 
 /// Returns the property that no task panicked. A panic is a finding about the store, whatever became of its node; so is
 /// a task that outlives its node, which no real process has.
-pub(super) fn no_panic_property(found: &[FaultyCode], requests: u64) -> Property {
+pub(super) fn no_panic_property(found: &[FaultyCode], cause: Option<&Cause>, requests: u64) -> Assessed {
     BuiltInProperty::NoPanic.property(match found {
         [] => Assessment::pass_if_observed(
             requests,
@@ -261,13 +275,15 @@ pub(super) fn no_panic_property(found: &[FaultyCode], requests: u64) -> Property
                 0 => String::new(),
                 more => format!("; and {} more", grouped(more as u64)),
             };
+            // Later panics tend to follow from the first.
             Assessment::violated(format!("{}{more}; see panics.txt for backtraces", first.title))
+                .with_causes(cause.cloned())
         }
     })
 }
 
 /// Returns the property that clients that are processes kept to the protocol. Their errors say nothing about the store.
-pub(super) fn client_protocol_property(seen: &Observations) -> Property {
+pub(super) fn client_protocol_property(seen: &Observations) -> Assessed {
     let status = match seen.troubles.is_empty() {
         true => Ok("every response was well formed".to_owned()),
         false => Err(Assessment::undecided(troubles(&seen.troubles))),
@@ -275,7 +291,7 @@ pub(super) fn client_protocol_property(seen: &Observations) -> Property {
     harness_status("client", "Clients follow the protocol", status)
 }
 
-pub(super) fn harness_property(seen: &Observations, load: &MachineLoad) -> Property {
+pub(super) fn harness_property(seen: &Observations, load: &MachineLoad) -> Assessed {
     if !seen.harness_errors.is_empty() {
         let title = if seen.started {
             "Test machine"
@@ -330,7 +346,7 @@ mod tests {
                 &[NodeId(1)][..read.len()],
                 true,
             )
-            .verdict
+            .verdict()
         };
         assert_eq!(verdict(&["k0"], &[]), Outcome::Pass);
         assert_eq!(verdict(&["k0"], &["k1"]), Outcome::Fail);

@@ -11,12 +11,13 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::text::listed;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, Property};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId};
 use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::{Cluster, ToolRuntime};
 
 use crate::checks::agreement::grouped_by;
 use crate::support::{counted, grouped};
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Interval between polls of replicas that are still catching up.
@@ -98,7 +99,7 @@ impl NodeDumps {
     }
 
     /// Returns the property that the nodes hold the same.
-    pub fn property(&self) -> Property {
+    pub(crate) fn assess(&self) -> Assessed {
         BuiltInProperty::MembersAgree.property(match (&self.trouble, self.describe_divergence()) {
             (Some(trouble), _) => Assessment::undecided(trouble),
             (None, Some(difference)) => Assessment::violated(difference),
@@ -206,10 +207,10 @@ pub(crate) mod tests {
     #[test]
     fn replica_divergence_finding_names_an_element() {
         let same = node_dumps([&["1", "2"], &["1", "2"], &["1", "2"]]);
-        assert_eq!((same.property().verdict, same.finding(0)), (Outcome::Pass, None));
-        assert_eq!(same.property().detail, "2 entries on each node");
+        assert_eq!((same.assess().verdict(), same.finding(0)), (Outcome::Pass, None));
+        assert_eq!(same.assess().detail(), "2 entries on each node");
         let differ = node_dumps([&["1", "2"], &["1"], &["1", "2"]]);
-        assert_eq!(differ.property().verdict, Outcome::Fail);
+        assert_eq!(differ.assess().verdict(), Outcome::Fail);
         assert_eq!(
             differ.finding(7).map(|finding| finding.sentence).as_deref(),
             Some(
@@ -228,7 +229,7 @@ pub(crate) mod tests {
             trouble: Some("n2 did not return its data: no".to_owned()),
             ..differ
         };
-        assert_eq!((silent.property().verdict, silent.finding(0)), (Outcome::Unknown, None));
+        assert_eq!((silent.assess().verdict(), silent.finding(0)), (Outcome::Unknown, None));
     }
 
     #[test]
@@ -258,7 +259,7 @@ pub(crate) mod tests {
             node_dumps([&["1"], &[], &[]]),
             node_dumps([&[]; 3]),
         ];
-        BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.property()));
+        BuiltInProperty::MembersAgree.assert_expected_outcomes(cases.map(|dumps| dumps.assess()));
     }
 }
 

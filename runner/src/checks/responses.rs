@@ -5,11 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tribunal_history::{CauseCode, Completion, Event, Phase, ProcessId, Property, Value};
+use tribunal_history::{CauseCode, Completion, Event, Phase, ProcessId, Value};
 use tribunal_reports::plural;
 use tribunal_workload::{FunctionRoles, Role};
 
 use super::exercised::ATTEMPTS_MIN;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// A pass may disregard fewer than one read in this many.
@@ -149,13 +150,17 @@ impl Responses {
         self.unusable_after_write += other.unusable_after_write;
     }
 
+    pub(super) fn has_unusable_final_read(&self) -> bool {
+        self.reads.unusable > self.earlier_reads.unusable
+    }
+
     /// Describes one of the `claimed` functions that has never succeeded, although it was tried often enough.
     pub(super) fn describe_dead_function(&self, claimed: &BTreeSet<String>) -> Option<String> {
         self.describe_unsuccessful(claimed, ATTEMPTS_MIN)
     }
 
     /// Returns the gap that such a function leaves after fewer attempts, which may all have failed by chance.
-    pub(super) fn rare_function_property(&self, claimed: &BTreeSet<String>) -> Option<Property> {
+    pub(super) fn rare_function_property(&self, claimed: &BTreeSet<String>) -> Option<Assessed> {
         let gap = Assessment::untested(self.describe_unsuccessful(claimed, 1)?);
         let is_rare = self.describe_dead_function(claimed).is_none();
         is_rare.then(|| BuiltInProperty::EveryFunction.property(gap))
@@ -176,7 +181,7 @@ impl Responses {
 
     /// Returns the property that the client understands what reads return. A client without rules gets it only if it
     /// does not.
-    pub(super) fn rules_property(&self, has_rules: bool) -> Option<Property> {
+    pub(super) fn rules_property(&self, has_rules: bool) -> Option<Assessed> {
         let ResponseCounts {
             succeeded, unusable, ..
         } = self.reads;
@@ -191,7 +196,7 @@ impl Responses {
             false => "make the client return the value or an error",
         };
         let reads = plural(unusable, "read");
-        let gap = Assessment::untested(format!("{reads} had an unusable response ({example}); {remedy}"));
+        let gap = Assessment::untested(format!("{reads} had an unusable response ({example})")).with_remedy(remedy);
 
         // Every key is absent at first. A client that has never seen that would not recognize a lost value either.
         let may_hide_loss = self.unusable_after_write > 0 && self.absent_reads == 0;
@@ -213,7 +218,7 @@ mod tests {
         activity.responses.counts
     }
 
-    fn after_reads(first: &str, reads: usize) -> Property {
+    fn after_reads(first: &str, reads: usize) -> Assessed {
         let steps = format!("{first}{}", ", read 1".repeat(reads));
         responses(&steps).rules_property(true).expect("reads")
     }
@@ -221,33 +226,33 @@ mod tests {
     #[test]
     fn tenth_of_unusable_reads_prevents_pass() {
         let [many, few] = [8, 9].map(|reads| after_reads("read 0, write 1, garbage", reads));
-        assert_eq!([many.verdict, few.verdict], [Outcome::Fail, Outcome::Vacuous]);
+        assert_eq!([many.verdict(), few.verdict()], [Outcome::Fail, Outcome::Vacuous]);
         BuiltInProperty::ResponseRules.assert_expected_outcomes([after_reads("write 1", 1), many]);
     }
 
     #[test]
     fn final_reads_do_not_dilute_unusable_ones() {
         assert_eq!(
-            after_reads("read 0, write 1, garbage, final", 50).verdict,
+            after_reads("read 0, write 1, garbage, final", 50).verdict(),
             Outcome::Fail
         );
         assert_eq!(
-            after_reads("write 1, final, read 0, garbage", 50).verdict,
+            after_reads("write 1, final, read 0, garbage", 50).verdict(),
             Outcome::Vacuous
         );
     }
 
     #[test]
     fn unusable_read_of_written_key_prevents_pass_if_absence_was_never_recognized() {
-        assert_eq!(after_reads("garbage, write 1", 50).verdict, Outcome::Vacuous);
-        assert_eq!(after_reads("garbage, write 1, garbage", 50).verdict, Outcome::Fail);
+        assert_eq!(after_reads("garbage, write 1", 50).verdict(), Outcome::Vacuous);
+        assert_eq!(after_reads("garbage, write 1, garbage", 50).verdict(), Outcome::Fail);
     }
 
     #[test]
     fn function_without_success_is_named_after_few_attempts() {
         let gap = |steps| responses(steps).rare_function_property(&["write".to_owned()].into());
         assert_eq!(
-            gap("timeout 1").expect("a gap").detail,
+            gap("timeout 1").expect("a gap").detail(),
             "write never succeeded in 1 attempt"
         );
         assert_eq!(gap("timeout 1, write 2"), None);

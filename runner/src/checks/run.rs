@@ -4,7 +4,7 @@ use itertools::Itertools as _;
 use tribunal_checker::ConsistencyModel;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::plural;
-use tribunal_history::{FaultKind, Outcome, Phase, Property, Schedule};
+use tribunal_history::{FaultKind, Outcome, Phase, Schedule};
 use tribunal_nemesis::Coverage;
 
 use super::availability::AvailabilityCheck;
@@ -18,7 +18,8 @@ use crate::config::planted;
 use crate::config::resolve::slow_links;
 use crate::config::spec::RunSpec;
 use crate::support::grouped;
-use crate::verdict::{Assessment, BuiltInProperty, caveat_property, tested};
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, BuiltInProperty, caveat_property, enough_operations_property};
 
 /// Everything that is known about a run apart from its history.
 #[derive(Clone, Copy)]
@@ -64,7 +65,7 @@ impl<'a> LiveRun<'a> {
     }
 
     /// Returns the headline in case of a pass.
-    pub fn summary(&self, properties: &[Property]) -> String {
+    pub fn summary(&self, properties: &[Assessed]) -> String {
         let operations = self.run.describe_operations(self.checked, self.successes());
         format!("{operations}, {}", self.coverage().summary(properties))
     }
@@ -82,45 +83,51 @@ impl<'a> LiveRun<'a> {
             leaders: self.leaders,
             activity: &self.checked.activity,
             measured: self.run.measured,
+            is_cut_short: self.run.seen.is_cut_short,
         }
     }
 
     /// Adds the properties that each phase did its work. A valid history means little without them.
-    pub(super) fn add_phase_coverage(&self, properties: &mut Vec<Property>) {
+    pub(super) fn add_phase_coverage(&self, properties: &mut Vec<Assessed>) {
         let FinishedRun { spec, seen, .. } = self.run;
         let recorded = self
             .faults
             .iter()
-            .filter(|fault| fault.kind == FaultKind::Recorded && !fault.is_quorum_probe());
+            .filter(|fault| !fault.fault.injected().is_built_in() && !fault.is_quorum_probe());
         let custom = spec.nemesis.custom_names().into_iter();
         let names = custom.chain(recorded.map(fault_name)).unique().collect_vec();
 
-        let Property { verdict, detail, .. } = self.injected.property_with(&names, self.checked.events);
+        let (injected, misses) = self.injected.property_and_misses(&names, self.checked.events);
         let effective = self
             .faults
             .iter()
             .filter(|fault| fault.effective && !fault.is_quorum_probe())
             .count();
-        let effective = Assessment::from_external_verdict(verdict, effective, detail);
+        let effective =
+            Assessment::from_external_verdict(injected.verdict, effective, injected.detail).with_brief(misses);
 
         properties.push(self.run.final_reads_property(self.checked));
         properties.push(BuiltInProperty::FaultsEffective.property(effective));
-        properties.extend(seen.snapshots.map(Snapshots::property));
+        properties.extend(seen.snapshots.map(Snapshots::assess));
         properties.push(self.enough_operations_property());
     }
 
     /// A write of a walk earns a final read at each node even if it fails, so those reads prove no load.
-    fn enough_operations_property(&self) -> Property {
+    fn enough_operations_property(&self) -> Assessed {
         let extra = self.run.measured.extra_final_reads;
-        let mut property = tested(self.successes().saturating_sub(extra), self.run.spec.checks.ok_min);
+        let mut property =
+            enough_operations_property(self.successes().saturating_sub(extra), self.run.spec.checks.ok_min);
         if extra > 0 {
-            property.detail += &format!(", not counting {} of the walk's keys", plural(extra, "final read"));
+            property.add_to_note(format!(
+                ", not counting {} of the walk's keys",
+                plural(extra, "final read")
+            ));
         }
         property
     }
 
     /// Adds the properties that the run had the faults and the concurrency that it was asked for.
-    pub(super) fn add_fault_coverage(&self, properties: &mut Vec<Property>) {
+    pub(super) fn add_fault_coverage(&self, properties: &mut Vec<Assessed>) {
         if self.run.seen.started {
             properties.extend(self.coverage().properties());
             properties.push(self.run.concurrency_property(self.checked));
@@ -129,7 +136,7 @@ impl<'a> LiveRun<'a> {
     }
 
     /// Adds the rows that describe the test itself.
-    pub(super) fn add_measurements(&self, properties: &mut Vec<Property>) {
+    pub(super) fn add_measurements(&self, properties: &mut Vec<Assessed>) {
         let FinishedRun { spec, seen, load, .. } = self.run;
         properties.extend(self.checked.activity.outages.longest_outage(self.faults));
         if spec.system.has_configured_client {
@@ -139,7 +146,7 @@ impl<'a> LiveRun<'a> {
     }
 
     /// Returns the property for a planted bug that did not show, with the commands that find it.
-    pub(super) fn undetected_defect_property(&self) -> Option<Property> {
+    pub(super) fn undetected_defect_property(&self) -> Option<Assessed> {
         let names = self.run.spec.record.flags.get("defect")?;
         let mut commands = names.split(',').filter_map(planted::detection_commands);
         let detail = format!("it was not detected in this run; try {}", commands.join(", and "));
@@ -151,7 +158,7 @@ impl<'a> LiveRun<'a> {
     }
 
     /// Adds the properties that the cluster served while some of its nodes were faulty.
-    pub(super) fn add_availability(&self, properties: &mut Vec<Property>) {
+    pub(super) fn add_availability(&self, properties: &mut Vec<Assessed>) {
         let Self { checked, faults, .. } = *self;
         let FinishedRun { spec, seen, load, .. } = self.run;
         let events = checked.events;
@@ -181,10 +188,8 @@ impl<'a> LiveRun<'a> {
         };
         if let Some(limit) = slow_links::outage_bound(spec) {
             let progress = availability_check(limit).slow_links_property(outages);
-            if progress.verdict == Outcome::Vacuous {
-                properties.push(
-                    BuiltInProperty::Exercised.property(Assessment::untested(&progress.detail).fail_if_untested()),
-                );
+            if progress.verdict() == Outcome::Vacuous {
+                properties.push(BuiltInProperty::Exercised.property(progress.to_gap().fail_if_untested()));
             }
             properties.push(progress);
         } else if let Some(limit) = spec.config.max_outage {
@@ -194,26 +199,26 @@ impl<'a> LiveRun<'a> {
 }
 
 impl FinishedRun<'_> {
-    fn final_reads_property(self, checked: &CheckedHistory<'_>) -> Property {
+    fn final_reads_property(self, checked: &CheckedHistory<'_>) -> Assessed {
         let profile = self.spec.clients.workload.profile();
         let served = checked.activity.serving_nodes(Phase::FinalReads);
         let mut property = observations::final_reads_property(self.seen, &served, profile.needs_final_reads);
-        self.spec.system.final_reads_id.clone_into(&mut property.id);
+        property.set_id(&self.spec.system.final_reads_id);
         if profile.is_grow_only_set {
             let dumps = self.seen.holdings.as_ref();
-            property
-                .detail
-                .extend(observations::describe_final_set_sizes(checked.events));
-            property
-                .detail
-                .extend(dumps.and_then(|dumps| dumps.lacking(checked.events)));
+            property.add_to_note(observations::describe_final_set_sizes(checked.events).unwrap_or_default());
+            property.add_to_note(
+                dumps
+                    .and_then(|dumps| dumps.lacking(checked.events))
+                    .unwrap_or_default(),
+            );
         }
         property
     }
 
     /// Transactions that run one after the other satisfy every isolation level. A pooler can queue them without the
     /// history showing it, so the count of a SQL client takes precedence.
-    fn concurrency_property(self, checked: &CheckedHistory<'_>) -> Property {
+    fn concurrency_property(self, checked: &CheckedHistory<'_>) -> Assessed {
         BuiltInProperty::Concurrency.property(match self.measured.overlapping_transactions {
             Some(count) => Assessment::pass_if_observed(
                 if checked.activity.overlapping > 0 { count } else { 0 },
@@ -223,9 +228,9 @@ impl FinishedRun<'_> {
                         count.format_with_noun("transaction")
                     )
                 },
-                "no two transactions were open at the same time, so isolation was not tested; raise --concurrency, \
-                 or the connection limit of the user or the pooler",
+                "no two transactions were open at the same time, so isolation was not tested",
             )
+            .with_remedy("raise --concurrency, or the connection limit of the user or the pooler")
             .fail_if_untested(),
             None => Assessment::pass_if_observed(
                 checked.activity.overlapping,
@@ -235,8 +240,9 @@ impl FinishedRun<'_> {
                         count.format_with_noun("successful operation")
                     )
                 },
-                "no two successful operations overlapped; raise --concurrency or --rate",
-            ),
+                "no two successful operations overlapped",
+            )
+            .with_remedy("raise --concurrency or --rate"),
         })
     }
 

@@ -89,7 +89,11 @@ impl Check for RangeReadCoverageCheck {
             ),
         );
         BuiltInProperty::Ranges
-            .property(assessment.fail_if_required_and_untested(attempts as u64 >= ATTEMPTS_MIN))
+            .property(
+                assessment
+                    .with_remedy("see their errors in the report")
+                    .fail_if_required_and_untested(attempts as u64 >= ATTEMPTS_MIN),
+            )
             .into()
     }
 }
@@ -261,7 +265,7 @@ pub(crate) mod tests {
             let lines = [r#"0 n1 txn [["r","x","range"]]"#, ending].repeat(ATTEMPTS_MIN as usize);
             result_of(&RangeReadCoverageCheck, &lines).property
         });
-        assert_eq!(cases[1].verdict, Outcome::Fail);
+        assert_eq!(cases[1].verdict(), Outcome::Fail);
         BuiltInProperty::Ranges.assert_expected_outcomes(cases);
     }
 
@@ -280,7 +284,7 @@ pub(crate) mod tests {
             ];
             result_of(&check, &lines).property
         });
-        assert!(cases[1].detail.contains("n2 still lagged"), "{cases:?}");
+        assert!(cases[1].detail().contains("n2 still lagged"), "{cases:?}");
         BuiltInProperty::ReplicasCaughtUp.assert_expected_outcomes(cases);
     }
 }

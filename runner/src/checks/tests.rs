@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tribunal_history::{
     Completion, Event, Fault, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent, NodeEvent, NodeId,
-    NodeState, Outcome, Phase, PhaseEvent, ProcessId, Property, Report, Schedule, Select, Seq, Term, Value,
+    NodeState, Outcome, Phase, PhaseEvent, ProcessId, Report, Schedule, Select, Seq, Term, Value,
 };
 use tribunal_workload::{Counts, NodeProgress, NodeReads};
 
@@ -17,6 +17,7 @@ use super::run::FinishedRun;
 use crate::config::capabilities::LazyCapabilityProbe;
 use crate::config::resolve::tests::resolved;
 use crate::output::report;
+use crate::verdict::Assessed;
 use crate::verdict::BuiltInProperty;
 use crate::verdict::outcome::ExitPolicy;
 
@@ -167,13 +168,14 @@ fn run(steps: &str, change: impl FnOnce(&mut Run)) -> Report {
         measured: &run.measured,
         load: &MachineLoad::default(),
     };
-    report::build_run_report(
+    report::evaluate_run(
         finished,
         CheckedHistory::check_in_memory(spec, &history(steps)),
         String::new(),
         Vec::new(),
-        &ExitPolicy::default(),
     )
+    .render(&ExitPolicy::default(), crate::output::Sources::default())
+    .report
 }
 
 fn default_report(steps: &str) -> Report {
@@ -181,8 +183,8 @@ fn default_report(steps: &str) -> Report {
 }
 
 /// Returns the property with this ID from each report.
-fn each<const N: usize>(id: &str, reports: [Report; N]) -> [Property; N] {
-    reports.map(|report| report.properties.into_iter().find(|one| one.id == id).expect(id))
+fn each<const N: usize>(id: &str, reports: [Report; N]) -> [Assessed; N] {
+    reports.map(|report| report.properties.into_iter().find(|one| one.id == id).expect(id).into())
 }
 
 /// Adds clients for three nodes to the phases after the heal.
@@ -210,9 +212,9 @@ fn final_reads_of_a_walk_do_not_count_as_load() {
     let steps = "timeout 1, kill, heal, final, read 0, read 0";
     let reports = [1, 2].map(|extra| run(steps, |run| run.measured.extra_final_reads = extra));
     let [enough, too_few] = each("enough-operations", reports);
-    assert_eq!([enough.verdict, too_few.verdict], [Outcome::Pass, Outcome::Fail]);
+    assert_eq!([enough.verdict(), too_few.verdict()], [Outcome::Pass, Outcome::Fail]);
     assert_eq!(
-        enough.detail,
+        enough.detail(),
         "1 operation succeeded (minimum 1), not counting 1 final read of the walk's keys"
     );
 }
@@ -255,9 +257,11 @@ fn recovery_report_lists_only_nodes_that_served_requests() {
     let recovery = each("progress-after-heal", [routed(), late, default_report(HEALTHY)]);
     let reads = each("final-reads", [routed(), default_report(HEALTHY)]);
 
-    assert_eq!(recovery[0].detail, "n1 completed a write and a read within 0.00 s");
-    assert_eq!(reads[0].detail, "3 reads, all served by n1");
-    assert!(!recovery[0].title.contains("node") && !reads[0].title.contains("node"));
+    assert_eq!(recovery[0].detail(), "n1 completed a write and a read within 0.00 s");
+    assert_eq!(reads[0].detail(), "3 reads, all served by n1");
+    for property in [&recovery[0], &reads[0]] {
+        assert!(!property.title().as_text_to_render().contains("node"));
+    }
     BuiltInProperty::Recovery.assert_expected_outcomes(recovery);
     BuiltInProperty::FinalReads.assert_expected_outcomes(reads);
 }
@@ -366,7 +370,7 @@ fn fault_coverage_requires_effective_fault() {
             received,
             purges: 1,
         }
-        .property()
+        .assess()
     }));
 
     let headline = default_report(HEALTHY).verdict.headline;

@@ -18,6 +18,8 @@ use crate::config::settings::draw_seed;
 use crate::config::{Registry, RunConfig};
 use crate::output::RunError;
 use crate::output::run_dir::RunDir;
+use crate::output::{RenderedTest, sentence};
+use crate::verdict::Assessed;
 use crate::verdict::BuiltInProperty;
 
 /// The default duration of each level. It grows on a slow link.
@@ -141,7 +143,10 @@ impl Test {
             sighting.count += usize::from(!is_of_run || sighting.count == 0);
         }
 
-        let server = report.properties.iter().find(|property| property.id == SERVER_PROPERTY);
+        // The directory of an earlier release has no results, and its system names the server too.
+        let results = RenderedTest::load(report.clone(), dir).ok();
+        let mut properties = results.iter().flat_map(|results| &results.properties);
+        let server = properties.find(|property| property.id() == SERVER_PROPERTY);
         // Empty rows would claim that the levels prevent phantoms.
         let has_ranges = report
             .properties
@@ -159,9 +164,8 @@ impl Test {
                 .map(Isolation::sql)
                 .unwrap_or_default(),
             server: server
-                .and_then(|server| server.detail.split("; ").next())
-                .unwrap_or(&report.run.system)
-                .to_owned(),
+                .and_then(Assessed::brief)
+                .map_or_else(|| report.run.system.clone(), sentence),
             promise: promise.map(Consistency::name).unwrap_or_default().to_owned(),
             outcome: report.verdict.outcome,
             committed: report.operations.iter().map(|counts| counts.ok).sum(),

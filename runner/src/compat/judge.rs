@@ -63,7 +63,7 @@ pub fn report(
         .consistency
         .unwrap_or_else(|| strongest(plan.workload.specification()));
     let result = CheckResult {
-        sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, plan.check.time)),
+        sensitivity: valid.and_then(|judgement| sensitivity::assess(judgement, events, plan.check.time)),
         ..CheckResult::from_checker_result(model, recorded.judgement)
     };
     let checked = CheckedHistory::new(&test.spec, events, recorded.counts, vec![result]);
@@ -74,5 +74,7 @@ pub fn report(
         measured: &Measurements::default(),
         load: &MachineLoad::default(),
     };
-    test.build_report(dir, finished, checked, policy)
+    test.evaluate(dir, finished, checked)
+        .render(policy, test.report_sources())
+        .report
 }

@@ -2,8 +2,10 @@
 
 #[cfg(feature = "bundled")]
 pub mod judge;
+pub mod outcome;
 #[cfg(feature = "bundled")]
 pub mod plan;
+pub mod report;
 #[cfg(feature = "bundled")]
 mod runs;
 pub mod verdict;

@@ -7,13 +7,13 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use tribunal_checker::{
     CheckError, Consistency, ConsistencyModel, HistoryVerdict, Options, Specification, convergence, explain,
 };
+use tribunal_history::Property;
 use tribunal_history::operation::pair;
-use tribunal_history::{
-    AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, Property, PropertyClass, Value,
-};
+use tribunal_history::{AnomalyClass, Blocked, Ending, Event, Finding, Operation, Outcome, PropertyClass, Value};
 
 use crate::support::counted;
-use crate::verdict::{Assessment, consistent, sensitivity, severity};
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, Note, consistency_property, sensitivity, severity};
 
 /// A property of a recorded history. Its result is a row in the report, and a violation fails the test.
 pub trait Check: Send + Sync + 'static {
@@ -86,10 +86,10 @@ impl<'a> History<'a> {
 #[derive(Clone, Debug)]
 pub struct CheckResult {
     /// Its id and title are empty until [`run_check`] copies them from the check.
-    pub(crate) property: Property,
+    pub(crate) property: Assessed,
     pub(crate) findings: Vec<Finding>,
     /// How many injected errors the check would have detected.
-    pub(crate) sensitivity: Option<Property>,
+    pub(crate) sensitivity: Option<Assessed>,
     /// The consistency model that was checked.
     pub(crate) model: Option<ConsistencyModel>,
     /// The words after "1,234 operations" in the headline of a pass.
@@ -99,7 +99,7 @@ pub struct CheckResult {
 impl CheckResult {
     /// The property holds. `detail` says what was checked, with counts.
     pub fn pass(detail: impl Into<String>) -> Self {
-        Self::new(Assessment::user_check_passed(detail))
+        Self::new(Assessment::user_check_passed(detail.into()))
     }
 
     /// The property is violated. `sentence` says what happened, and the report draws `operations` on a timeline.
@@ -121,7 +121,7 @@ impl CheckResult {
                 operation,
                 why: "the violation became certain with this operation".to_owned(),
             }));
-        let result = Self::new(Assessment::violated(&finding.sentence));
+        let result = Self::new(Assessment::violated(&finding.sentence).with_quote(&finding.sentence));
         Self {
             findings: vec![finding],
             ..result
@@ -130,17 +130,17 @@ impl CheckResult {
 
     /// The history has nothing that the property applies to, so the run tested too little.
     pub fn not_exercised(detail: impl Into<String>) -> Self {
-        Self::new(Assessment::untested(detail))
+        Self::new(Assessment::untested(detail.into()))
     }
 
     /// The check could not decide, for example within its time limit.
     pub fn inconclusive(detail: impl Into<String>) -> Self {
-        Self::new(Assessment::undecided(detail))
+        Self::new(Assessment::undecided(detail.into()))
     }
 
     /// The check itself failed, which is a harness error and says nothing about the store.
     pub fn error(detail: impl Into<String>) -> Self {
-        Self::new(Assessment::error(detail))
+        Self::new(Assessment::error(detail.into()))
     }
 
     /// Combines two results. The worse one decides the outcome, and the findings of both are kept.
@@ -159,9 +159,9 @@ impl CheckResult {
     }
 
     /// Sets the id and the title of the property.
-    pub(crate) fn with_id_and_title(mut self, id: &str, title: &str) -> Self {
-        self.property.id = id.to_owned();
-        self.property.title = title.to_owned();
+    pub(crate) fn with_id_and_title(mut self, id: &str, title: impl Into<Note>) -> Self {
+        self.property.set_id(id);
+        self.property.set_title(title);
         self.findings
             .iter_mut()
             .for_each(|finding| id.clone_into(&mut finding.property));
@@ -170,7 +170,7 @@ impl CheckResult {
 
     /// Returns the outcome.
     pub fn outcome(&self) -> Outcome {
-        self.property.verdict
+        self.property.verdict()
     }
 
     pub(crate) fn new(assessment: Assessment) -> Self {
@@ -195,7 +195,7 @@ impl CheckResult {
         };
         let mut findings = Vec::new();
         Self {
-            property: consistent(model, judgement, &mut findings),
+            property: consistency_property(model, judgement, &mut findings),
             findings,
             sensitivity: None,
             model: Some(checked.basic().map_or(checked, |_| model.into())),
@@ -210,12 +210,18 @@ impl From<HistoryVerdict> for CheckResult {
     }
 }
 
-impl From<Property> for CheckResult {
-    fn from(property: Property) -> Self {
+impl From<Assessed> for CheckResult {
+    fn from(property: Assessed) -> Self {
         Self {
             property,
             ..Self::pass("")
         }
+    }
+}
+
+impl From<Property> for CheckResult {
+    fn from(property: Property) -> Self {
+        Assessed::from(property).into()
     }
 }
 
@@ -245,7 +251,7 @@ impl Check for Specification {
         let judgement = tribunal_checker::check(self.name, events, options);
         let valid = judgement.as_ref().ok().filter(|_| history.measures_sensitivity);
         CheckResult {
-            sensitivity: valid.and_then(|judgement| sensitivity::property(judgement, events, options.time)),
+            sensitivity: valid.and_then(|judgement| sensitivity::assess(judgement, events, options.time)),
             ..CheckResult::from_checker_result(options.consistency.unwrap_or(self.consistency), judgement)
         }
     }
@@ -283,7 +289,7 @@ pub(crate) fn run_check(check: &dyn Check, history: &History<'_>) -> CheckResult
         let message = message.or(panic.downcast_ref::<&str>().copied()).unwrap_or_default();
         CheckResult::error(format!("the check {} panicked: {message}", check.name()))
     });
-    if result.property.id.is_empty() {
+    if result.property.id().is_empty() {
         result = result.with_id_and_title(check.name(), check.about());
         result.summary = format!("passed the check {}", check.name());
         for finding in &mut result.findings {
@@ -300,8 +306,8 @@ pub(crate) fn run_check(check: &dyn Check, history: &History<'_>) -> CheckResult
 pub(crate) fn with_distinct_ids(results: Vec<CheckResult>) -> impl Iterator<Item = CheckResult> {
     let mut counts = BTreeMap::new();
     results.into_iter().map(move |result| {
-        let id = result.property.id.clone();
-        let title = result.property.title.clone();
+        let id = result.property.id().to_owned();
+        let title = result.property.title().clone();
         match *counts.entry(id.clone()).and_modify(|count| *count += 1).or_insert(1) {
             1 => result,
             count => result.with_id_and_title(&format!("{id}_{count}"), &title),

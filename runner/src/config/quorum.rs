@@ -2,17 +2,15 @@
 
 use std::time::Duration;
 
-/// The name of a probe among the faults of a history.
-pub(crate) const PROBE_FAULT: &str = "quorum-probe";
+use itertools::Itertools as _;
+
+use super::Registry;
 
 /// The shortest time for which a run's probes keep writing. It exceeds one second, which is a common timeout for replicas.
 pub(crate) const SILENCE_MIN: Duration = Duration::from_millis(1_500);
 
 /// The time that a budget sets aside for the probes of a run.
 pub(crate) const PROBE_TIME: Duration = Duration::from_secs(15);
-
-/// The workloads whose writes always change data. A unique ID, for example, may come from a range that is already reserved.
-const WRITING_WORKLOADS: [&str; 7] = ["register", "set", "listing", "append", "log", "queue", "counter"];
 
 /// The values of `--quorum`. The second includes the first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
@@ -53,9 +51,12 @@ pub(crate) enum QuorumExperiment {
 }
 
 /// Returns the workloads that can be used, the best first. A recall must also find each value in a read.
-pub(crate) fn suitable_workloads(experiment: Option<QuorumExperiment>) -> &'static [&'static str] {
-    match experiment {
-        Some(QuorumExperiment::Recall) => &WRITING_WORKLOADS[..4],
-        _ => &WRITING_WORKLOADS,
-    }
+pub(crate) fn suitable_workloads(experiment: Option<QuorumExperiment>) -> Vec<String> {
+    let registry = Registry::default();
+    let ranked = registry.workloads().iter().filter_map(|workload| {
+        let profile = workload.profile();
+        let is_suitable = experiment != Some(QuorumExperiment::Recall) || profile.reads.shows_each_write();
+        Some((profile.quorum_rank.filter(|_| is_suitable)?, workload.name().to_owned()))
+    });
+    ranked.sorted().map(|(_, name)| name).collect()
 }

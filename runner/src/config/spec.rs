@@ -169,6 +169,7 @@ pub(crate) struct RunRecord {
 pub(crate) struct ExplicitlyRequested {
     pub faults: Vec<FaultRequest>,
     pub has_volatile_disk: bool,
+    pub has_final_restart: bool,
 }
 
 /// A name in the list of faults. One fault that takes effect satisfies it.
@@ -182,7 +183,7 @@ pub(crate) struct FaultRequest {
 impl FaultRequest {
     pub fn includes(&self, fault: &tribunal_history::Fault) -> bool {
         match fault {
-            tribunal_history::Fault::Recorded { name } => *name == self.name,
+            fault if let Some(name) = fault.injected().own_name() => name == self.name,
             fault => self.kinds.contains(&fault.kind()),
         }
     }

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use tribunal_clients::BuiltInClient;
-use tribunal_history::{Property, Report};
+use tribunal_history::Report;
 use tribunal_reports::SERVER_PROPERTY;
 use tribunal_reports::statements::{self, Statements};
 
@@ -16,6 +16,7 @@ use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::output::RunError;
 use crate::support::threads::lock;
+use crate::verdict::Assessed;
 use crate::verdict::measurement_property;
 
 /// The built-in client of a run.
@@ -55,7 +56,7 @@ impl ActiveClient {
     }
 
     /// Removes the run's data from the server, and returns the property that describes the server.
-    pub async fn finish(&self, seen: &mut Observations) -> Option<Property> {
+    pub async fn finish(&self, seen: &mut Observations) -> Option<Assessed> {
         seen.harness_errors
             .extend(self.client.tear_down().await.err().map(|error| error.to_string()));
         let flushed = match &mut *lock(&self.file) {
@@ -67,6 +68,8 @@ impl ActiveClient {
             .extend(error.map(|error| format!("{:#}", anyhow::Error::from(error))));
         let setup = self.client.setup()?;
         let facts = Vec::from_iter([&setup.server].into_iter().chain(&setup.notes).map(String::as_str));
-        Some(measurement_property(SERVER_PROPERTY, "The server", facts.join("; ")))
+        let mut property = measurement_property(SERVER_PROPERTY, "The server", facts.join("; "));
+        property.amend(|server| server.with_brief(Some(&setup.server)));
+        Some(property)
     }
 }

@@ -95,5 +95,7 @@ fn find_violation(
 
     let history = History::new(events, options);
     let mut results = checks.iter().map(|check| check.check(&history));
-    Some(results.find(|result| !result.findings.is_empty())?.property.detail)
+    Some(crate::output::sentence(
+        results.find(|result| !result.findings.is_empty())?.property.note(),
+    ))
 }

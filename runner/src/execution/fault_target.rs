@@ -69,7 +69,9 @@ impl<T: Target> RegistryTarget<T> {
 
     fn find_registered_fault(&self, scheduled: &Scheduled) -> Result<Arc<dyn Fault>, FaultError> {
         match scheduled {
-            Scheduled::Recorded { name } => self.nemesis.registered.get(name).map_err(fault_error),
+            _ if let Some(name) = scheduled.injected().own_name() => {
+                self.nemesis.registered.get(name).map_err(fault_error)
+            }
             // A custom fault may have taken the name of a kind that a group or `all` still draws.
             built_in => Ok(Arc::new(built_in.kind())),
         }
@@ -167,7 +169,7 @@ impl<T: Target> Target for RegistryTarget<T> {
         let written = self.nemesis.sequence.iter().flat_map(|drawn| &drawn.retargets);
         match (written.rev().find(|(other, _)| other == step), &step.fault) {
             (Some((_, retarget)), _) => Some(retarget.clone()),
-            (None, Scheduled::Recorded { .. }) => self.next_custom_target(&step.fault).map(Retarget::To),
+            (None, fault) if !fault.injected().is_built_in() => self.next_custom_target(&step.fault).map(Retarget::To),
             (None, _) => None,
         }
     }
@@ -209,7 +211,7 @@ impl<T: Target> Target for RegistryTarget<T> {
         let fault = self.find_registered_fault(scheduled)?;
         let index = self.active.len();
         let actions = Injection::collect_actions(&*fault, scheduled, &self.world.nodes(), targets);
-        if let Scheduled::Recorded { name } = scheduled {
+        if let Some(name) = scheduled.injected().own_name() {
             let targets = targets.iter().join(" ");
             Harness::current().log(|| tracing::info!(name, targets, "starting a custom fault"));
         }

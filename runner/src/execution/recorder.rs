@@ -16,6 +16,7 @@ use itertools::Itertools as _;
 use tokio::sync::oneshot;
 use tribunal_checker::online::{Follow, Violation};
 use tribunal_env::Clock;
+use tribunal_history::fault::FaultRole;
 use tribunal_history::jsonl::Writer;
 use tribunal_history::{
     Completion as Recorded, Event, Fault, FaultKind, Incarnation, Invocation, LeaderEvent, NemesisAction, NemesisEvent,
@@ -414,7 +415,7 @@ impl NemesisRecorder for Recorder {
         }
         self.record_event(|seq, time_ns, counts| {
             match action {
-                _ if tribunal_nemesis::walk::INNER_STEPS.contains(&step) => {}
+                _ if FaultRole::of(step, fault) != FaultRole::Whole => {}
                 NemesisAction::Start => {
                     let name = format!("{} {}", tribunal_nemesis::fault_name(fault), nodes.iter().join(" "));
                     counts.fault = Some(name.trim_end().to_owned());

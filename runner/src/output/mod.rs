@@ -1,17 +1,21 @@
 //! The run directory and the report.
 
 pub(crate) mod evidence;
-pub(crate) mod node_names;
+mod exceptions;
 pub mod recheck;
+mod render;
 pub mod report;
+mod results;
 pub mod run_dir;
-pub(crate) mod walk_steps;
 
 use std::io;
 use std::path::PathBuf;
 
 use tribunal_history::{Event, Report, Sequence};
 
+pub(crate) use self::exceptions::SurvivedException;
+pub(crate) use self::render::{RealNodes, Sources, describe_finding, first_line, headline, property, sentence};
+pub(crate) use self::results::{Course, RenderedTest, TestResults};
 use self::run_dir::{RunDir, RunDirError};
 
 /// An error that left a run without a report. All other errors are in the report.

@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use tribunal_checker::{HistoryVerdict, durability, locks, watches};
 use tribunal_history::report::{RunOutcome, RunSummary};
 use tribunal_history::time::is_time;
-use tribunal_history::{Event, Manifest, Property, Record as _, Report, Value};
+use tribunal_history::{Event, Manifest, Record as _, Report, Value};
 use tribunal_reports::{FaultSuccesses, plural, shell_word};
 
 use crate::checks::evaluate::{Evaluation, ObservedTest, StoredHistory};
@@ -15,13 +15,14 @@ use crate::checks::streamed::HistoryCounts;
 use crate::config::CheckResult;
 use crate::config::model::ModelResult;
 use crate::config::settings::CoverageFlags;
-use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
+use crate::output::{Sources, TestResults};
 use crate::support::program::program;
 use crate::support::{counted, grouped};
-use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::Assessed;
+use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::untested::CoverageGap;
-use crate::verdict::{caveat_property, sensitivity, tested, unseen};
+use crate::verdict::{caveat_property, enough_operations_property, sensitivity, unseen};
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
 const SHORT_HISTORY: u64 = 20;
@@ -169,7 +170,7 @@ pub fn write_with(
         original,
     ) = evaluate(source, (events, &counts), (judgement, judged.collect()), &extras);
     let failed_otherwise = original.as_ref().and_then(original_run_failure_note);
-    let failed_otherwise = failed_otherwise.filter(|_| outcome(&properties, false) == RunOutcome::Pass);
+    let failed_otherwise = failed_otherwise.filter(|_| decide(&properties, false) == RunOutcome::Pass);
     let caveat = match failed_otherwise {
         Some(_) => "; the run itself failed, but not in a way that this check covers",
         None => "",
@@ -183,7 +184,7 @@ pub fn write_with(
     }
     if let Some(result) = extras.model {
         command = format!("{} check --model {}", program(), shell_word(source.specification));
-        properties.extend(result.sensitivity);
+        properties.extend(result.sensitivity.map(Assessed::from));
     }
     if extras.is_stated_excerpt {
         command += " --initial unknown";
@@ -209,7 +210,7 @@ pub fn write_with(
         duration_ns: Some(counts.end_ns).filter(|end_ns| is_time(*end_ns)).unwrap_or(0),
         disk: None,
     };
-    let mut draft = ReportDraft::new(run, events, counts.end_ns);
+    let mut draft = TestResults::new(run, events, counts.end_ns);
     extras.fault_successes.apply_to(&mut draft.faults);
     draft.properties = properties;
     draft.findings = findings;
@@ -225,16 +226,16 @@ pub fn write_with(
             .map(|file| shell_word(&file.display().to_string()));
         draft.commands[0] += &format!(" {} --merge", files.collect::<Vec<_>>().join(" "));
     }
-    let headline = draft.headline(|| {
+    draft.headline = draft.usual_headline(|| {
         let operations = plural(operations, "operation");
         let keys = counted(partitions, "key");
         format!("{operations} {} on {keys}{unseen}{gap}{caveat}", model.adjective())
     });
-    let mut report = draft.finish(policy, headline);
-    super::walk_steps::add_to_findings(&mut report);
-    super::write_report(&mut report, &dir, events, &[])
+    let mut rendered = draft.render(policy, Sources::default());
+    rendered
+        .write(&dir, events, &[])
         .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
-    Ok((report, dir.path().to_owned()))
+    Ok((rendered.report, dir.path().to_owned()))
 }
 
 /// Decides the properties of a stored history, given its main verdict and further ones. Also returns the report of the run
@@ -249,7 +250,7 @@ pub(crate) fn evaluate(
     let model = judgement.model();
     let seen = source
         .sensitivity
-        .and_then(|time| sensitivity::property(&judgement, sample, Some(time)));
+        .and_then(|time| sensitivity::assess(&judgement, sample, Some(time)));
     let ok = counts.functions.iter().map(|count| count.ok).sum();
     let result = CheckResult {
         sensitivity: seen,
@@ -270,7 +271,7 @@ pub(crate) fn evaluate(
 
     let mut other_results = Vec::from_iter(others.into_iter().map(CheckResult::from));
     // Warn about few successful operations only if there were none.
-    other_results.extend((ok == 0).then(|| tested(ok, 1).into()));
+    other_results.extend((ok == 0).then(|| enough_operations_property(ok, 1).into()));
 
     // A run that was killed has no report, and its history can still be checked.
     let directory = source.manifest.and(source.history.parent());
@@ -291,7 +292,7 @@ pub(crate) fn evaluate(
 }
 
 /// Returns a note if a run has failed. Its history may pass another model, which must not suggest that the run was fine.
-fn original_run_failure_note(Report { verdict, .. }: &Report) -> Option<Property> {
+fn original_run_failure_note(Report { verdict, .. }: &Report) -> Option<Assessed> {
     let detail = format!(
         "the run failed with \"{}\"; use `{} rerun` to repeat all of its checks",
         verdict.headline,

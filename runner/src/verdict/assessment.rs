@@ -1,17 +1,24 @@
-//! The result of one check. A property can hold only with a [`ObservationCount`].
+//! The result of one check. A property can hold only with an [`ObservationCount`].
 
 use std::fmt;
 use std::num::NonZeroU64;
 
-use tribunal_history::{Outcome, Property, PropertyClass};
+use serde::{Deserialize, Serialize};
+use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::{grouped, plural};
 
+use super::{Assessed, Cause, Note};
+
 /// The number of observations that could have refuted a property. Count what happened, never what was planned.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ObservationCount(NonZeroU64);
 
 impl ObservationCount {
-    const ONE: Self = Self(NonZeroU64::MIN);
+    pub(super) const ONE: Self = Self(NonZeroU64::MIN);
+
+    pub fn get(self) -> u64 {
+        self.0.get()
+    }
 
     /// Formats the count with its noun, as in `3 kills`.
     pub fn format_with_noun(self, noun: &str) -> String {
@@ -25,13 +32,80 @@ impl fmt::Display for ObservationCount {
     }
 }
 
-/// What a check has established, with its sentence for the report.
-#[derive(Clone, Debug)]
+/// What a check has established, with its note for the report.
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Assessment {
-    verdict: Outcome,
-    witnesses: Option<ObservationCount>,
-    detail: String,
-    is_required: bool,
+    pub(super) conclusion: Conclusion,
+    /// For a gap, this is the reason.
+    pub(super) note: Note,
+    /// A shorter form of the note, for a headline.
+    pub(super) brief: Option<Note>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(super) enum Conclusion {
+    Held { witnesses: ObservationCount },
+    Violated(Violation),
+    Untested(Gap),
+    Undecided,
+    Error,
+}
+
+/// What sets a violation apart from others of the same property.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Violation {
+    /// The weakest promise that is broken, if the property has several.
+    pub promise: Option<String>,
+    /// One for each different bug, such as the crashes of several nodes.
+    pub causes: Vec<Cause>,
+    /// The system's or the user's own words about it.
+    #[serde(skip)]
+    pub quote: Option<String>,
+}
+
+/// Something that was not tested.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Gap {
+    pub(super) is_required: bool,
+    pub(super) excuse: Option<Excuse>,
+    /// True if `--allow-untested` can accept it.
+    pub(super) is_allowable: bool,
+    /// The names of what is missing, such as kinds of faults.
+    pub(super) subjects: Vec<String>,
+    pub(super) remedy: Option<Note>,
+}
+
+/// The reason why a required gap does not decide the outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum Excuse {
+    Allowed,
+    /// A failure or an interruption has ended the run, and is its outcome. The gap counts again if that failure does not.
+    EndedEarly,
+    /// A cluster that is too slow to recover also completes too little.
+    Undecided,
+}
+
+impl Gap {
+    pub fn excuse(&self) -> Option<Excuse> {
+        self.excuse
+    }
+
+    /// Returns true if the gap fails the test, and `--allow-untested` can accept it.
+    pub fn can_be_allowed(&self) -> bool {
+        self.is_allowable && self.is_required && self.excuse != Some(Excuse::Allowed)
+    }
+
+    pub fn subjects(&self) -> &[String] {
+        &self.subjects
+    }
+
+    pub fn remedy(&self) -> Option<&Note> {
+        self.remedy.as_ref()
+    }
 }
 
 impl Assessment {
@@ -40,7 +114,7 @@ impl Assessment {
     pub fn pass_if_observed(
         observations: impl TryInto<u64>,
         sentence: impl FnOnce(ObservationCount) -> String,
-        reason: impl Into<String>,
+        reason: impl Into<Note>,
     ) -> Self {
         match observations.try_into().ok().and_then(NonZeroU64::new) {
             Some(count) => Self::held(ObservationCount(count), sentence(ObservationCount(count))),
@@ -57,31 +131,34 @@ impl Assessment {
     pub fn from_external_verdict(verdict: Outcome, observations: impl TryInto<u64>, sentence: String) -> Self {
         match verdict {
             Outcome::Pass => Self::from_observation_count(observations, sentence),
-            verdict => Self::new(verdict, sentence),
+            Outcome::Fail => Self::violated(sentence),
+            Outcome::Vacuous => Self::untested(sentence),
+            Outcome::Unknown => Self::undecided(sentence),
+            Outcome::Error => Self::error(sentence),
         }
     }
 
     /// A user's own check has passed. It counts as witnessed, since only its author knows what could have refuted it.
-    pub fn user_check_passed(sentence: impl Into<String>) -> Self {
-        Self::held(ObservationCount::ONE, sentence.into())
+    pub fn user_check_passed(sentence: impl Into<Note>) -> Self {
+        Self::held(ObservationCount::ONE, sentence)
     }
 
-    pub fn violated(sentence: impl Into<String>) -> Self {
-        Self::new(Outcome::Fail, sentence.into())
+    pub fn violated(sentence: impl Into<Note>) -> Self {
+        Self::new(Conclusion::Violated(Violation::default()), sentence)
     }
 
-    /// Nothing could have refuted the property. `reason` should end with the remedy.
-    pub fn untested(reason: impl Into<String>) -> Self {
-        Self::new(Outcome::Vacuous, reason.into())
+    /// Nothing could have refuted the property.
+    pub fn untested(reason: impl Into<Note>) -> Self {
+        Self::new(Conclusion::Untested(Gap::default()), reason)
     }
 
-    pub fn undecided(reason: impl Into<String>) -> Self {
-        Self::new(Outcome::Unknown, reason.into())
+    pub fn undecided(reason: impl Into<Note>) -> Self {
+        Self::new(Conclusion::Undecided, reason)
     }
 
     /// The check itself has failed.
-    pub fn error(error: impl Into<String>) -> Self {
-        Self::new(Outcome::Error, error.into())
+    pub fn error(error: impl Into<Note>) -> Self {
+        Self::new(Conclusion::Error, error)
     }
 
     /// Makes a coverage property fail if it is untested, which gives exit code 3.
@@ -91,58 +168,107 @@ impl Assessment {
 
     /// Like [`Assessment::fail_if_untested`], for something that is needed only if the user asked for it.
     pub fn fail_if_required_and_untested(self, is_required: bool) -> Self {
-        Self { is_required, ..self }
+        self.with_gap(|gap| gap.is_required = is_required)
+    }
+
+    /// Says how the user can close the gap, if there is one.
+    pub fn with_remedy(self, remedy: impl Into<Note>) -> Self {
+        self.with_gap(|gap| gap.remedy = Some(remedy.into()))
+    }
+
+    /// Names what the gap leaves untested, if there is one.
+    pub fn with_subjects(self, names: impl IntoIterator<Item = impl ToString>) -> Self {
+        self.with_gap(|gap| gap.subjects.extend(names.into_iter().map(|name| name.to_string())))
+    }
+
+    pub fn with_promise(self, promise: &str) -> Self {
+        self.with_violation(|violation| violation.promise = Some(promise.to_owned()))
+    }
+
+    pub fn with_causes(self, causes: impl IntoIterator<Item = Cause>) -> Self {
+        self.with_violation(|violation| {
+            for cause in causes {
+                if !violation.causes.contains(&cause) {
+                    violation.causes.push(cause);
+                }
+            }
+        })
+    }
+
+    /// Adds the system's or the user's own words about a violation.
+    pub fn with_quote(self, quote: &str) -> Self {
+        self.with_violation(|violation| violation.quote = Some(quote.to_owned()))
+    }
+
+    pub fn with_brief(self, brief: Option<impl Into<Note>>) -> Self {
+        Self {
+            brief: brief.map(Into::into),
+            ..self
+        }
     }
 
     /// Returns the number of observations that could have refuted a property that holds, and otherwise 0.
     pub fn witnesses(&self) -> u64 {
-        self.witnesses.map_or(0, |count| count.0.get())
-    }
-
-    /// Returns the row of the report. Built-in properties go through [`super::BuiltIn::property`].
-    pub fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Property {
-        assert_eq!(self.verdict == Outcome::Pass, self.witnesses() > 0, "{id}: {self:?}");
-
-        // In any other class, a failure would accuse the store.
-        let is_missing = self.is_required && class == PropertyClass::Coverage && self.verdict == Outcome::Vacuous;
-        Property {
-            id: id.to_owned(),
-            title: title.to_owned(),
-            class,
-            verdict: if is_missing { Outcome::Fail } else { self.verdict },
-            detail: self.detail,
+        match self.conclusion {
+            Conclusion::Held { witnesses } => witnesses.get(),
+            _ => 0,
         }
     }
 
-    fn held(witnesses: ObservationCount, detail: String) -> Self {
+    /// Names the property. Built-in ones go through [`super::BuiltInProperty::property`].
+    pub fn into_property(self, id: &str, title: &str, class: PropertyClass) -> Assessed {
+        // Missing coverage never accuses the store, and nothing else can be required.
+        let assessment = match (class, &self.conclusion) {
+            (PropertyClass::Coverage, Conclusion::Violated(_)) => Self {
+                conclusion: Conclusion::Untested(Gap::default()),
+                ..self
+            }
+            .fail_if_untested(),
+            (PropertyClass::Coverage, _) => self,
+            _ => self.fail_if_required_and_untested(false),
+        };
+        Assessed::new(id, title, class, assessment)
+    }
+
+    pub(super) fn held(witnesses: ObservationCount, note: impl Into<Note>) -> Self {
+        Self::new(Conclusion::Held { witnesses }, note)
+    }
+
+    fn new(conclusion: Conclusion, note: impl Into<Note>) -> Self {
         Self {
-            witnesses: Some(witnesses),
-            ..Self::new(Outcome::Pass, detail)
+            conclusion,
+            note: note.into(),
+            brief: None,
         }
     }
 
-    fn new(verdict: Outcome, detail: String) -> Self {
-        Self {
-            verdict,
-            witnesses: None,
-            detail,
-            is_required: false,
+    fn with_gap(mut self, change: impl FnOnce(&mut Gap)) -> Self {
+        if let Conclusion::Untested(gap) = &mut self.conclusion {
+            change(gap);
         }
+        self
+    }
+
+    fn with_violation(mut self, change: impl FnOnce(&mut Violation)) -> Self {
+        if let Conclusion::Violated(violation) = &mut self.conclusion {
+            change(violation);
+        }
+        self
     }
 }
 
 /// Returns a row that reports a measurement. It claims nothing about the store, and cannot earn a pass.
-pub(crate) fn measurement_property(id: &str, title: &str, detail: String) -> Property {
+pub(crate) fn measurement_property(id: &str, title: &str, detail: String) -> Assessed {
     Assessment::held(ObservationCount::ONE, detail).into_property(id, title, PropertyClass::Coverage)
 }
 
 /// Returns a row that points out a limit of the result, without changing the outcome.
-pub(crate) fn caveat_property(id: &str, title: &str, detail: String) -> Property {
+pub(crate) fn caveat_property(id: &str, title: &str, detail: String) -> Assessed {
     Assessment::untested(detail).into_property(id, title, PropertyClass::Coverage)
 }
 
 /// Returns a row about Tribunal itself: what it has observed, or its problem. It cannot earn a pass.
-pub(crate) fn harness_status(id: &str, title: &str, status: Result<String, Assessment>) -> Property {
+pub(crate) fn harness_status(id: &str, title: &str, status: Result<String, Assessment>) -> Assessed {
     let assessment = status.map_or_else(
         |problem| problem,
         |detail| Assessment::held(ObservationCount::ONE, detail),

@@ -1,7 +1,8 @@
 //! The list of built-in properties. `tests/tidy.rs` requires a test from both sides for each of them.
 
-use tribunal_history::{Property, PropertyClass};
+use tribunal_history::PropertyClass;
 
+use super::Assessed;
 use super::Assessment;
 
 macro_rules! built_in {
@@ -93,6 +94,29 @@ built_in! {
     ModelCoverage: Coverage, "", "";
 }
 
+/// A property, before or after it was rendered.
+pub(crate) trait NamedProperty {
+    fn id_and_class(&self) -> (&str, PropertyClass);
+}
+
+impl NamedProperty for Assessed {
+    fn id_and_class(&self) -> (&str, PropertyClass) {
+        (self.id(), self.class())
+    }
+}
+
+impl NamedProperty for tribunal_history::Property {
+    fn id_and_class(&self) -> (&str, PropertyClass) {
+        (&self.id, self.class)
+    }
+}
+
+impl<T: NamedProperty> NamedProperty for &T {
+    fn id_and_class(&self) -> (&str, PropertyClass) {
+        (**self).id_and_class()
+    }
+}
+
 impl BuiltInProperty {
     /// Returns the ID in `report.json`.
     pub const fn id(self) -> &'static str {
@@ -105,17 +129,17 @@ impl BuiltInProperty {
     }
 
     /// Returns true if `property` is this one, and not a user's check with the same name.
-    pub fn matches(self, property: &Property) -> bool {
-        property.id == self.id() && property.class == self.class_id_and_title().0
+    pub fn matches(self, property: &impl NamedProperty) -> bool {
+        property.id_and_class() == (self.id(), self.class_id_and_title().0)
     }
 
     /// Returns the row of the report.
-    pub fn property(self, assessment: Assessment) -> Property {
+    pub fn property(self, assessment: Assessment) -> Assessed {
         self.property_with_name(self.id(), self.title(), assessment)
     }
 
     /// Returns the row of the report, under another name.
-    pub fn property_with_name(self, id: &str, title: &str, assessment: Assessment) -> Property {
+    pub fn property_with_name(self, id: &str, title: &str, assessment: Assessment) -> Assessed {
         assessment.into_property(id, title, self.class_id_and_title().0)
     }
 
@@ -123,12 +147,12 @@ impl BuiltInProperty {
     /// violated, so it has only two: with a witness, and without one.
     #[cfg(test)]
     #[track_caller]
-    pub fn assert_expected_outcomes<const N: usize>(self, cases: [Property; N]) {
+    pub fn assert_expected_outcomes<const N: usize>(self, cases: [Assessed; N]) {
         use tribunal_history::Outcome::{Fail, Pass, Vacuous};
 
         let is_right = match (
             self.class_id_and_title().0,
-            &cases.each_ref().map(|case| case.verdict)[..],
+            &cases.each_ref().map(|case| case.verdict())[..],
         ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),

@@ -1,9 +1,10 @@
 //! Turns the checker's results into properties.
 
 use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict, leases, locks, watches};
-use tribunal_history::{Finding, Outcome, Property};
+use tribunal_history::{Finding, Outcome};
 use tribunal_reports::{grouped, plural};
 
+use super::Assessed;
 use super::{Assessment, BuiltInProperty};
 
 /// Returns the consistency model that a specification is checked by if no other is requested.
@@ -27,11 +28,11 @@ const SERVICES: [(&str, &str); 3] = [
 
 /// Returns the property of the checker, and adds its findings.
 /// `model` names the property if the history could not be checked.
-pub fn consistent(
+pub(crate) fn consistency_property(
     model: Consistency,
     judgement: Result<HistoryVerdict, CheckError>,
     findings: &mut Vec<Finding>,
-) -> Property {
+) -> Assessed {
     let judgement = match judgement {
         Ok(judgement) => judgement,
         Err(error) => {
@@ -77,7 +78,7 @@ pub fn unseen(judgement: Option<&HistoryVerdict>) -> &'static str {
 }
 
 /// Returns the property that enough operations succeeded for the run to count as a test.
-pub fn tested(ok: u64, ok_min: u64) -> Property {
+pub(crate) fn enough_operations_property(ok: u64, ok_min: u64) -> Assessed {
     let sentence = |operations| format!("{operations} succeeded (minimum {})", grouped(ok_min));
     let assessment = if (1..ok_min).contains(&ok) {
         Assessment::untested(format!("only {}", sentence(plural(ok, "operation"))))
@@ -88,5 +89,6 @@ pub fn tested(ok: u64, ok_min: u64) -> Property {
             "no operation succeeded, so nothing was tested",
         )
     };
-    BuiltInProperty::EnoughOperations.property(assessment.fail_if_required_and_untested(ok_min > 0))
+    let remedy = "see the errors in the report, raise --time-limit, or lower --min-ok";
+    BuiltInProperty::EnoughOperations.property(assessment.with_remedy(remedy).fail_if_required_and_untested(ok_min > 0))
 }

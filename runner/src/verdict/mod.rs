@@ -1,9 +1,13 @@
 //! Properties, and the outcome that follows from them. Nothing here does any I/O.
 
+mod assessed;
 mod assessment;
 mod built_in;
-pub(crate) mod headline;
+mod cause;
+mod failure;
 mod judgement;
+mod note;
+mod order;
 pub mod outcome;
 pub mod sensitivity;
 mod sum;
@@ -11,10 +15,15 @@ pub(crate) mod untested;
 
 use tribunal_history::Outcome;
 
-pub(crate) use self::assessment::{Assessment, caveat_property, harness_status, measurement_property};
+pub(crate) use self::assessed::{Assessed, StoredAssessment};
+pub(crate) use self::assessment::{Assessment, Excuse, Gap, caveat_property, harness_status, measurement_property};
 pub(crate) use self::built_in::BuiltInProperty;
-pub use self::headline::headline;
-pub use self::judgement::{consistent, strongest, tested, unseen};
+pub(crate) use self::cause::{Cause, NO_ERROR, WORDS_SHOWN, stable_words};
+pub(crate) use self::failure::{FailureId, TestFailure, identify_failures, is_from_probe};
+pub(crate) use self::judgement::{consistency_property, enough_operations_property};
+pub use self::judgement::{strongest, unseen};
+pub(crate) use self::note::Note;
+pub(crate) use self::order::sort_causes_first;
 pub use crate::compat::verdict::*;
 
 /// Returns the rank of an outcome in a report: the worst comes first.

@@ -18,12 +18,14 @@ use std::str::FromStr;
 
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::{RunOutcome, RunVerdict};
-use tribunal_history::{Outcome, Property, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass};
 
+use super::Assessed;
 #[doc(hidden)]
 pub use super::sum::PropertySum;
 pub(crate) use super::sum::lacks_function;
 use super::{Assessment, BuiltInProperty};
+pub use crate::compat::outcome::outcome;
 
 /// Returns the exit code of an outcome, before `--fail-on` and `--expect-fail` apply.
 pub fn exit_code(outcome: RunOutcome) -> u8 {
@@ -41,15 +43,15 @@ pub fn exit_code(outcome: RunOutcome) -> u8 {
 pub const EXIT_USAGE: u8 = 64;
 
 /// Returns the outcome of a command with these properties. No other code creates a pass.
-pub fn outcome(properties: &[Property], interrupted: bool) -> RunOutcome {
+pub(crate) fn decide(properties: &[Assessed], interrupted: bool) -> RunOutcome {
     let outcomes = properties.iter().filter_map(outcome_from_property);
     combine(outcomes.chain(interrupted.then_some(RunOutcome::Interrupted)))
 }
 
 /// Returns the outcome that a property would give on its own, or `None` if it neither earns nor prevents a pass.
-fn outcome_from_property(property: &Property) -> Option<RunOutcome> {
+fn outcome_from_property(property: &Assessed) -> Option<RunOutcome> {
     use PropertyClass::{Coverage, Harness, Liveness, Safety};
-    Some(match (property.class, property.verdict) {
+    Some(match (property.class(), property.verdict()) {
         (Safety | Liveness, Outcome::Fail) => RunOutcome::Violation,
         (Harness, Outcome::Fail) | (_, Outcome::Error) => RunOutcome::HarnessError,
         (Coverage, Outcome::Fail) => RunOutcome::InsufficientCoverage,
@@ -86,7 +88,7 @@ pub fn of_counts(observations: u64, violations: usize, undecided: usize) -> RunO
         (0, 1..) => Assessment::undecided(""),
         (0, 0) => Assessment::from_observation_count(observations, String::new()),
     };
-    outcome(&[BuiltInProperty::Consistency.property(assessment)], false)
+    decide(&[BuiltInProperty::Consistency.property(assessment)], false)
 }
 
 /// Decides which outcomes cause a non-zero exit code.
@@ -204,14 +206,8 @@ impl FromStr for FailOn {
 mod tests {
     use super::*;
 
-    fn property(class: PropertyClass, verdict: Outcome) -> Property {
-        Property {
-            id: "x".to_owned(),
-            title: "x".to_owned(),
-            class,
-            verdict,
-            detail: "x".to_owned(),
-        }
+    fn property(class: PropertyClass, verdict: Outcome) -> Assessed {
+        Assessed::from(crate::verdict::property("x", "x", class, verdict, String::new()))
     }
 
     #[test]
@@ -222,11 +218,11 @@ mod tests {
             property(PropertyClass::Harness, Outcome::Error),
             property(PropertyClass::Safety, Outcome::Fail),
         ];
-        assert_eq!(outcome(&all, true), RunOutcome::Violation);
-        assert_eq!(outcome(&all[..3], true), RunOutcome::HarnessError);
-        assert_eq!(outcome(&all[..2], true), RunOutcome::Interrupted);
-        assert_eq!(outcome(&all[..2], false), RunOutcome::InsufficientCoverage);
-        assert_eq!(outcome(&all[1..2], false), RunOutcome::Inconclusive);
+        assert_eq!(decide(&all, true), RunOutcome::Violation);
+        assert_eq!(decide(&all[..3], true), RunOutcome::HarnessError);
+        assert_eq!(decide(&all[..2], true), RunOutcome::Interrupted);
+        assert_eq!(decide(&all[..2], false), RunOutcome::InsufficientCoverage);
+        assert_eq!(decide(&all[1..2], false), RunOutcome::Inconclusive);
     }
 
     #[test]
@@ -239,11 +235,11 @@ mod tests {
             property(PropertyClass::Harness, Outcome::Pass),
             no_crash(0),
         ];
-        assert_eq!(outcome(&[], false), RunOutcome::InsufficientCoverage);
-        assert_eq!(outcome(&properties, false), RunOutcome::InsufficientCoverage);
+        assert_eq!(decide(&[], false), RunOutcome::InsufficientCoverage);
+        assert_eq!(decide(&properties, false), RunOutcome::InsufficientCoverage);
 
         properties.push(no_crash(1));
-        assert_eq!(outcome(&properties, false), RunOutcome::Pass);
+        assert_eq!(decide(&properties, false), RunOutcome::Pass);
         assert_eq!(
             [
                 of_counts(1, 0, 0),

@@ -5,8 +5,10 @@ use std::time::Duration;
 use tribunal_checker::sensitivity::{Sensitivity, sensitivity};
 use tribunal_checker::{ConsistencyModel, HistoryVerdict, Options};
 use tribunal_history::text::listed;
-use tribunal_history::{Event, Outcome, Property};
+use tribunal_history::{Event, Outcome};
 
+use super::Assessed;
+pub use crate::compat::outcome::sensitivity_property as property;
 use crate::support::{counted, grouped};
 use crate::verdict::{caveat_property, measurement_property};
 
@@ -21,18 +23,18 @@ const TIME_MAX: Duration = Duration::from_millis(if cfg!(debug_assertions) { 5_0
 const OPERATIONS_MAX: usize = 200_000;
 
 /// Returns the property if the history is valid. The work is bounded, and takes at most a quarter of the checker's time.
-pub fn property(judgement: &HistoryVerdict, events: &[Event], check_time: Option<Duration>) -> Option<Property> {
+pub(crate) fn assess(judgement: &HistoryVerdict, events: &[Event], check_time: Option<Duration>) -> Option<Assessed> {
     measure_with_injector(judgement, check_time, |each, options| {
         sensitivity(&judgement.specification, events, each, options).ok()?
     })
 }
 
-/// Like [`property`], with a function that injects a number of errors of each kind.
+/// Like [`assess`], with a function that injects a number of errors of each kind.
 pub(crate) fn measure_with_injector(
     judgement: &HistoryVerdict,
     check_time: Option<Duration>,
     inject: impl FnOnce(usize, &Options) -> Option<Sensitivity>,
-) -> Option<Property> {
+) -> Option<Assessed> {
     // The cost for transactions is fixed, since their errors are checked in short windows.
     let each = match judgement.consistency.is_of_transactions() {
         true => EACH,
@@ -53,7 +55,7 @@ pub(crate) fn measure_with_injector(
 /// If fewer than one in this many errors of a kind are detected, the history is unlikely to reveal one.
 const NOTICED_MIN: usize = 10;
 
-fn sensitivity_to_property(found: &Sensitivity) -> Property {
+fn sensitivity_to_property(found: &Sensitivity) -> Assessed {
     let tried = || found.caught.iter().filter(|caught| caught.tried > 0);
     let unseen: Vec<&str> = tried()
         .filter(|caught| (caught.caught + caught.undecided) * NOTICED_MIN < caught.tried)
@@ -139,12 +141,12 @@ mod tests {
                 unread_after_heal: None,
             })
         };
-        assert_eq!(property(20, 12).verdict, Outcome::Pass);
+        assert_eq!(property(20, 12).verdict(), Outcome::Pass);
         for (stale, lost, expected) in [
             (20, 0, "this history is unlikely to reveal lost writes; "),
             (0, 0, "this history is unlikely to reveal a violation; "),
         ] {
-            let Property { verdict, detail, .. } = property(stale, lost);
+            let tribunal_history::Property { verdict, detail, .. } = property(stale, lost).into();
             assert_eq!(verdict, Outcome::Vacuous, "{detail}");
             assert!(detail.starts_with(expected), "{detail}");
         }

@@ -4,15 +4,17 @@
 //! outcome then follows from the properties as it does for a single run. Every step is a count, a maximum or a minimum,
 //! so the order of the runs does not matter.
 //!
-//! A report has its numbers of observations only in sentences. The sum therefore counts the runs that had a witness.
+//! The end of a run excuses its gaps only within that run. In a sum, the failure that ended it may be known or accepted.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Property, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::grouped;
 
-use super::outcome::{combine, outcome};
+use super::Assessed;
+use super::outcome::{combine, decide};
 use super::{BuiltInProperty, severity};
 
 /// The sum of the properties of several runs.
@@ -32,15 +34,20 @@ pub struct PropertySum {
 #[derive(Clone, Debug)]
 struct VerdictCount {
     runs: u64,
-    example: Property,
+    example: Assessed,
 }
 
 impl PropertySum {
     /// Adds a run of the same test as all the others. A run without a report has no properties.
-    pub fn add_repetition(&mut self, ended: RunOutcome, properties: &[Property]) {
+    pub fn add_repetition(&mut self, ended: RunOutcome, properties: &[tribunal_history::Property]) {
+        self.add_run(ended, &Vec::from_iter(properties.iter().map(Assessed::from)));
+    }
+
+    /// Like [`PropertySum::add_repetition`], for results that are not yet rendered.
+    pub(crate) fn add_run(&mut self, ended: RunOutcome, properties: &[Assessed]) {
         self.add(properties);
 
-        let explained = outcome(properties, false);
+        let explained = decide(properties, false);
         let is_pass = |outcome| outcome == RunOutcome::Pass;
         let has_passed = is_pass(ended) && is_pass(explained);
         self.has_pass |= has_passed;
@@ -49,7 +56,7 @@ impl PropertySum {
         }
 
         let has_operations =
-            |one: &Property| BuiltInProperty::EnoughOperations.matches(one) && one.verdict == Outcome::Pass;
+            |one: &Assessed| BuiltInProperty::EnoughOperations.matches(one) && one.verdict() == Outcome::Pass;
         let is_otherwise_short = ended == RunOutcome::InsufficientCoverage
             && properties.iter().any(has_operations)
             && !properties.iter().any(|one| BuiltInProperty::Exercised.matches(one));
@@ -57,12 +64,15 @@ impl PropertySum {
     }
 
     /// Adds a run that may have had other settings. It closes only the gaps for which it has a witness.
-    pub(crate) fn add(&mut self, properties: &[Property]) {
+    pub(crate) fn add(&mut self, properties: &[Assessed]) {
         // Within one run, each row of a property has to hold.
+        let properties = Vec::from_iter(properties.iter().map(Assessed::without_early_end));
         let mut worst = BTreeMap::new();
-        for property in properties {
-            let known = worst.entry((property.id.clone(), property.class)).or_insert(property);
-            *known = std::cmp::min_by_key(*known, property, |one| severity(one.verdict));
+        for property in &properties {
+            let known = worst
+                .entry((property.id().to_owned(), property.class()))
+                .or_insert(property);
+            *known = std::cmp::min_by_key(*known, property, |one| severity(one.verdict()));
         }
 
         for (key, property) in worst {
@@ -72,19 +82,19 @@ impl PropertySum {
                 example: property.clone(),
             });
             count.runs += 1;
-            if (&property.detail, &property.title) < (&count.example.detail, &count.example.title) {
+            if example_rank(property) < example_rank(&count.example) {
                 count.example = property.clone();
             }
         }
     }
 
     /// Returns the properties of all runs together, sorted by their IDs.
-    pub(crate) fn properties(&self) -> Vec<Property> {
+    pub(crate) fn properties(&self) -> Vec<Assessed> {
         let rows = self.properties.values().filter_map(|verdicts| {
             let deciding = verdicts.values().rfind(|count| !self.is_closed_gap(&count.example))?;
             let mut property = deciding.example.clone();
-            if property.verdict == Outcome::Pass && deciding.runs > 1 {
-                property.detail += &format!(" (one of {} runs with a witness)", grouped(deciding.runs));
+            if property.verdict() == Outcome::Pass && deciding.runs > 1 {
+                property.add_to_note(format!(" (one of {} runs with a witness)", grouped(deciding.runs)));
             }
             Some(property)
         });
@@ -93,12 +103,12 @@ impl PropertySum {
 
     /// Returns the outcome of all runs together.
     pub fn outcome(&self) -> RunOutcome {
-        let explained = (!self.properties.is_empty()).then(|| outcome(&self.properties(), false));
+        let explained = (!self.properties.is_empty()).then(|| decide(&self.properties(), false));
         combine(explained.into_iter().chain(self.unexplained))
     }
 
-    fn is_closed_gap(&self, property: &Property) -> bool {
-        let is_gap = property.class == PropertyClass::Coverage && property.verdict == Outcome::Fail;
+    fn is_closed_gap(&self, property: &Assessed) -> bool {
+        let is_gap = property.class() == PropertyClass::Coverage && property.verdict() == Outcome::Fail;
         match lacks_function(property) || is_gap && BuiltInProperty::Exercised.matches(property) {
             true => self.is_exercised,
             false => is_gap && self.has_pass && is_closed_by_witness(property),
@@ -106,20 +116,25 @@ impl PropertySum {
     }
 }
 
+/// The run with the most witnesses stands for all. The notes only make that choice independent of the order.
+fn example_rank(property: &Assessed) -> impl Ord {
+    (Reverse(property.witnesses()), property.note(), property.title())
+}
+
 /// Returns true if a function never succeeded in a run that was too short to require it.
-pub(crate) fn lacks_function(property: &Property) -> bool {
-    BuiltInProperty::EveryFunction.matches(property) && property.verdict == Outcome::Vacuous
+pub(crate) fn lacks_function(property: &Assessed) -> bool {
+    BuiltInProperty::EveryFunction.matches(property) && property.verdict() == Outcome::Vacuous
 }
 
 /// An unusable response may have hidden a violation, so a run without one makes up for nothing.
-fn is_closed_by_witness(property: &Property) -> bool {
-    property.class == PropertyClass::Coverage && !BuiltInProperty::ResponseRules.matches(property)
+fn is_closed_by_witness(property: &Assessed) -> bool {
+    property.class() == PropertyClass::Coverage && !BuiltInProperty::ResponseRules.matches(property)
 }
 
 /// Returns a number that is higher for the verdict that decides a property.
-fn weight(property: &Property) -> u8 {
+fn weight(property: &Assessed) -> u8 {
     let is_coverage = is_closed_by_witness(property);
-    match property.verdict {
+    match property.verdict() {
         Outcome::Vacuous if BuiltInProperty::ResponseRules.matches(property) => 3,
         Outcome::Vacuous => 0,
         Outcome::Pass if !is_coverage => 1,
@@ -141,7 +156,7 @@ mod tests {
 
     /// Returns the properties of a run with these coverage rows. `+` holds, `-` fails, `~` is untested, `?` is undecided
     /// and `!` has an error. `safe` is the store's promise.
-    fn run(rows: &str) -> Vec<Property> {
+    fn run(rows: &str) -> Vec<Assessed> {
         let row = |word: &str| {
             let (sign, id) = word.split_at(1);
             let assessment = match sign {
@@ -167,7 +182,7 @@ mod tests {
     fn sum_of<'a>(runs: impl IntoIterator<Item = &'a str>) -> PropertySum {
         let mut sum = PropertySum::default();
         for properties in runs.into_iter().map(run) {
-            sum.add_repetition(outcome(&properties, false), &properties);
+            sum.add_run(decide(&properties, false), &properties);
         }
         sum
     }
@@ -200,9 +215,20 @@ mod tests {
     }
 
     #[test]
+    fn gap_of_a_run_that_ended_early_counts_in_the_sum() {
+        let mut properties = run("+safe -quorum");
+        properties[1].excuse(crate::verdict::Excuse::EndedEarly);
+        assert_eq!(decide(&properties, false), RunOutcome::Pass);
+
+        let mut sum = PropertySum::default();
+        sum.add(&properties);
+        assert_eq!(sum.outcome(), RunOutcome::InsufficientCoverage);
+    }
+
+    #[test]
     fn sum_counts_runs_with_witness() {
         let properties = sum_of(["+safe", "~safe", "+safe"]).properties();
-        assert_eq!(properties[0].detail, "+safe (one of 2 runs with a witness)");
+        assert_eq!(properties[0].detail(), "+safe (one of 2 runs with a witness)");
     }
 
     #[test]

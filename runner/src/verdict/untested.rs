@@ -2,9 +2,10 @@
 
 use clap::ValueEnum;
 use itertools::Itertools as _;
-use tribunal_history::{Outcome, Property};
+use tribunal_history::Outcome;
 
-use super::BuiltInProperty;
+use super::Assessed;
+use super::{BuiltInProperty, Excuse};
 
 /// A value of `--allow-untested`. Its name is the ID of a coverage property, which
 /// `docs/reference/properties.md` explains.
@@ -57,7 +58,7 @@ impl CoverageGap {
         self.property_and_label().0.id()
     }
 
-    pub fn from_property(property: &Property) -> Option<Self> {
+    pub fn from_property(property: &Assessed) -> Option<Self> {
         Self::value_variants()
             .iter()
             .copied()
@@ -66,27 +67,23 @@ impl CoverageGap {
 }
 
 /// Accepts the `allowed` gaps, and says of the others how they can be accepted.
-pub(crate) fn allow_coverage_gaps(allowed: &[CoverageGap], properties: &mut [Property]) {
-    for property in properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
+pub(crate) fn allow_coverage_gaps(allowed: &[CoverageGap], properties: &mut [Assessed]) {
+    for property in properties.iter_mut().filter(|one| one.verdict() == Outcome::Fail) {
         let Some(gap) = CoverageGap::from_property(property) else {
             continue;
         };
 
-        // A batch applies its own flag to properties that a run has already explained.
-        let hint = format!(" (to accept this, use --allow-untested {})", gap.id());
-        property.detail = property.detail.replace(&hint, "");
+        property.mark_allowable();
         if allowed.contains(&gap) {
-            property.verdict = Outcome::Vacuous;
-        } else {
-            property.detail += &hint;
+            property.excuse(Excuse::Allowed);
         }
     }
 }
 
 /// Returns the end of a headline that names what was not tested, or nothing if all was. `faults` replaces the general
 /// words for untested faults, unless it is empty.
-pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Property>, faults: &str) -> String {
-    let untested = properties.into_iter().filter(|one| one.verdict == Outcome::Vacuous);
+pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Assessed>, faults: &str) -> String {
+    let untested = properties.into_iter().filter(|one| one.verdict() == Outcome::Vacuous);
     let untested = untested.collect_vec();
 
     let never_required = [

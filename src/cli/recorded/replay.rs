@@ -17,9 +17,9 @@ use crate::cli::console::{output, terminal};
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::process::interrupt;
 use crate::cli::values::positive_duration;
+use tribunal_history::Outcome;
 use tribunal_runner::outcome::ExitPolicy;
 use tribunal_runner::simulated::{InMemoryRun, RunOptions, run_in_memory};
-use tribunal_runner::verdict::ENDED_BEFORE_FINAL_READS;
 use tribunal_runner::{RunError, Test, record};
 
 /// Flags of `tribunal replay`.
@@ -98,7 +98,7 @@ fn was_interrupted(recorded: &Report, replayed: &Report) -> bool {
         report
             .properties
             .iter()
-            .any(|one| one.detail == ENDED_BEFORE_FINAL_READS)
+            .any(|one| one.id == "final-reads" && one.verdict == Outcome::Vacuous)
     };
     recorded.verdict.outcome == RunOutcome::Interrupted || ended_early(recorded) && !ended_early(replayed)
 }

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, bail};
 use clap::Args;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Fault, Manifest, Record as _, Report, SimulatedPlan, Step};
+use tribunal_history::{Manifest, Record as _, Report, SimulatedPlan, Step};
 
 use super::rerun;
 use crate::cli::console::{results, terminal};
@@ -202,7 +202,7 @@ fn shrink_simulation(args: &ShrinkArgs, test: Test) -> anyhow::Result<u8> {
 fn print_faults(steps: &[Step]) {
     for (index, step) in steps.iter().enumerate() {
         let fault = match &step.fault {
-            Fault::Recorded { name } => name.clone(),
+            fault if let Some(name) = fault.injected().own_name() => name.to_owned(),
             fault => fault.to_string(),
         };
         answer!(

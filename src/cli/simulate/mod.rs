@@ -139,7 +139,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     status!("starting at seed {first}, {} at a time", sweep.jobs);
     let began = Instant::now();
     let shown = BatchProgressDisplay::new(total, "seed");
-    let summary = sweep.run(&interrupted, &|sums, failing| match failing {
+    let (summary, gap) = sweep.run_and_explain(&interrupted, &|sums, failing| match failing {
         Some(failing) => shown.show_failing_run(&format!("seed {}: {}", failing.seed, failing.headline)),
         None => shown.show_counts(
             began.elapsed(),
@@ -150,7 +150,11 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     drop(shown);
     let file = directory.join("summary.json");
     summary.save(&file)?;
-    let dir = sweep.write_report(&summary, summary::describe_seed_counts(&summary), began.elapsed())?;
+    let dir = sweep.write_report(
+        &summary,
+        summary::describe_seed_counts(&summary, gap.as_deref()),
+        began.elapsed(),
+    )?;
     results::update_index(&args.runs_dir);
     args.verdict.open_if_requested(&dir.join("report.html"));
 
@@ -159,6 +163,7 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     } else {
         terminal::print_closing_lines(&summary::format_summary(
             &summary,
+            gap.as_deref(),
             began.elapsed(),
             &sweep.flags,
             &dir.join("summary.json"),

@@ -8,10 +8,10 @@ use tribunal_history::{FailingSeed, SweepSummary};
 use tribunal_reports::plural;
 use tribunal_reports::shell_word;
 use tribunal_runner::program::program;
-use tribunal_runner::sweep::{SLOW_LINKS_HEADLINE, ineffective_faults};
+use tribunal_runner::sweep::ineffective_faults;
 use tribunal_runner::verdict::grouped;
 
-use super::OLD_COPIES;
+use super::{OLD_COPIES, SLOW_LINKS};
 use crate::cli::console::terminal;
 
 /// Number of seeds that the last line lists.
@@ -38,7 +38,13 @@ fn seeds_per_second(summary: &SweepSummary, took: Duration) -> f64 {
 }
 
 /// Formats the summary for people. `words` are the flags of each run, and `file` contains all counts.
-pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[String], file: &Path) -> String {
+pub(super) fn format_summary(
+    summary: &SweepSummary,
+    gap: Option<&str>,
+    took: Duration,
+    words: &[String],
+    file: &Path,
+) -> String {
     let mut lines = vec![format!(
         "{}, {:.2} simulated hours, {} successful operations, in {:.1} s ({:.1} seeds/s)",
         plural(summary.seeds, "seed"),
@@ -47,9 +53,9 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
         took.as_secs_f64(),
         seeds_per_second(summary, took)
     )];
-    let is_scenario = |failing: &FailingSeed| {
-        failing.headline.starts_with(SLOW_LINKS_HEADLINE) || words.iter().any(|word| word == OLD_COPIES)
-    };
+    let is_scenario = words
+        .iter()
+        .any(|word| [OLD_COPIES, SLOW_LINKS].contains(&word.as_str()));
     for (what, seeds) in [("violated", &summary.failing), ("undecided", &summary.undecided)] {
         for failing in seeds {
             let doubt = match failing.confirmed {
@@ -63,7 +69,7 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
             lines.push(match &failing.dir {
                 Some(dir) => format!("             report: {dir}/report.html"),
                 None => {
-                    let verb = match is_scenario(failing) {
+                    let verb = match is_scenario {
                         true => "simulate",
                         false => "run --world simulation",
                     };
@@ -78,7 +84,7 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
         }
     }
     lines.push(format!("statistics: {}", file.display()));
-    let mut shrinkable = summary.failing.iter().filter(|failing| !is_scenario(failing));
+    let mut shrinkable = summary.failing.iter().filter(|_| !is_scenario);
     if let Some(dir) = shrinkable.find_map(|failing| failing.dir.as_deref()) {
         lines.push(format!("shrink: {} shrink {}", program(), shell_word(dir)));
     }
@@ -88,13 +94,13 @@ pub(super) fn format_summary(summary: &SweepSummary, took: Duration, words: &[St
     lines.push(format!(
         "{}  {}",
         terminal::verdict(summary.outcome),
-        describe_seed_counts(summary)
+        describe_seed_counts(summary, gap)
     ));
     lines.join("\n")
 }
 
 /// Returns the counts of seeds, with the numbers of the first ones that did not pass.
-pub(super) fn describe_seed_counts(summary: &SweepSummary) -> String {
+pub(super) fn describe_seed_counts(summary: &SweepSummary, gap: Option<&str>) -> String {
     let listed = |seeds: &[FailingSeed]| {
         let mut numbers: Vec<String> = seeds.iter().take(LISTED_MAX).map(|one| one.seed.to_string()).collect();
         numbers.extend((seeds.len() > LISTED_MAX).then(|| "…".to_owned()));
@@ -113,8 +119,11 @@ pub(super) fn describe_seed_counts(summary: &SweepSummary) -> String {
     }
     if summary.outcome == RunOutcome::InsufficientCoverage {
         text += &match ineffective_faults(&summary.faults).as_slice() {
-            [] => "; no seed tested enough".to_owned(),
-            faults => format!("; these faults never took effect: {}", faults.join(", ")),
+            [] => format!("; {}", gap.unwrap_or("no seed has finished; raise --budget")),
+            faults => format!(
+                "; these faults never took effect: {}; raise --time-limit or --seeds",
+                faults.join(", ")
+            ),
         };
     }
     text
@@ -145,7 +154,7 @@ mod tests {
             counters: [("elections".to_owned(), 7)].into(),
         };
         let file = "runs/simulate/summary.json";
-        let text = format_summary(&summary, Duration::from_secs(1), &[], Path::new(file));
+        let text = format_summary(&summary, None, Duration::from_secs(1), &[], Path::new(file));
         let next = format!("shrink: {} shrink runs/simulate/x-2", program());
         for expected in ["report: runs/simulate/x-2/report.html", &next, file, "not confirmed"] {
             assert!(text.contains(expected), "{expected}: {text}");
@@ -153,6 +162,6 @@ mod tests {
         assert!(!text.contains("elections"), "counters are in the file: {text}");
         summary.outcome = RunOutcome::InsufficientCoverage;
         assert!(text.ends_with("\nFAIL  1 seed, 1 failing: 2"), "{text}");
-        assert!(describe_seed_counts(&summary).ends_with("never took effect: pause"));
+        assert!(describe_seed_counts(&summary, None).contains("never took effect: pause; raise"));
     }
 }

@@ -111,6 +111,11 @@ impl Cluster {
         self.nodes.failures()
     }
 
+    /// Returns the exits that [`Self::failures`] describes.
+    pub fn crashes(&self) -> Vec<tribunal_history::crash::NodeExit> {
+        self.nodes.crashes()
+    }
+
     /// Kills the nodes, closes the journal, and returns the network's counts.
     pub fn shutdown(self) -> io::Result<Statistics> {
         self.nodes.shutdown();

@@ -14,6 +14,7 @@ use itertools::Itertools as _;
 use nix::sys::signal::Signal;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::unix::pipe;
+use tribunal_history::crash::{CrashCause, NodeExit, Termination};
 use tribunal_history::{Incarnation, NodeId, NodeState};
 use tribunal_maelstrom::{BadLine, Body, Lines, Value, excerpt, json};
 use tribunal_world::ClusterRecorder;
@@ -79,7 +80,7 @@ enum Status {
     Ready,
     Killed,
     /// It failed, as described.
-    Failed(String),
+    Failed(String, NodeExit),
 }
 
 impl Process {
@@ -231,21 +232,35 @@ impl Nodes {
     /// Records the failure of a process, and kills it in case it still runs.
     fn record_failure_and_kill(&self, node: NodeId, incarnation: Incarnation, how: &str) {
         self.update_if_up(node, incarnation, |process| {
-            process.status = Status::Failed(match log_tail(&self.log_path(node), TAIL_LINES).trim() {
+            let description = match log_tail(&self.log_path(node), TAIL_LINES).trim() {
                 "" => format!("stopped ({how}); no log"),
                 log => format!("stopped ({how}); the log ends with: {log}"),
-            });
+            };
+            let cause = CrashCause::from_output(&log_tail(&self.log_path(node), usize::MAX));
+            process.status = Status::Failed(
+                description,
+                NodeExit::new(node, incarnation, Termination::Unknown, cause),
+            );
             process.signal(Signal::SIGKILL);
             self.network.disconnect(node);
             self.recorder.node(node, incarnation, NodeState::Exited, how);
         });
     }
 
+    pub fn crashes(&self) -> Vec<NodeExit> {
+        let processes = lock(&self.processes);
+        let exits = processes.values().filter_map(|process| match &process.status {
+            Status::Failed(_, exit) => Some(exit.clone()),
+            _ => None,
+        });
+        exits.collect()
+    }
+
     /// Describes the failures. Nodes of one program often fail for the same reason, so equal ones are merged.
     pub fn failures(&self) -> Vec<String> {
         let mut failed: BTreeMap<String, Vec<NodeId>> = BTreeMap::new();
         for (node, process) in lock(&self.processes).iter() {
-            if let Status::Failed(how) = &process.status {
+            if let Status::Failed(how, _) = &process.status {
                 failed.entry(how.clone()).or_default().push(*node);
             }
         }

@@ -22,6 +22,7 @@ use std::time::{Duration, Instant};
 use nix::sys::signal::Signal;
 pub use tribunal_agent::{CANNOT_EXECUTE, NOT_FOUND};
 use tribunal_agent::{Shape, Tree};
+use tribunal_history::crash::Termination;
 
 use super::error::WorldError;
 pub use super::procfs::Process;
@@ -268,6 +269,14 @@ impl ExitStatus {
     /// Returns the signal that ended it, if any.
     pub fn signal(self) -> Option<i32> {
         self.0.signal()
+    }
+
+    pub(crate) fn termination(self) -> Termination {
+        let ending = self
+            .code()
+            .map(Termination::Code)
+            .or(self.signal().map(Termination::Signal));
+        ending.unwrap_or(Termination::Unknown)
     }
 
     /// Returns its exit code, if it exited.

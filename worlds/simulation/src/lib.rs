@@ -32,6 +32,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
+use tribunal_history::crash::NodeExit;
 use tribunal_history::{Environment, MemberId, NodeId};
 use tribunal_simulation::{Host, Recorded, SimEnv, World as Simulator};
 use tribunal_store::consensus::{Identity, MAY_ARRIVE_TWICE, NodeSettings, Peer, QUOTA_BYTES, member_id};
@@ -244,7 +245,13 @@ impl SimulationWorld {
 
     /// Returns a sentence for each node that exited by itself so far, in order of time.
     pub fn unexpected_exits(&self) -> Vec<String> {
-        self.lifecycles.unexpected_exits()
+        let describe = |exit: &NodeExit| format!("{} exited unexpectedly: {}", exit.process().0, exit.cause());
+        self.crashes().iter().map(describe).collect()
+    }
+
+    /// Returns the exits that [`Self::unexpected_exits`] describes.
+    pub fn crashes(&self) -> Vec<NodeExit> {
+        self.lifecycles.crashes()
     }
 }
 

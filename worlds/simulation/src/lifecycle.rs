@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use tribunal_history::crash::{CrashCause, NodeExit, Termination};
 use tribunal_history::evidence::{Role, SnapshotOrigin};
 use tribunal_history::{Evidence, Incarnation, NodeId, NodeState, Term};
 use tribunal_simulation::{Crash, DiskImage, Host, Recorded, World as Simulator};
@@ -57,7 +58,7 @@ struct State {
     /// Number of armed crashes that happened (at a point, after some polls), of exits due to a failed disk, and of
     /// other rare events, by name.
     ends: BTreeMap<String, u64>,
-    exits: Vec<String>,
+    exits: Vec<NodeExit>,
     /// Nodes with an armed crash, each with its description.
     expected: BTreeMap<NodeId, String>,
     /// Nodes that may exit by themselves because their disks fail, each with the end of that permission.
@@ -416,7 +417,8 @@ impl Lifecycles {
             self.recorder.node(node, incarnation, NodeState::Exited, &detail);
             return;
         }
-        self.lock().exits.push(format!("{node} exited unexpectedly: {why}"));
+        let exit = NodeExit::new(node, incarnation, Termination::Unknown, CrashCause::from_error(why));
+        self.lock().exits.push(exit);
         self.recorder.node(node, incarnation, NodeState::Exited, why);
     }
 
@@ -486,7 +488,7 @@ impl Lifecycles {
     }
 
     /// Returns a sentence for each node that exited by itself.
-    pub(super) fn unexpected_exits(&self) -> Vec<String> {
+    pub(super) fn crashes(&self) -> Vec<NodeExit> {
         self.lock().exits.clone()
     }
 

@@ -180,8 +180,8 @@ impl Reason {
     /// Returns a sentence to append to the operation.
     pub fn sentence(self) -> &'static str {
         match self {
-            Self::NotCurrent => "the value was never written, or was overwritten before the operation started",
-            Self::Overlap => "the value had already been replaced by another one",
+            Self::NotCurrent => "the value was never written, or a write that had completed before is missing",
+            Self::Overlap => "a write that had already taken effect is missing from the response",
             Self::Replaced => "two operations replaced the same value, and both took effect",
             Self::DidNotHappen => "the operation definitely failed, but its value had already been read",
             Self::Contradiction => "the response contradicts the request",

@@ -22,6 +22,7 @@ pub(crate) mod fault_context;
 mod lineage;
 mod patterns;
 mod prior_value;
+pub(crate) mod recovery;
 mod sentence;
 mod strings;
 

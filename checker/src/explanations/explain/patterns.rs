@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use tribunal_history::Value;
 
 use super::lineage::{HeldInterval, ValueLineage};
+use super::recovery::{has_failed_to_recover, is_missing_after_recovery};
 use super::{ErasedCase, WALK_MAX, WALK_OPERATIONS_MAX, collections, strings, written_or_observed_value};
 use crate::engines::linearizability::brute;
 use crate::engines::linearizability::elements::{self, Missing};
@@ -122,6 +123,22 @@ const OPERATIONS_MAX: usize = 64;
 
 /// Returns the narrowest story that fits, and prefers one that needs no second operation.
 pub fn classify_anomaly(case: &ErasedCase<'_>) -> AnomalyPattern {
+    let mut pattern = find_pattern(case);
+
+    // A store that is still down may have the write on its disks.
+    if has_failed_to_recover(case.events, case.operations) {
+        match &mut pattern {
+            AnomalyPattern::Replaced { fate, .. } if *fate == NewerValueFate::Lost => *fate = NewerValueFate::Hidden,
+            AnomalyPattern::Missing { is_lost, .. } | AnomalyPattern::Lacks(Missing { is_lost, .. }) => {
+                *is_lost = false
+            }
+            _ => {}
+        }
+    }
+    pattern
+}
+
+fn find_pattern(case: &ErasedCase<'_>) -> AnomalyPattern {
     // An opaque operation hides the value that it makes, so only strings can be traced to their origin.
     let is_opaque = |entry: &&Entry| entry.class().hides_values();
     if case.minimal.entries.len() > OPERATIONS_MAX {
@@ -374,11 +391,13 @@ fn classify_missed_write(
         .iter()
         .map(|entry| case.recorded_operation(entry).node)
         .collect();
-    let overwritten = whole.iter().any(|entry| {
-        entry.id != newer.id
-            && entry.class().made().is_some_and(|made| made != new)
-            && entry.end.is_none_or(|end| end > newer.call)
-    });
+    let is_overwritten_after = |start: u64| {
+        whole.iter().any(|entry| {
+            entry.id != newer.id
+                && entry.class().made().is_some_and(|made| made != new)
+                && entry.end.is_none_or(|end| end > start)
+        })
+    };
     // The read shows the revision of the write or a later one, and yet it lacks the write.
     let by_revision = match (
         case.recorded_operation(observer).revision,
@@ -387,7 +406,13 @@ fn classify_missed_write(
         (Some(observed), Some(written)) => newer.class().made().is_some() && observed >= written,
         _ => false,
     };
-    let came_back = nodes.len() > 1 || (!overwritten && reverted.len() > 1);
+
+    // Once the key is overwritten, no later read can bring the value back. The reads until then must show the loss alone.
+    let came_back = if is_overwritten_after(observer.call) {
+        nodes.len() > 1 && is_missing_after_recovery(case, &reverted)
+    } else {
+        nodes.len() > 1 || !is_overwritten_after(newer.call) && reverted.len() > 1
+    };
     // A later value that outlasts the observer shows that the store had kept its writes.
     let successors: BTreeSet<Value> = required()
         .filter(|entry| newer.precedes(entry) && entry.precedes(observer))

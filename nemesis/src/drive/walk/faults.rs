@@ -5,14 +5,15 @@
 //! are proved right after their start, which takes too long here. So these faults are not among the driver's active steps.
 
 use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::fault::FaultRole;
 use tribunal_history::{Direction, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select};
 
 use super::Walker;
 use crate::drive::{TARGET_TIMEOUT, fault_timeout, timeout_message, with_timeout};
 use crate::schedule::millis;
 use crate::target::{Effect, FaultError, NemesisRecorder, Target};
+use crate::walk::Order;
 use crate::walk::plan::{Move, Until};
-use crate::walk::{INNER_STEPS, Order};
 
 /// The ways to cut a node off that stand in for one that is unavailable, the best first.
 const CUTS: [FaultKind; 2] = [FaultKind::Isolate, FaultKind::Pause];
@@ -205,7 +206,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<InnerFault> {
         self.driver.inner_steps += 1;
         let inner = InnerFault {
-            step: INNER_STEPS.start + self.driver.inner_steps,
+            step: FaultRole::WalkMove.step(self.driver.inner_steps),
             fault,
             nodes,
             effect: Effect::NotYet(String::new()),
@@ -271,7 +272,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
                     self.proof = Ok(proof.clone());
                 }
             }
-            Effect::NotYet(reason) if decides_walk => self.proof = Err(reason.clone()),
+            Effect::NotYet(reason) if decides_walk => self.proof = Err(Some(reason.clone())),
             Effect::NotYet(_) => {}
         }
     }

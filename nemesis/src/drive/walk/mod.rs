@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tribunal_env::{AsyncRuntime as _, Env};
+use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, FaultKind, NemesisAction, NodeId};
 
 use self::faults::InnerFault;
@@ -72,12 +73,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             leader_query_time: Duration::ZERO,
             failovers: Vec::new(),
             moves: 0,
-            proof: Err("the exclusions rule out every move".to_owned()),
+            proof: Err(None),
             has_cut_network: false,
             error: healed.err(),
         };
         walker.run().await;
 
+        let obstacle = walker.describe_obstacle();
         let Walker {
             deadline,
             next_step,
@@ -88,7 +90,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         } = walker;
         let (end, action, detail) = match (error, proof) {
             (Some(FaultError(reason)), _) => (StepEnd::Error, Some(NemesisAction::Error), reason),
-            (None, Err(reason)) => (StepEnd::NoEffect, Some(NemesisAction::NoEffect), reason),
+            (None, Err(reason)) => (
+                StepEnd::NoEffect,
+                Some(NemesisAction::NoEffect),
+                reason.unwrap_or(obstacle),
+            ),
             (None, Ok(proof)) if has_cut_network => (StepEnd::Effective, None, proof),
             (None, Ok(proof)) => (StepEnd::Effective, Some(NemesisAction::Effective), proof),
         };
@@ -121,8 +127,8 @@ struct Walker<'w, 'a, 't, E, T, R> {
     /// The measured failover times, sorted.
     failovers: Vec<Duration>,
     moves: u32,
-    /// The proof that a move has cut nodes off, or the reason why there is none.
-    proof: Result<String, String>,
+    /// The proof that a move has cut nodes off, or the reason why there is none if a move has tried to.
+    proof: Result<String, Option<String>>,
     /// True once a move has cut the network. From then on, a pause is no proof: it also works if the nodes bypass every cut.
     has_cut_network: bool,
     /// A fault that could not be undone. It ends the walk.
@@ -342,16 +348,29 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         let fault = &driver.step(self.next_step).fault;
-        let is_maintenance = match fault.kind() {
-            FaultKind::Recorded => {
-                !is_walk(fault) && driver.target.footprint(fault, &self.members) == Footprint::default()
-            }
-            kind => kind.group() == "maintenance",
+        let is_maintenance = match fault.injected() {
+            Injected::BuiltIn(fault) => fault.kind().group() == "maintenance",
+            Injected::Named(_) => driver.target.footprint(fault, &self.members) == Footprint::default(),
+            _ => false,
         };
         if is_maintenance && driver.active.is_empty() {
             driver.start_scheduled(self.next_step, None).await;
             self.next_step += 1;
         }
+    }
+
+    /// Says why the walk has cut no node off.
+    fn describe_obstacle(&self) -> String {
+        let has_exclusions = !self.driver.target.exclusions(false).is_empty();
+        let reason = match self.moves {
+            _ if self.link.result().outage.is_some() => {
+                "the store stopped serving before a move had cut nodes off; fix that outage first"
+            }
+            _ if self.is_stopped() => "the run ended before a move had cut nodes off",
+            1.. if has_exclusions => "the exclusions rule out every move",
+            _ => "no move could cut nodes off; the system must allow partitions or pauses",
+        };
+        reason.to_owned()
     }
 
     fn set_load(&self, load: Load) {

@@ -20,7 +20,7 @@ use crate::backend::process::start_notices::with_notices;
 use crate::checks::agreement::MinimalRepro;
 use crate::checks::evidence;
 use crate::checks::evidence::Snapshots;
-use crate::checks::load::{CpuWaits, SAMPLE_INTERVAL};
+use crate::checks::load::{NodeThreads, SAMPLE_INTERVAL};
 use crate::checks::observations::{Measurements, Observations};
 use crate::config::spec::{OptionalFeature, RunSpec};
 use crate::config::{BoxClient, ClientContext, Node};
@@ -29,6 +29,7 @@ use crate::execution::fault_target::RegistryTarget;
 use crate::execution::phases::PhaseRunner;
 use crate::execution::triggers::RunningTriggers;
 use crate::execution::{ActiveRun, Stage};
+use crate::output::evidence::redact;
 use crate::support::nanos;
 use crate::support::threads::run_blocking;
 use crate::support::waiting::{unless_stopped, with_timeout};
@@ -93,7 +94,10 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     let refined = run.refined_spec();
     let phases = run_phases(&cluster, ActiveRun { spec: &refined, ..run }, &mut seen);
     let probed = monitor_cluster(run, Some(&cluster), phases).await;
+    let hide = |text: &str| redact(text, system.file());
     let mut measured = Measurements {
+        exits: Vec::from_iter(cluster.crashes().into_iter().map(|exit| exit.redacted(hide))),
+        power_losses: cluster.power_losses(),
         nodes_without_files: cluster.nodes_without_files(),
         files_outside_data: if spec.cluster.has_volatile_disks {
             cluster.files_outside_data()
@@ -117,7 +121,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
     // The nodes have stopped, so their evidence files no longer change.
     if has_evidence {
         let (property, finding) = evidence::check_acknowledged_writes(dir);
-        seen.acknowledged = Some(property);
+        seen.acknowledged = Some(crate::output::property(&property));
         measured.unproved_write = finding;
     }
     seen.snapshots = compacts_raft_logs(system, spec).then(|| Snapshots::count(dir));
@@ -127,8 +131,8 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
 /// Awaits `future`, and meanwhile samples the load of the machine and ends the run at a crash if it should.
 async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, future: impl Future<Output = T>) -> T {
     let sample = || {
-        let waits = cluster.map_or_else(CpuWaits::new, Cluster::cpu_waits);
-        run.load.sample(nanos(run.recorder.elapsed()), waits);
+        let threads = cluster.map_or_else(NodeThreads::new, Cluster::thread_times);
+        run.load.sample(nanos(run.recorder.elapsed()), threads);
     };
 
     let mut has_announced_crash = false;

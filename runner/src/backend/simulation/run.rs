@@ -26,8 +26,9 @@ pub use crate::compat::simulated::*;
 use crate::execution::phases::PhaseRunner;
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
-use crate::output::RunError;
+use crate::output::{RenderedTest, RunError, Sources};
 use crate::support::nanos;
+use crate::verdict::Cause;
 use crate::verdict::outcome::ExitPolicy;
 
 /// Virtual time between updates of the display and checks for Ctrl-C.
@@ -106,6 +107,21 @@ pub fn run_test(
 
 /// Runs a test in virtual time and checks it, without leaving anything on disk.
 pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) -> InMemoryRun {
+    let (rendered, events, clients, ended) = render_in_memory(test, policy, options);
+    InMemoryRun {
+        report: rendered.report,
+        events,
+        clients,
+        ended,
+    }
+}
+
+/// Like [`run_in_memory`], with the results behind the report.
+pub(crate) fn render_in_memory(
+    test: &Test,
+    policy: &ExitPolicy,
+    options: RunOptions<'_>,
+) -> (RenderedTest, Vec<Event>, Vec<u32>, SimulationResult) {
     let schedule = test.schedule();
     let mut simulation = new_simulation(test, options.keep_trace);
     let recorder = Recorder::in_memory(Box::new(harness_clock(&simulation)), test.spec.total_clients());
@@ -126,12 +142,8 @@ pub fn run_in_memory(test: &Test, policy: &ExitPolicy, options: RunOptions<'_>) 
         measured: &measured,
         load: &MachineLoad::default(),
     };
-    InMemoryRun {
-        report: test.build_report(Path::new(""), finished, checked, policy),
-        events,
-        clients,
-        ended,
-    }
+    let results = test.evaluate(Path::new(""), finished, checked);
+    (results.render(policy, Sources::default()), events, clients, ended)
 }
 
 /// Runs a test in virtual time, and passes every event that its nodes record to `observer`. It checks nothing.
@@ -321,7 +333,22 @@ fn simulate(
         },
         trace: simulation.trace(),
     };
-    (result, measured.take())
+    let measured = Measurements {
+        exits: world.crashes(),
+        panic_cause: simulator.findings().0.first().map(panic_cause),
+        ..measured.take()
+    };
+    (result, measured)
+}
+
+fn panic_cause(finding: &tribunal_simulation::Finding) -> Cause {
+    match &finding.kind {
+        FindingKind::Panic { message, location, .. } => {
+            Cause::of_error(Some(&format!(" panicked at {location}: {message}")))
+        }
+        FindingKind::ForeignWake => Cause::named("foreign-wake"),
+        FindingKind::ActsAfterDeath { .. } => Cause::named("acts-after-death"),
+    }
 }
 
 fn faulty_code(finding: &tribunal_simulation::Finding) -> FaultyCode {

@@ -14,18 +14,21 @@ use itertools::Itertools as _;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, CampaignSummary, CaseSummary, FailureStatus, SeenFailure};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::listed;
-use tribunal_history::{FaultKind, Outcome, Property, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::campaign::{RecordedRates, is_regressed};
 use tribunal_reports::{failure, plural};
 
 use self::status::{FailureKey, TrackedFailure};
-use super::failure::is_failure;
+use super::earlier;
 use super::plan::{is_exploration, is_saved_test};
 use super::rate::Chances;
+use super::record::RunRecord;
+use crate::output;
 use crate::support::{counted, grouped};
-use crate::verdict::outcome::{ExitPolicy, PropertySum, outcome};
+use crate::verdict::Assessed;
+use crate::verdict::outcome::{ExitPolicy, PropertySum, decide};
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps, describe_untested};
-use crate::verdict::{Assessment, BuiltInProperty};
+use crate::verdict::{Assessment, BuiltInProperty, Gap};
 
 /// Largest number of runs that are named for each failure and case.
 const EXAMPLES_MAX: usize = 3;
@@ -37,12 +40,14 @@ pub struct Tally<'p> {
     cases: Vec<CaseSummary>,
     /// The properties of each case.
     sums: Vec<PropertySum>,
+    /// Those sums, once all runs were added.
+    properties: Vec<Vec<Assessed>>,
     chances: Vec<Chances>,
     pub(super) baseline_rates: RecordedRates,
     failures: BTreeMap<FailureKey, TrackedFailure>,
     pub(super) allowed: Vec<CoverageGap>,
     /// For a search: the coverage of all tests together, and the words for its untested faults.
-    search: Option<(Vec<Property>, String)>,
+    search: Option<(Vec<Assessed>, String)>,
 }
 
 /// The baseline of a campaign, and the rules that decide which failures count.
@@ -82,6 +87,7 @@ impl<'p> Tally<'p> {
         Self {
             plan,
             sums: vec![PropertySum::default(); cases.len()],
+            properties: Vec::new(),
             chances: vec![Chances::default(); cases.len()],
             baseline_rates: RecordedRates::default(),
             cases,
@@ -92,13 +98,17 @@ impl<'p> Tally<'p> {
     }
 
     /// Ends the tally of a search, which plans no number of runs.
-    pub(super) fn end_search(&mut self, coverage: Vec<Property>, untested_faults: String) {
+    pub(super) fn end_search(&mut self, coverage: Vec<Assessed>, untested_faults: String) {
         self.cases.iter_mut().for_each(|case| case.planned = case.runs);
         self.search = Some((coverage, untested_faults));
     }
 
     /// Adds a run.
     pub fn add(&mut self, run: &CampaignRun) {
+        self.add_record(&earlier::read_run(run));
+    }
+
+    pub(crate) fn add_record(&mut self, run: &RunRecord) {
         let case = &mut self.cases[run.case];
         case.runs += 1;
         case.failing += u64::from(!run.failures.is_empty());
@@ -110,7 +120,7 @@ impl<'p> Tally<'p> {
             }
             case.system.push_str(&run.system);
         }
-        self.sums[run.case].add_repetition(run.outcome, &run.properties);
+        self.sums[run.case].add_run(run.outcome, &run.properties);
         self.chances[run.case].add(run);
         let system = system_of(&case.flags).to_owned();
         for failure in &run.failures {
@@ -132,20 +142,22 @@ impl<'p> Tally<'p> {
         let runs: u64 = self.cases.iter().map(|case| case.runs).sum();
         let planned: u64 = self.cases.iter().map(|case| case.planned).sum();
         for (case, sum) in self.cases.iter_mut().zip(&self.sums) {
-            case.properties = sum.properties();
-            allow_coverage_gaps(&self.allowed, &mut case.properties);
+            let mut properties = sum.properties();
+            allow_coverage_gaps(&self.allowed, &mut properties);
+            case.properties = properties.iter().map(output::property).collect();
+            self.properties.push(properties);
         }
 
         let failures = self.compare_with_baseline(comparison);
         let coverage = self.coverage_properties(runs, planned);
-        let mut verdicts: Vec<Property> = failures.iter().filter_map(TrackedFailure::as_property).collect();
+        let mut verdicts: Vec<Assessed> = failures.iter().filter_map(TrackedFailure::as_property).collect();
         verdicts.extend(
             problems
                 .iter()
                 .map(|problem| Assessment::error(problem).into_property("", "", PropertyClass::Harness)),
         );
         verdicts.extend_from_slice(&coverage);
-        let outcome = outcome(&verdicts, interrupted);
+        let outcome = decide(&verdicts, interrupted);
 
         let mut rates = RecordedRates::default();
         rates.rates = failures.iter().map(|seen| seen.rate.clone()).collect();
@@ -185,27 +197,28 @@ impl<'p> Tally<'p> {
         (summary, rates)
     }
 
-    fn all_coverage_properties(&self) -> Vec<Property> {
+    fn all_coverage_properties(&self) -> Vec<Assessed> {
         let mut properties = match &self.search {
             Some((properties, _)) => properties.clone(),
             None => {
-                let of_cases = self.cases.iter().flat_map(|case| &case.properties);
+                let of_cases = self.properties.iter().flatten();
                 of_cases.cloned().chain([self.every_case_ran_property()]).collect()
             }
         };
-        properties.retain(|property| !is_failure(property));
+        properties.retain(|property| !property.is_failure());
         allow_coverage_gaps(&self.allowed, &mut properties);
         properties
     }
 
     /// Returns the properties that decide the outcome beside the failures.
-    fn coverage_properties(&self, runs: u64, planned: u64) -> Vec<Property> {
+    fn coverage_properties(&self, runs: u64, planned: u64) -> Vec<Assessed> {
         let mut properties = self.all_coverage_properties();
 
         // A shard only has to do its part, which may be empty.
         if self.plan.shard.of > 1 && (runs > 0 || planned == 0) {
-            properties
-                .retain(|property| property.verdict != Outcome::Fail || BuiltInProperty::EnoughTests.matches(property));
+            properties.retain(|property| {
+                property.verdict() != Outcome::Fail || BuiltInProperty::EnoughTests.matches(property)
+            });
             properties.extend(
                 (planned == 0).then(|| BuiltInProperty::Exercised.property(Assessment::untested("it has no runs"))),
             );
@@ -213,7 +226,7 @@ impl<'p> Tally<'p> {
         properties
     }
 
-    fn every_case_ran_property(&self) -> Property {
+    fn every_case_ran_property(&self) -> Assessed {
         let planned = self.cases.iter().filter(|case| case.planned > 0);
         let skipped: Vec<_> = planned
             .clone()
@@ -226,13 +239,12 @@ impl<'p> Tally<'p> {
                 |cases| cases.format_with_noun("case"),
                 "there are no cases",
             ),
-            [first, rest @ ..] if rest.len() >= EXAMPLES_MAX => Assessment::untested(format!(
-                "{first} and {} more cases had no run; raise the budget",
-                rest.len()
-            )),
-            names => Assessment::untested(format!("{} had no run; raise the budget", listed(names))),
+            [first, rest @ ..] if rest.len() >= EXAMPLES_MAX => {
+                Assessment::untested(format!("{first} and {} more cases had no run", rest.len()))
+            }
+            names => Assessment::untested(format!("{} had no run", listed(names))),
         };
-        BuiltInProperty::Cases.property(assessment.fail_if_untested())
+        BuiltInProperty::Cases.property(assessment.with_remedy("raise the budget").fail_if_untested())
     }
 
     fn describe_runs(&self, runs: u64, planned: u64) -> String {
@@ -244,7 +256,7 @@ impl<'p> Tally<'p> {
         }
     }
 
-    fn headline(&self, outcome: RunOutcome, failures: &[SeenFailure], coverage: &[Property]) -> String {
+    fn headline(&self, outcome: RunOutcome, failures: &[SeenFailure], coverage: &[Assessed]) -> String {
         let number = |status| {
             failures
                 .iter()
@@ -266,14 +278,14 @@ impl<'p> Tally<'p> {
             }
         }
 
-        let first = |verdict| coverage.iter().find(|property| property.verdict == verdict);
+        let first = |verdict| coverage.iter().find(|property| property.verdict() == verdict);
         let has_run = self.cases.iter().any(|case| case.runs > 0);
         parts.extend(match outcome {
             _ if !has_run && self.search.is_none() => Some("nothing was run".to_owned()),
-            RunOutcome::Inconclusive => first(Outcome::Unknown).map(failure),
+            RunOutcome::Inconclusive => first(Outcome::Unknown).map(|one| failure(&output::property(one))),
             RunOutcome::InsufficientCoverage => first(Outcome::Fail)
                 .or(first(Outcome::Vacuous))
-                .map(|gap| format!("not enough was tested: {}", gap.detail)),
+                .map(|gap| format!("not enough was tested: {}", output::property(gap).detail)),
             _ => None,
         });
         if parts.is_empty() {
@@ -292,31 +304,28 @@ impl<'p> Tally<'p> {
         headline
     }
 
-    fn describe_gaps(&self, coverage: &[Property]) -> String {
+    fn describe_gaps(&self, coverage: &[Assessed]) -> String {
         if let Some((_, faults)) = &self.search {
             return describe_untested(coverage, faults);
         }
 
         // One case may test what another case of the same system leaves out.
         let mut by_system: BTreeMap<&str, PropertySum> = BTreeMap::new();
-        for case in &self.cases {
-            by_system
-                .entry(system_of(&case.flags))
-                .or_default()
-                .add(&case.properties);
+        for (case, properties) in self.cases.iter().zip(&self.properties) {
+            by_system.entry(system_of(&case.flags)).or_default().add(properties);
         }
         let of_cases = coverage
             .iter()
             .filter(|one| BuiltInProperty::Cases.matches(one) || BuiltInProperty::Faults.matches(one));
-        let of_systems: Vec<Property> = by_system.values().flat_map(PropertySum::properties).collect();
+        let of_systems: Vec<Assessed> = by_system.values().flat_map(PropertySum::properties).collect();
         describe_untested(of_systems.iter().chain(of_cases), &untested_faults(coverage))
     }
 
     /// Names the gaps that fail the merged campaign, unless another shard closes them.
     fn describe_gaps_of_shard(&self) -> String {
         let mut gaps = self.all_coverage_properties();
-        gaps.retain(|one| one.verdict == Outcome::Fail);
-        match gaps.iter().map(|gap| &gap.id).unique().join(", ").as_str() {
+        gaps.retain(|one| one.verdict() == Outcome::Fail);
+        match gaps.iter().map(Assessed::id).unique().join(", ").as_str() {
             "" => String::new(),
             ids => format!("; coverage not met in this shard: {ids}"),
         }
@@ -324,14 +333,15 @@ impl<'p> Tally<'p> {
 }
 
 /// Returns the kinds of fault that some case has left untested.
-fn untested_faults(coverage: &[Property]) -> String {
+fn untested_faults(coverage: &[Assessed]) -> String {
     let gaps = coverage
         .iter()
-        .filter(|one| BuiltInProperty::Faults.matches(one) && one.verdict == Outcome::Vacuous);
-    let words = gaps.flat_map(|gap| gap.detail.split([' ', ',']));
-    let names = words
-        .filter(|word| FaultKind::ALL.iter().any(|kind| kind.name() == *word))
+        .filter(|one| BuiltInProperty::Faults.matches(one) && one.verdict() == Outcome::Vacuous);
+    let names = gaps
+        .filter_map(Assessed::gap)
+        .flat_map(Gap::subjects)
         .unique()
+        .cloned()
         .collect_vec();
     match names.len() {
         ..=EXAMPLES_MAX => names.join(", "),

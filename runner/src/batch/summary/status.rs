@@ -4,17 +4,21 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::LazyLock;
 
-use tribunal_history::campaign::{CampaignRun, CampaignSummary, FailingRun, Failure, FailureStatus, SeenFailure};
-use tribunal_history::{AnomalyClass, Property, PropertyClass};
+use tribunal_checker::raft::{Auditor, Scope};
+use tribunal_history::campaign::{CampaignSummary, FailingRun, Failure, FailureStatus, SeenFailure};
+use tribunal_history::{AnomalyClass, PropertyClass};
 use tribunal_reports::campaign::RecordedRate;
 
 use super::{Comparison, EXAMPLES_MAX, Tally};
-use crate::batch::failure::{is_invariant_failure, is_protocol_invariant};
+use crate::batch::earlier::FormerIds;
 use crate::batch::matching::{current_system, is_same_failure, matches_accepted_entry};
 use crate::batch::plan::{fixed_seed, is_saved_test};
 use crate::batch::rate;
-use crate::verdict::Assessment;
+use crate::batch::record::RunRecord;
+use crate::verdict::Assessed;
+use crate::verdict::{Assessment, FailureId};
 
 /// A failure, and the runs that it was seen in.
 #[derive(Clone, Debug)]
@@ -31,6 +35,7 @@ pub(super) struct TrackedFailure {
     was_symptom: bool,
     /// True if no baseline excuses it, because a saved regression test had it, or because the test itself has failed.
     always_counts: bool,
+    former: FormerIds,
 }
 
 /// The system in which a failure occurred, and the failure's id.
@@ -38,7 +43,7 @@ pub(super) type FailureKey = (String, String);
 
 impl TrackedFailure {
     /// Returns its part in the outcome. The runs with a known failure are witnesses that there was no other one.
-    pub fn as_property(&self) -> Option<Property> {
+    pub fn as_property(&self) -> Option<Assessed> {
         let assessment = match self.failure.counts {
             true => Assessment::violated(""),
             false => Assessment::from_observation_count(self.failure.runs, String::new()),
@@ -54,13 +59,14 @@ impl TrackedFailure {
             is_clearest: false,
             was_symptom: false,
             always_counts: false,
+            former: FormerIds::default(),
             rate: RecordedRate::default(),
         }
     }
 }
 
 impl Tally<'_> {
-    pub(super) fn add_failure(&mut self, system: &str, failure: &Failure, run: &CampaignRun) {
+    pub(super) fn add_failure(&mut self, system: &str, failure: &Failure, run: &RunRecord) {
         let case = &self.cases[run.case].name;
         let seen = self.failures.entry((system.to_owned(), failure.id.clone()));
         let seen = seen.or_insert_with(|| {
@@ -81,6 +87,10 @@ impl Tally<'_> {
                 },
             )
         });
+        let (id, _) = FailureId::with_faults(&failure.id);
+        seen.former
+            .add(&id, run.outputs.as_ref().and_then(|outputs| outputs.get(&id)));
+        seen.rate.has_current_id |= run.outputs.is_some();
         seen.is_clearest |= failure.after.is_none();
         seen.always_counts |= failure.class == PropertyClass::Harness || is_saved_test(&self.plan.cases[run.case]);
         seen.rate.cases.insert(case.clone());
@@ -136,15 +146,16 @@ impl Tally<'_> {
                 .iter()
                 .map(|failure| self.without_runs(failure, baseline)),
         );
-        let is_recurrence = |before: &SeenFailure, now: &SeenFailure| {
-            now.runs > 0 && before.system == now.system && is_same_failure(&before.id, &now.id)
+        let is_recurrence = |before: &TrackedFailure, now: &TrackedFailure| {
+            let former = (!before.rate.has_current_id).then_some(&now.former);
+            now.failure.runs > 0
+                && before.failure.system == now.failure.system
+                && is_same_failure(&before.failure, &now.failure, former)
         };
 
         for seen in self.failures.values_mut() {
             // The baseline may have it under several lists of faults. It is fixed only if all of those are.
-            let matching = earlier
-                .iter()
-                .filter(|before| is_recurrence(&before.failure, &seen.failure));
+            let matching = earlier.iter().filter(|before| is_recurrence(before, seen));
             if let Some(before) =
                 matching.max_by_key(|one| (one.rate.fixed.is_none(), one.failure.id == seen.failure.id))
             {
@@ -155,14 +166,11 @@ impl Tally<'_> {
                 seen.was_symptom = before.was_symptom;
                 let tonight = std::mem::replace(&mut seen.rate, before.rate.clone());
                 seen.rate.cases.extend(tonight.cases);
+                seen.rate.has_current_id = tonight.has_current_id;
             }
         }
         for before in earlier {
-            if !self
-                .failures
-                .values()
-                .any(|seen| is_recurrence(&before.failure, &seen.failure))
-            {
+            if !self.failures.values().any(|seen| is_recurrence(&before, seen)) {
                 self.failures
                     .insert((before.failure.system.clone(), before.failure.id.clone()), before);
             }
@@ -199,12 +207,12 @@ impl Tally<'_> {
     }
 
     fn apply_acceptances(&mut self, today: &str) {
-        for TrackedFailure { failure, .. } in self.failures.values_mut().filter(|seen| seen.failure.runs > 0) {
+        for TrackedFailure { failure, former, .. } in self.failures.values_mut().filter(|seen| seen.failure.runs > 0) {
             let matching = self
                 .plan
                 .accepted
                 .iter()
-                .filter(|accepted| matches_accepted_entry(accepted, failure, &self.cases));
+                .filter(|accepted| matches_accepted_entry(accepted, failure, former, &self.cases));
             // If several match, the one that lasts longest; days in ISO 8601 sort as text.
             failure.accepted = matching.max_by(|one, other| one.until.cmp(&other.until)).cloned();
             if failure.accepted.iter().any(|accepted| accepted.until.as_str() >= today) {
@@ -227,9 +235,15 @@ impl Tally<'_> {
         let is_known_property = self.failures.values().map(|other| &other.failure).any(|other| {
             other.status == FailureStatus::Known && other.system == failure.system && other.property == failure.property
         });
+        // Another cause or another promise is another bug.
+        let (id, _) = FailureId::with_faults(&failure.id);
+        let is_only_a_symptom =
+            id.promise().is_none() && (id.cause().is_empty() || seen.class == PropertyClass::Liveness);
+
         let explains = |clearer: &&SeenFailure| {
             // Which anomaly shows a violation is a matter of chance, but stale reads do not explain damaged data.
             let is_variant = is_known_property
+                && is_only_a_symptom
                 && seen.rate.fixed.is_none()
                 && damage(&failure.id).is_none_or(|own| damage(&clearer.id) == Some(own));
             clearer.status == FailureStatus::Known && (is_variant || is_protocol_invariant(&clearer.property))
@@ -290,7 +304,8 @@ fn secondary_failures(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeS
                 let seen = &failures[*key];
                 (!seen.is_clearest, !seen.clearer.is_empty(), Reverse(seen.failure.runs))
             });
-            let is_own = |key: &FailureKey| is_invariant_failure(&key.1) && failures[key].is_clearest;
+            let is_own =
+                |key: &FailureKey| FailureId::with_faults(&key.1).0.names_the_bug() && failures[key].is_clearest;
             let others = group.iter().filter(|key| Some(*key) != clearest && !is_own(key));
             symptoms.extend(others.cloned());
         }
@@ -301,7 +316,18 @@ fn secondary_failures(failures: &BTreeMap<FailureKey, TrackedFailure>) -> BTreeS
 /// Returns the anomaly of a failure in which data was lost or made up.
 fn damage(id: &str) -> Option<AnomalyClass> {
     use AnomalyClass::{ExecutedTwice, FailedTookEffect, LostWrite, PhantomValue};
-    [LostWrite, PhantomValue, FailedTookEffect, ExecutedTwice]
-        .into_iter()
-        .find(|class| id.split('/').nth(1) == Some(class.name()))
+    let anomaly = FailureId::with_faults(id).0.anomaly();
+    anomaly.filter(|class| [LostWrite, PhantomValue, FailedTookEffect, ExecutedTwice].contains(class))
+}
+
+/// Returns true for an invariant of Raft, after whose violation any other property may fail too.
+fn is_protocol_invariant(property: &str) -> bool {
+    static IDS: LazyLock<Vec<&str>> = LazyLock::new(|| {
+        Auditor::new(Scope::Exact)
+            .results()
+            .iter()
+            .map(|result| result.id)
+            .collect()
+    });
+    IDS.contains(&property)
 }

@@ -29,7 +29,7 @@ pub(crate) fn plan(accepted: &[(&str, &str)]) -> CampaignPlan {
 }
 
 pub(crate) fn run(seed: u64, failures: &[&str], coverage: Outcome) -> CampaignRun {
-    let property = |id: &str, class, verdict| Property {
+    let property = |id: &str, class, verdict| tribunal_history::Property {
         id: id.to_owned(),
         title: id.to_owned(),
         class,
@@ -206,6 +206,7 @@ fn only_runs_that_could_have_shown_a_failure_fix_it() {
     assert!(!has_regressed(9, |run| run.case = 1));
     assert!(!has_regressed(9, |run| run.outcome = RunOutcome::HarnessError));
     assert!(!has_regressed(9, |run| run.properties[0].verdict = Outcome::Vacuous));
+    assert!(!has_regressed(9, |run| drop(run.properties.remove(0))));
     assert!(!has_regressed(9, |run| run.properties[1].verdict = Outcome::Fail));
 }
 
@@ -213,7 +214,7 @@ fn only_runs_that_could_have_shown_a_failure_fix_it() {
 fn baseline_does_not_excuse_a_harness_error() {
     let runs = vec![
         run(1, &[], Outcome::Pass),
-        crate::batch::record::harness_error_record("n1 did not start"),
+        RunRecord::of_harness_error("n1 did not start").to_campaign_run(),
     ];
     assert_eq!(after_nights(plan(&[]), &[runs.clone(), runs]).exit_code, 4);
 }

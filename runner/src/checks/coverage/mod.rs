@@ -8,18 +8,22 @@ use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use tribunal_history::fault::FaultRole;
 use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, FaultKind, Outcome, Property, Schedule, Select, Step};
-use tribunal_nemesis::walk::INNER_STEPS;
+use tribunal_history::{FaultKind, Outcome, Schedule, Select, Step};
 
 use super::activity::ClientActivity;
-use super::observations::Measurements;
+use super::observations::{FollowerProbeResult, Measurements};
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::spec::{FaultRequest, OptionalFeature, RunSpec};
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::untested::describe_untested;
 use crate::verdict::{Assessment, BuiltInProperty};
+
+/// The name of the restart of all nodes at the end of a run.
+pub(crate) const FINAL_RESTART: &str = "the final restart";
 
 /// Largest number of untested faults that a headline names one by one. It covers the default faults.
 const NAMED_MAX: usize = 6;
@@ -34,16 +38,15 @@ enum UntestedFaultReason {
     NotApplicable,
     NoEffect,
     NoTurn,
+    /// The final restart needs a cluster that works.
+    Skipped,
     /// The machine or the system does not support it.
     Unavailable,
 }
 
 /// Returns the name by which a user selects a fault.
 pub(crate) fn fault_name(fault: &FaultSummary) -> &str {
-    match &fault.fault {
-        Fault::Recorded { name } => name,
-        _ => fault.kind.name(),
-    }
+    fault.fault.injected().name()
 }
 
 /// A run's description, and the events of it that decide its coverage.
@@ -56,11 +59,12 @@ pub(crate) struct RunCoverage<'a> {
     pub leaders: &'a [LeaderSpan],
     pub activity: &'a ClientActivity,
     pub measured: &'a Measurements,
+    pub is_cut_short: bool,
 }
 
 impl RunCoverage<'_> {
     /// Returns the properties for the machine, the faults and the leader.
-    pub fn properties(&self) -> Vec<Property> {
+    pub fn properties(&self) -> Vec<Assessed> {
         let mut properties = unavailable_feature_properties(self.spec);
         properties.extend(
             [
@@ -76,7 +80,7 @@ impl RunCoverage<'_> {
 
     /// Returns what follows the operations in the headline of a pass: the faults, the leader changes if any were seen,
     /// and everything that was not tested.
-    pub fn summary(&self, properties: &[Property]) -> String {
+    pub fn summary(&self, properties: &[Assessed]) -> String {
         let effective = self
             .faults
             .iter()
@@ -110,7 +114,7 @@ impl RunCoverage<'_> {
         };
         let was_probed = properties
             .iter()
-            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.verdict == Outcome::Pass);
+            .any(|one| BuiltInProperty::QuorumProbes.matches(one) && one.verdict() == Outcome::Pass);
         let quorum = if was_probed { "; writes waited for a quorum" } else { "" };
         format!(
             "under {}{changes}{quorum}{silent}{untested}",
@@ -120,7 +124,7 @@ impl RunCoverage<'_> {
 
     /// Returns the faults without the parts of a walk.
     fn whole_faults(&self) -> impl Iterator<Item = &FaultSummary> {
-        self.faults.iter().filter(|fault| !INNER_STEPS.contains(&fault.step))
+        self.faults.iter().filter(|fault| fault.role() == FaultRole::Whole)
     }
 
     fn has_taken_effect(&self, request: &FaultRequest) -> bool {
@@ -175,10 +179,13 @@ impl RunCoverage<'_> {
             };
             untested.insert(&request.name, miss);
         }
+        if self.spec.config.final_restart && !self.measured.has_final_restart {
+            untested.insert(FINAL_RESTART, UntestedFaultReason::Skipped);
+        }
         untested
     }
 
-    fn requested_faults_property(&self) -> Option<Property> {
+    fn requested_faults_property(&self) -> Option<Assessed> {
         let mut untested = self.untested_faults();
         if untested.is_empty() {
             let effective = self
@@ -193,6 +200,7 @@ impl RunCoverage<'_> {
         let requested = self
             .unmet_fault_requests()
             .map(|request| request.name.as_str())
+            .chain((self.spec.requested.has_final_restart && !self.measured.has_final_restart).then_some(FINAL_RESTART))
             .collect_vec();
         untested.retain(|name, _| requested.is_empty() || requested.contains(name));
         let by_reason = untested.iter().map(|(name, miss)| (*miss, name)).sorted().collect_vec();
@@ -202,7 +210,9 @@ impl RunCoverage<'_> {
         });
         Some(
             BuiltInProperty::Faults.property(
-                Assessment::untested(reasons.join("; ")).fail_if_required_and_untested(!requested.is_empty()),
+                Assessment::untested(reasons.join("; "))
+                    .with_subjects(untested.keys())
+                    .fail_if_required_and_untested(!requested.is_empty()),
             ),
         )
     }
@@ -211,6 +221,12 @@ impl RunCoverage<'_> {
         match miss {
             UntestedFaultReason::NotApplicable => "cannot be injected into this cluster; raise --nodes".to_owned(),
             UntestedFaultReason::NoEffect => "had no effect; see the reason among the faults of the report".to_owned(),
+            UntestedFaultReason::NoTurn if self.have_faults_ended_early() => {
+                "had no turn, because a failure ended the faults; test them in a run without that failure".to_owned()
+            }
+            UntestedFaultReason::Skipped => {
+                "was skipped, because the cluster had already failed; fix that first".to_owned()
+            }
             UntestedFaultReason::NoTurn => "had no turn; raise --time-limit".to_owned(),
             UntestedFaultReason::Unavailable => {
                 let mut unavailable = self.spec.unavailable.iter();
@@ -218,6 +234,10 @@ impl RunCoverage<'_> {
                 format!("cannot be injected here ({})", example.into_iter().join(""))
             }
         }
+    }
+
+    fn have_faults_ended_early(&self) -> bool {
+        self.is_cut_short || matches!(self.measured.followers, Some(FollowerProbeResult::FailedInWalk { .. }))
     }
 
     fn leader_change_count(&self) -> usize {
@@ -229,7 +249,7 @@ impl RunCoverage<'_> {
 
     /// A change is required if a fault was long enough to depose a leader. A leader that only receives nothing may go
     /// on leading, since its followers still receive its heartbeats.
-    fn leader_change_property(&self) -> Option<Property> {
+    fn leader_change_property(&self) -> Option<Assessed> {
         let cluster = &self.spec.cluster;
         let is_deposing = |step: &Step| {
             let is_aimed = !matches!(step.fault.select(), Select::Nodes { .. });
@@ -256,9 +276,10 @@ impl RunCoverage<'_> {
                 false,
                 "`leader` showed no change; with --fault-timing adaptive, faults last until a failover",
             ),
-            Leadership::Elected if self.schedule.steps.iter().any(is_deposing) => {
-                (true, "the leader never changed, so elections were not tested")
-            }
+            Leadership::Elected if self.schedule.steps.iter().any(is_deposing) => (
+                true,
+                "the leader never changed, so elections were not tested; raise --time-limit",
+            ),
             Leadership::Elected => (false, "no fault affected the leader for long enough"),
         };
         let changed = Assessment::pass_if_observed(
@@ -270,7 +291,7 @@ impl RunCoverage<'_> {
     }
 
     /// A kill tests durability only if it loses unsynced writes, and there was an acknowledged write to lose.
-    fn power_failure_property(&self) -> Option<Property> {
+    fn power_failure_property(&self) -> Option<Assessed> {
         let is_kill =
             |fault: &&FaultSummary| fault.effective && matches!(fault.kind, FaultKind::Kill | FaultKind::Crash);
         let kills = self.faults.iter().filter(is_kill).collect_vec();
@@ -303,7 +324,9 @@ impl RunCoverage<'_> {
             _ if self.activity.writes_before_kill == 0 => {
                 "no write was acknowledged before the last kill; kill later, or raise --time-limit"
             }
-            DiskModel::Volatile | DiskModel::VolatileFileSystem => "no read succeeded after a kill",
+            DiskModel::Volatile | DiskModel::VolatileFileSystem => {
+                "no read succeeded after a kill; see the errors in the report"
+            }
         };
         // Few runs have time for all kinds of faults, and the disk serves its purpose with its own faults too.
         let has_disk_fault = self
@@ -347,7 +370,7 @@ pub(crate) fn may_be_a_log(path: &Path) -> bool {
 }
 
 /// Returns the properties for the disk and the network that a run does without. They are known before it starts.
-pub(crate) fn unavailable_feature_properties(spec: &RunSpec) -> Vec<Property> {
+pub(crate) fn unavailable_feature_properties(spec: &RunSpec) -> Vec<Assessed> {
     let nemesis = &spec.nemesis;
     // Without kills, the two disks behave alike.
     let may_kill =
@@ -365,8 +388,11 @@ pub(crate) fn unavailable_feature_properties(spec: &RunSpec) -> Vec<Property> {
                 missing.reason
             );
             Some(
-                BuiltInProperty::VolatileDisk
-                    .property(Assessment::untested(detail).fail_if_required_and_untested(may_kill)),
+                BuiltInProperty::VolatileDisk.property(
+                    Assessment::untested(detail)
+                        .with_remedy("use --disk real to test without it")
+                        .fail_if_required_and_untested(may_kill),
+                ),
             )
         }
         // These are part of the properties for crash points and faults.

@@ -1,10 +1,10 @@
 use clap::ValueEnum as _;
-use tribunal_history::{NodeId, Outcome};
+use tribunal_history::{Fault, NodeId, Outcome};
 
 use super::*;
 use crate::config::capabilities::{Capabilities, LazyCapabilityProbe};
 use crate::config::resolve::tests::resolved;
-use crate::verdict::outcome::{exit_code, outcome};
+use crate::verdict::outcome::{decide, exit_code};
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
 
 const KILL: Fault = Fault::Kill { select: Select::All };
@@ -49,6 +49,10 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         .any(|fault| fault.fault == KILL && fault.start_ns > 10)
         .into();
     activity.writes_read_after_kill = activity.writes_before_kill;
+    let measured = Measurements {
+        has_final_restart: true,
+        ..Measurements::default()
+    };
     let account = RunCoverage {
         spec: &spec,
         schedule: &Schedule::default(),
@@ -56,14 +60,15 @@ fn verdict(flags: &str, machine: impl FnOnce(&mut Capabilities), faults: &[(Faul
         not_tried: &spec.nemesis.kinds.iter().copied().filter(has_no_turn).collect_vec(),
         leaders: &[],
         activity: &activity,
-        measured: &Measurements::default(),
+        measured: &measured,
+        is_cut_short: false,
     };
     let mut properties = account.properties();
     properties.push(BuiltInProperty::NoCrash.property(Assessment::from_observation_count(1, String::new())));
     allow_coverage_gaps(&spec.config.allow_untested, &mut properties);
-    let failure = properties.iter().find(|property| property.verdict == Outcome::Fail);
-    let text = failure.map_or_else(|| account.summary(&properties), |failure| failure.detail.clone());
-    (exit_code(outcome(&properties, false)), text)
+    let failure = properties.iter().find(|property| property.verdict() == Outcome::Fail);
+    let text = failure.map_or_else(|| account.summary(&properties), |failure| failure.detail().clone());
+    (exit_code(decide(&properties, false)), text)
 }
 
 #[test]

@@ -10,9 +10,10 @@ mod sources;
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
+use tribunal_history::crash::NodeExit;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::listed;
-use tribunal_history::{Event, Finding, Outcome, Property, PropertyClass, Report};
+use tribunal_history::{Event, Finding, Outcome, PropertyClass, Report};
 
 pub(crate) use self::sources::{CrashTestTotals, RecordedExecution, StoredHistory};
 use super::activity::ClientActivity;
@@ -23,10 +24,11 @@ use super::run::LiveRun;
 use crate::config::CheckResult;
 use crate::config::extensions::NodeOutput;
 use crate::config::spec::RunSpec;
-use crate::verdict::caveat_property;
-use crate::verdict::headline::sort_causes_first;
-use crate::verdict::outcome::outcome;
+use crate::verdict::Assessed;
+use crate::verdict::outcome::decide;
+use crate::verdict::sort_causes_first;
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps};
+use crate::verdict::{Assessment, Excuse, caveat_property};
 
 /// Everything that a test has observed, with what the system promises and what the user has asked for.
 pub(crate) struct ObservedTest<'a> {
@@ -38,7 +40,7 @@ pub(crate) struct ObservedTest<'a> {
     recovery: Observed<RecoveryProbe<'a>>,
     live_run: Observed<&'a LiveRun<'a>>,
     /// The results of experiments that only this source makes, such as crash states. They add to the list.
-    experiments: &'a [Property],
+    experiments: &'a [Assessed],
     /// The report of the run that has recorded a stored history.
     original: Option<&'a Report>,
     /// The gaps that a pass may have; `None` if no flag accepts any at this point.
@@ -85,6 +87,7 @@ struct HistoryResults<'a> {
 #[derive(Clone, Copy)]
 struct NodeStates<'a> {
     seen: &'a Observations,
+    exits: &'a [NodeExit],
     count: usize,
     requests: u64,
 }
@@ -100,10 +103,10 @@ struct RecoveryProbe<'a> {
 /// The properties of a test, and the violations among them from cause to symptom.
 #[derive(Default)]
 pub(crate) struct Evaluation {
-    pub properties: Vec<Property>,
+    pub properties: Vec<Assessed>,
     pub findings: Vec<Finding>,
-    /// The reason why the first property that needs a witness has none.
-    missing_witness: Option<String>,
+    /// The gap of the first property that needs a witness and has none.
+    missing_witness: Option<Assessment>,
 }
 
 impl ObservedTest<'_> {
@@ -124,20 +127,20 @@ impl ObservedTest<'_> {
     }
 
     /// Keeps missing coverage from deciding the outcome if the user accepts it, or if it is only a symptom.
-    fn waive_missing_coverage(&self, properties: &mut Vec<Property>) {
+    fn waive_missing_coverage(&self, properties: &mut Vec<Assessed>) {
         if let Some(allowed) = self.allowed_gaps {
             allow_coverage_gaps(allowed, properties);
         }
 
         // A cluster that is too slow to recover also completes too little. That would outrank its cause.
-        let is_undecided = |one: &Property| one.class == PropertyClass::Liveness && one.verdict == Outcome::Unknown;
+        let is_undecided = |one: &Assessed| one.class() == PropertyClass::Liveness && one.verdict() == Outcome::Unknown;
         if properties.iter().any(is_undecided) {
-            missing_coverage(properties).for_each(|gap| gap.verdict = Outcome::Unknown);
+            missing_coverage(properties).for_each(|gap| gap.excuse(Excuse::Undecided));
         }
 
         let Ok(live) = self.live_run else { return };
         let seen = live.run.seen;
-        let verdict = outcome(properties, seen.interrupted);
+        let verdict = decide(properties, seen.interrupted);
         if verdict == RunOutcome::Pass {
             properties.extend(live.undetected_defect_property());
         }
@@ -145,21 +148,18 @@ impl ObservedTest<'_> {
         // A run that ended early is expected to lack coverage. If that lack decides the outcome, it must remain a
         // failure, or the run could pass.
         if (seen.is_cut_short || !seen.started) && verdict != RunOutcome::InsufficientCoverage {
-            for gap in missing_coverage(properties) {
-                gap.verdict = Outcome::Vacuous;
-                gap.detail = format!("the run ended early: {}", gap.detail);
-            }
+            missing_coverage(properties).for_each(|gap| gap.excuse(Excuse::EndedEarly));
         }
     }
 }
 
-fn missing_coverage(properties: &mut [Property]) -> impl Iterator<Item = &mut Property> {
+fn missing_coverage(properties: &mut [Assessed]) -> impl Iterator<Item = &mut Assessed> {
     let all = properties.iter_mut();
-    all.filter(|one| one.verdict == Outcome::Fail && one.class == PropertyClass::Coverage)
+    all.filter(|one| one.verdict() == Outcome::Fail && one.class() == PropertyClass::Coverage)
 }
 
 /// Returns the row that says what was not checked, and why.
-fn skipped_property(skipped: &BTreeMap<Unobserved, Vec<&str>>) -> Option<Property> {
+fn skipped_property(skipped: &BTreeMap<Unobserved, Vec<&str>>) -> Option<Assessed> {
     let mut clauses = skipped.iter().filter_map(|(reason, subjects)| {
         let reason = reason.describe()?;
         Some(format!("{}: {reason}", listed(subjects.iter().unique())))

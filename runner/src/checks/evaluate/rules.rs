@@ -1,15 +1,17 @@
 //! The list of properties that every test is checked for.
 
 use tribunal_checker::{Consistency, ConsistencyModel, convergence, durability};
-use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, Property, PropertyClass};
+use tribunal_history::Property;
+use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Phase, PropertyClass};
 
 use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
-use crate::checks::liveness::{STALL_MAX, recovery_property};
+use crate::checks::liveness::{Recovery, STALL_MAX};
 use crate::checks::run::FinishedRun;
 use crate::checks::{exercised, observations, quorum};
 use crate::config::CheckResult;
 use crate::config::check::with_distinct_ids;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Adds the properties of one subject, or returns the reason why an observation that they need is missing.
@@ -50,9 +52,10 @@ impl Evaluation {
         let returned = add(self);
 
         let mut added = self.properties[first..].iter();
-        if let Some(untested) = added.find(|one| one.class == PropertyClass::Safety && one.verdict == Outcome::Vacuous)
+        if let Some(untested) =
+            added.find(|one| one.class() == PropertyClass::Safety && one.verdict() == Outcome::Vacuous)
         {
-            self.missing_witness.get_or_insert_with(|| untested.detail.clone());
+            self.missing_witness.get_or_insert_with(|| untested.to_gap());
         }
         returned
     }
@@ -66,9 +69,8 @@ fn consistency(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> 
     let was_stalled = test.nodes.is_ok_and(|nodes| nodes.seen.stall_max > STALL_MAX);
     let is_late = |finding: &Finding| finding.class == AnomalyClass::LeaseNeverEnded;
     for CheckResult { property, findings, .. } in &mut results {
-        if was_stalled && property.verdict == Outcome::Fail && !findings.is_empty() && findings.iter().all(is_late) {
-            property.verdict = Outcome::Unknown;
-            property.detail += " Tribunal itself was stalled, so this result is inconclusive.";
+        if was_stalled && property.verdict() == Outcome::Fail && !findings.is_empty() && findings.iter().all(is_late) {
+            property.make_undecided(" Tribunal itself was stalled, so this result is inconclusive.");
         }
     }
 
@@ -81,7 +83,7 @@ fn logs_and_assertions(test: &ObservedTest<'_>, found: &mut Evaluation) -> Obser
     let mut results = test.spec?.checks.extensions.assess_node_output(test.output?);
 
     // The lines and assertions that a file requires describe what its own faults should provoke.
-    results.retain(|result| test.live_run.is_ok() || result.property.class != PropertyClass::Coverage);
+    results.retain(|result| test.live_run.is_ok() || result.property.class() != PropertyClass::Coverage);
     found.require_witnesses(|found| found.add_results(results));
     Ok(())
 }
@@ -149,7 +151,7 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     }
 
     if let Some(agreement) = &seen.agreement {
-        properties.push(agreement.property(count));
+        properties.push(agreement.assess(count));
 
         // The divergence goes before the other findings, in its minimal form if one was found.
         let minimal = seen.narrowed.as_ref().map(|minimal| minimal.finding.clone());
@@ -158,10 +160,10 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     }
 
     if let Some(dumps) = &seen.holdings {
-        properties.push(dumps.property());
+        properties.push(dumps.assess());
         findings.extend(dumps.finding(events.last().map_or(0, Event::time_ns)));
     }
-    properties.extend(seen.acknowledged.clone());
+    properties.extend(seen.acknowledged.as_ref().map(Assessed::from));
     Ok(())
 }
 
@@ -192,11 +194,21 @@ fn quorum(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
 }
 
 fn crashes(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
-    let NodeStates { seen, requests, .. } = test.nodes?;
+    let NodeStates {
+        seen, exits, requests, ..
+    } = test.nodes?;
     if let Some(panics) = &seen.faulty_code {
-        found.properties.push(observations::no_panic_property(panics, requests));
+        let cause = test
+            .live_run
+            .ok()
+            .and_then(|live| live.run.measured.panic_cause.as_ref());
+        found
+            .properties
+            .push(observations::no_panic_property(panics, cause, requests));
     }
-    found.properties.push(observations::no_crash_property(seen, requests));
+    found
+        .properties
+        .push(observations::no_crash_property(seen, exits, requests));
     Ok(())
 }
 
@@ -208,8 +220,18 @@ fn recovery(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     }
 
     let served = activity.serving_nodes(Phase::Liveness);
-    let property = recovery_property(spec.checks.liveness_bound, test.nodes?.seen, &served, events, load);
-    found.properties.push(property);
+    // The client, and not the store, may be unable to read a key whose responses match no rule.
+    let is_understood = !activity.responses.counts.has_unusable_final_read();
+    let live = test.live_run.ok().filter(|_| is_understood);
+    let recovery = Recovery {
+        bound: spec.checks.liveness_bound,
+        seen: test.nodes?.seen,
+        served: &served,
+        unreadable_keys: live.map(|live| &live.run.measured.unreadable_keys),
+        events,
+        load,
+    };
+    found.properties.push(recovery.assess());
     Ok(())
 }
 
@@ -227,11 +249,17 @@ fn witnesses(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     let dead_function =
         workload.and_then(|(spec, responses)| responses.describe_dead_function(spec.supported_functions()?));
     let unreachable = workload.and_then(|(spec, _)| spec.checks.extensions.unreachable_check());
-    let unreachable = unreachable
-        .map(|name| format!("the check {name} never runs, because the client supports none of its `workloads`"));
+    let unreachable = unreachable.map(|name| {
+        Assessment::untested(format!(
+            "the check {name} never runs, because the client supports none of its `workloads`"
+        ))
+        .with_remedy("change that list, or add such a workload to the client")
+    });
+    let dead_function = dead_function
+        .map(|reason| Assessment::untested(reason).with_remedy("check the request with `tribunal doctor`"));
 
-    if let Some(reason) = dead_function.or(found.missing_witness.take()).or(unreachable) {
-        let gap = Assessment::untested(reason).fail_if_untested();
+    if let Some(gap) = dead_function.or(found.missing_witness.take()).or(unreachable) {
+        let gap = gap.fail_if_untested();
         found.properties.push(BuiltInProperty::Exercised.property(gap));
     }
     Ok(())
@@ -277,7 +305,7 @@ fn measurements(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()>
 /// Keeps whatever prevented the original run from passing, unless it was decided again.
 fn original_run(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     let Some(original) = test.original else { return Ok(()) };
-    let repeated = |old: &Property| found.properties.iter().find(|new| new.id == old.id);
+    let repeated = |old: &Property| found.properties.iter().find(|new| new.id() == old.id);
 
     // A check against another model asks only about the history.
     let is_model = |one: &&Property| {
@@ -293,9 +321,9 @@ fn original_run(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()>
         .properties
         .iter()
         .filter(|old| !matches!(old.verdict, Outcome::Pass | Outcome::Vacuous));
-    let mut kept = Vec::from_iter(problems.filter(|old| repeated(old).is_none()).cloned());
+    let mut kept = Vec::from_iter(problems.filter(|old| repeated(old).is_none()).map(Assessed::from));
     for property in &mut kept {
-        property.title += " (from the run's report)";
+        property.set_title(property.title().then(" (from the run's report)"));
     }
     found.properties.extend(kept);
     Ok(())

@@ -1,8 +1,9 @@
 //! What each way of testing observes. Every constructor names every field, so a new kind of observation does not compile
 //! until each source supplies it or gives a reason.
 
+use tribunal_history::crash::NodeExit;
 use tribunal_history::report::FunctionCounts;
-use tribunal_history::{Event, Property, Report};
+use tribunal_history::{Event, Report};
 
 use super::Unobserved::{EvaluatedElsewhere, NoSchedule, NoSystem, NoUsableRecording, NotStored};
 use super::{HistoryResults, NodeStates, ObservedTest, RecoveryProbe};
@@ -14,6 +15,7 @@ use crate::checks::run::{FinishedRun, LiveRun};
 use crate::config::CheckResult;
 use crate::config::extensions::NodeOutput;
 use crate::config::spec::RunSpec;
+use crate::verdict::Assessed;
 use crate::verdict::untested::CoverageGap;
 
 /// One run of the nodes in a crash test: a workload, or a recovery.
@@ -34,7 +36,7 @@ pub(crate) struct CrashTestTotals {
     pub responses: Responses,
     pub output: NodeOutput,
     /// Present if a node has exited without any fault.
-    pub unprovoked_exit: Option<Observations>,
+    pub unprovoked_exit: Option<(Observations, Vec<NodeExit>)>,
 }
 
 /// A history that was read from a file.
@@ -72,6 +74,7 @@ impl<'a> ObservedTest<'a> {
             output: Ok(&measured.output),
             nodes: Ok(NodeStates {
                 seen,
+                exits: &measured.exits,
                 count: spec.cluster.nodes.into(),
                 requests: live.checked.counts.iter().map(FunctionCounts::total).sum(),
             }),
@@ -106,6 +109,7 @@ impl<'a> ObservedTest<'a> {
             nodes: Ok(NodeStates {
                 seen,
                 count: spec.cluster.nodes.into(),
+                exits: &[],
                 requests: requests as u64,
             }),
             recovery: Ok(RecoveryProbe { events, activity, load }),
@@ -120,7 +124,7 @@ impl<'a> ObservedTest<'a> {
     pub fn of_crash_test(
         spec: &'a RunSpec,
         totals: Option<&'a CrashTestTotals>,
-        crash_states: &'a [Property],
+        crash_states: &'a [Assessed],
         allowed_gaps: Option<&'a [CoverageGap]>,
     ) -> Self {
         let exit = totals.and_then(|totals| totals.unprovoked_exit.as_ref());
@@ -130,7 +134,8 @@ impl<'a> ObservedTest<'a> {
             history: Err(EvaluatedElsewhere),
             responses: totals.map(|totals| &totals.responses),
             output: totals.map(|totals| &totals.output),
-            nodes: exit.ok_or(EvaluatedElsewhere).map(|seen| NodeStates {
+            nodes: exit.ok_or(EvaluatedElsewhere).map(|(seen, exits)| NodeStates {
+                exits,
                 seen,
                 count: spec.cluster.nodes.into(),
                 requests: 0,

@@ -17,12 +17,6 @@ use crate::config::check::operation_label;
 use crate::config::quorum::QuorumPromise;
 use crate::verdict::BuiltInProperty;
 
-/// Unlike the auditor of a simulation, a probe knows no log entry.
-pub(crate) fn is_from_probe(finding: &Finding) -> bool {
-    finding.property == BuiltInProperty::Quorum.id()
-        && finding.picture.as_ref().is_some_and(|picture| picture.entry.is_none())
-}
-
 /// Replaces each write that a finding knows only from a node's evidence with the client's operation. The response may never
 /// have reached a client, and then the finding has none.
 pub(crate) fn identify_writes(findings: &mut [Finding], events: &[Event], roles: &FunctionRoles) {

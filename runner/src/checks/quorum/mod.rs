@@ -11,14 +11,15 @@ mod tests;
 use std::collections::BTreeMap;
 
 use itertools::Itertools as _;
-use tribunal_history::{NodeId, Property};
+use tribunal_history::NodeId;
 use tribunal_reports::probes::ProbeTable;
 
-pub(crate) use self::finding::{MissedWrite, identify_writes, is_from_probe};
+pub(crate) use self::finding::{MissedWrite, identify_writes};
 pub(crate) use self::probe::{Acknowledgment, Means, Obstacle, Probe, ProbeResponse};
 use crate::config::quorum::QuorumPromise;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// What the probes of a run have observed.
@@ -42,11 +43,18 @@ pub(crate) struct QuorumProbes {
 
 /// Returns the property, and the coverage of its probes if the run has any. `has_evidence` is true if the nodes' own
 /// records are checked too.
-pub(super) fn properties(spec: &RunSpec, probes: Option<&QuorumProbes>, has_evidence: bool) -> Vec<Property> {
+pub(super) fn properties(spec: &RunSpec, probes: Option<&QuorumProbes>, has_evidence: bool) -> Vec<Assessed> {
     let reason = match (spec.config.quorum, probes, spec.system.quorum) {
         (Some(promise), Some(probes), _) => return probes.properties(spec, promise, has_evidence),
         _ if has_evidence || !spec.system.can_probe_quorum || spec.cluster.nodes < 2 => return Vec::new(),
-        (Some(_), None, _) => "the run ended before its probes".to_owned(),
+        (Some(_), None, _) => {
+            let gap = Assessment::untested("the quorum was not probed")
+                .with_remedy("fix the failure that came first, or probe with `tribunal quorum`");
+            return vec![
+                BuiltInProperty::Quorum.property(Assessment::untested("the run ended before its probes")),
+                BuiltInProperty::QuorumProbes.property(gap.fail_if_untested()),
+            ];
+        }
         (None, _, Some(promise)) => format!("not probed; add --quorum {}", promise.name()),
         (None, _, None) => r#"not declared; add quorum = "replicated" or "durable" to the system file"#.to_owned(),
     };
@@ -94,10 +102,13 @@ impl QuorumProbes {
         })
     }
 
-    fn properties(&self, spec: &RunSpec, promise: QuorumPromise, has_evidence: bool) -> Vec<Property> {
-        if self.violation(promise).is_some() {
+    fn properties(&self, spec: &RunSpec, promise: QuorumPromise, has_evidence: bool) -> Vec<Assessed> {
+        if let Some((probe, _)) = self.violation(promise) {
             let measured = self.describe_fewest("a write was acknowledged with as few as", "able to");
-            return vec![BuiltInProperty::Quorum.property(Assessment::violated(measured))];
+            return vec![
+                BuiltInProperty::Quorum
+                    .property(Assessment::violated(measured).with_promise(probe.means.promise().name())),
+            ];
         }
 
         let measured = self.describe_fewest("each write waited for", "to");

@@ -1,5 +1,6 @@
 use std::time::Duration;
 
+use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, Seq};
 use tribunal_workload::WriteKind;
 
@@ -8,6 +9,7 @@ use super::ProbeResponse::Waited;
 use super::QuorumPromise::{Durable, Replicated};
 use super::*;
 use crate::config::resolve::tests::resolved;
+use crate::verdict::outcome::decide;
 
 const REJECTED: ProbeResponse = ProbeResponse::Rejected { after: Duration::ZERO };
 
@@ -40,8 +42,17 @@ fn probed(voters: u16, probes: &[(Means, u16, ProbeResponse)]) -> QuorumProbes {
     }
 }
 
-fn assess(probes: &QuorumProbes, promise: QuorumPromise) -> Vec<Property> {
+fn assess(probes: &QuorumProbes, promise: QuorumPromise) -> Vec<Assessed> {
     probes.properties(&resolved(&[], |_| {}).expect("valid flags"), promise, false)
+}
+
+#[test]
+fn run_that_ended_before_its_probes_has_a_gap() {
+    let spec = resolved(&["--quorum=replicated"], |machine| {
+        machine.system.can_probe_quorum = true
+    });
+    let properties = properties(&spec.expect("valid flags"), None, false);
+    assert_eq!(decide(&properties, false), RunOutcome::InsufficientCoverage);
 }
 
 #[test]
@@ -74,21 +85,21 @@ fn failed_control_and_unpromised_syncs_are_only_measured() {
         &[(Pause, 2, Waited), (Pause, 1, Waited), (HoldSyncs, 0, acknowledged())],
     );
     let property = assess(&probes, Replicated).remove(0);
-    assert_eq!(property.verdict, Outcome::Pass);
+    assert_eq!(property.verdict(), Outcome::Pass);
     assert!(
         property
-            .detail
+            .detail()
             .contains("each write waited for 3 of 3 nodes to receive it, and 0 of 3 nodes to sync it"),
         "{property:?}"
     );
-    assert_eq!(assess(&probes, Durable)[0].verdict, Outcome::Fail);
+    assert_eq!(assess(&probes, Durable)[0].verdict(), Outcome::Fail);
 }
 
 #[test]
 fn store_that_cannot_be_held_is_neither_accused_nor_passed() {
     let mut probes = probed(3, &[(Pause, 1, Waited), (HoldSyncs, 1, Waited)]);
     probes.obstacles.insert(Durable, Obstacle::NeverSynced);
-    let verdicts = |promise| assess(&probes, promise).iter().map(|one| one.verdict).collect_vec();
+    let verdicts = |promise| assess(&probes, promise).iter().map(|one| one.verdict()).collect_vec();
     assert_eq!(verdicts(Durable), [Outcome::Vacuous, Outcome::Fail]);
     assert_eq!(verdicts(Replicated), [Outcome::Pass; 2]);
 }
@@ -103,9 +114,9 @@ fn gap_in_durability_still_reports_replication() {
         let mut probes = probed(3, &[(Pause, 2, Waited), (Pause, 1, response)]);
         probes.obstacles.insert(unprobed, Obstacle::DataUnchanged);
         let gap = assess(&probes, Durable).remove(1);
-        assert_eq!(gap.verdict, Outcome::Fail);
+        assert_eq!(gap.verdict(), Outcome::Fail);
         assert_eq!(
-            gap.detail.starts_with("writes are replicated on a majority"),
+            gap.detail().starts_with("writes are replicated on a majority"),
             is_reported,
             "{gap:?}"
         );
@@ -121,7 +132,7 @@ fn promised_failover_needs_a_majority_that_serves() {
     ] {
         let mut probes = probed(3, &[(Pause, 1, Waited), (Pause, 2, control)]);
         probes.promises_failover = promises_failover;
-        assert_eq!(assess(&probes, Replicated)[1].verdict, verdict);
+        assert_eq!(assess(&probes, Replicated)[1].verdict(), verdict);
     }
 }
 
@@ -141,6 +152,6 @@ fn promised_failover_covers_every_kind_of_write() {
         for probe in &mut probes.probes[2..] {
             probe.kinds = vec![WriteKind::Remove];
         }
-        assert_eq!(assess(&probes, Replicated)[1].verdict, verdict);
+        assert_eq!(assess(&probes, Replicated)[1].verdict(), verdict);
     }
 }

@@ -13,15 +13,15 @@ use std::time::Duration;
 use anyhow::{Context as _, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use tribunal_history::campaign::CampaignRun;
 use tribunal_history::names::UnknownName;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Record as _, Report};
 use tribunal_world_process::helper;
 
 use crate::batch::plan::split_command;
-use crate::batch::record::{harness_error_record, report_record};
+use crate::batch::record::RunRecord;
 use crate::config::settings::secrets::redact_error;
+use crate::output::RenderedTest;
 use crate::support::program;
 
 /// The key of a `[[runs]]` table that names its command.
@@ -62,7 +62,7 @@ impl OtherCommand {
     }
 
     /// Runs the command with `dir` for its runs. Returns its record, and the directory of its report.
-    pub fn run(&self, dir: &Path, abort: &AtomicBool) -> anyhow::Result<(CampaignRun, Option<PathBuf>)> {
+    pub fn run(&self, dir: &Path, abort: &AtomicBool) -> anyhow::Result<(RunRecord, Option<PathBuf>)> {
         fs::create_dir_all(dir).with_context(|| format!("cannot create {}", dir.display()))?;
         let [output, errors] = ["stdout", "stderr"].map(|name| dir.join(name));
         let mut child = Command::new(helper::path())
@@ -93,7 +93,8 @@ impl OtherCommand {
             let reason = errors
                 .split_once("error: ")
                 .map_or_else(|| status.to_string(), |(_, reason)| reason.trim().to_owned());
-            let mut run = harness_error_record(&redact_error(&format!("`{}` failed: {reason}", self.0[0]), &arguments));
+            let mut run =
+                RunRecord::of_harness_error(&redact_error(&format!("`{}` failed: {reason}", self.0[0]), &arguments));
             if abort.load(Ordering::SeqCst) {
                 run.outcome = RunOutcome::Interrupted;
             }
@@ -102,6 +103,9 @@ impl OtherCommand {
 
         let command = redact_error(report.commands.first().map_or("", String::as_str), &arguments);
         let dir = dir.join(&self.0[0]).join(&report.run.name);
-        Ok((report_record(report, "none", command, None), Some(dir)))
+        Ok((
+            RunRecord::new(RenderedTest::load(report, &dir)?, "none", command),
+            Some(dir),
+        ))
     }
 }

@@ -9,7 +9,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tribunal_history::Report;
 use tribunal_history::campaign::{CampaignPlan, CampaignRun, Shard};
 use tribunal_history::report::RunOutcome;
 
@@ -22,12 +21,13 @@ use crate::backend::Test;
 use crate::backend::fingerprint::fingerprint;
 use crate::backend::simulation::run as simulated;
 use crate::batch::plan::is_saved_test;
-use crate::batch::record::{harness_error_record, remove_empty_case_dirs, run_record};
+use crate::batch::record::{RunRecord, remove_empty_case_dirs};
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::config::resolve::CallerOptions;
 use crate::config::resolve::ignored::IgnoredSetting;
 use crate::config::{Registry, RunConfig};
 use crate::execution::Quiet;
+use crate::output::RenderedTest;
 use crate::support::STAMP;
 use crate::support::threads::cores;
 use crate::verdict::outcome::ExitPolicy;
@@ -198,7 +198,7 @@ fn needs_short_run(short: Duration, long: Duration, others: impl FnOnce() -> Dur
 
 impl TestSource for CampaignSource<'_> {
     type Test = (Planned, RunConfig);
-    type Output = anyhow::Result<(CampaignRun, Option<PathBuf>)>;
+    type Output = anyhow::Result<(RunRecord, Option<PathBuf>)>;
     type Error = FolderError;
 
     fn next(&mut self, time_left: Duration) -> Result<Option<Self::Test>, FolderError> {
@@ -245,7 +245,7 @@ impl TestSource for CampaignSource<'_> {
 
         let (mut run, dir) = ended
             .output
-            .unwrap_or_else(|error| (harness_error_record(&format!("{error:#}")), None));
+            .unwrap_or_else(|error| (RunRecord::of_harness_error(&format!("{error:#}")), None));
         run.case = index;
         run.seed = seed;
         run.took_ms = ended.took.as_millis() as u64;
@@ -264,7 +264,7 @@ impl TestSource for CampaignSource<'_> {
         // A run that was cut short proves nothing, and is repeated when the campaign is resumed.
         if run.outcome != RunOutcome::Interrupted {
             self.counts.finished += 1;
-            (self.on_run)(&run, self.counts);
+            (self.on_run)(&run.to_campaign_run(), self.counts);
             self.results.append(&run)?;
         }
         Ok(Some(run.outcome))
@@ -279,33 +279,41 @@ fn execute_run(
     config: &RunConfig,
     simulated_dirs: &AtomicUsize,
     abort: &Arc<AtomicBool>,
-) -> anyhow::Result<(CampaignRun, Option<PathBuf>)> {
+) -> anyhow::Result<(RunRecord, Option<PathBuf>)> {
     let test = Test::new(config, &Registry::default(), &CallerOptions::for_generated_test())?;
-    let (report, dir) = match test.has_virtual_time() {
+    let (rendered, dir) = match test.has_virtual_time() {
         true => simulate(&test, simulated_dirs, abort)?,
-        false => test.run_until_aborted(abort).map(|(report, dir)| (report, Some(dir)))?,
+        false => {
+            let (report, dir) = test.run_until_aborted(abort)?;
+            (RenderedTest::load(report, &dir)?, Some(dir))
+        }
     };
-    Ok((run_record(&test, report, None), dir))
+    Ok((RunRecord::of_test(&test, rendered), dir))
 }
 
 /// Runs a seed in virtual time. If it does not pass, it is run again to write its directory.
-fn simulate(test: &Test, dirs: &AtomicUsize, interrupted: &AtomicBool) -> anyhow::Result<(Report, Option<PathBuf>)> {
-    let first = simulated::run_in_memory(test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
+fn simulate(
+    test: &Test,
+    dirs: &AtomicUsize,
+    interrupted: &AtomicBool,
+) -> anyhow::Result<(RenderedTest, Option<PathBuf>)> {
+    let (first, .., first_end) =
+        simulated::render_in_memory(test, &ExitPolicy::default(), simulated::RunOptions::new(interrupted));
     let is_fine = matches!(
         first.report.verdict.outcome,
         RunOutcome::Pass | RunOutcome::InsufficientCoverage | RunOutcome::Interrupted
     );
     if is_fine || dirs.fetch_add(1, Ordering::SeqCst) >= SIMULATED_DIRS_MAX {
-        return Ok((first.report, None));
+        return Ok((first, None));
     }
     let (report, dir, ended) = simulated::run_test(test, &ExitPolicy::default(), &Quiet, interrupted, false)?;
-    if ended.summary.hash != first.ended.summary.hash && !interrupted.load(Ordering::SeqCst) {
+    if ended.summary.hash != first_end.summary.hash && !interrupted.load(Ordering::SeqCst) {
         anyhow::bail!(
             "the simulation is not deterministic: the same seed gave a different result: {}",
             dir.display()
         );
     }
-    Ok((report, Some(dir)))
+    Ok((RenderedTest::load(report, &dir)?, Some(dir)))
 }
 
 /// Returns the directory for all runs of a command other than `run`.

@@ -29,7 +29,7 @@ impl Results {
             let mut uncopied = Vec::new();
             // A search may run a seed again with other settings, so one shard can have it twice.
             let merged = self.done.clone();
-            let read = folder::visit(from, plan, |mut run| {
+            let read = folder::visit_records(from, plan, |mut run| {
                 if written.is_err() || merged.contains(&(run.case, run.seed)) {
                     return;
                 }

@@ -188,7 +188,10 @@ impl Regression {
         };
 
         let mut rate = FailureRate::default();
-        while rate.runs < runs && !rate.is_deterministic {
+        for _ in 0..runs.saturating_mul(2) {
+            if rate.runs >= runs || rate.is_deterministic {
+                break;
+            }
             let test = config.test(&Registry::default())?;
             rate.is_deterministic = test.has_virtual_time();
             let (report, _) = runner.run(test)?;
@@ -199,10 +202,17 @@ impl Regression {
                 _ => {}
             }
 
-            let is_violated = report
-                .properties
-                .iter()
-                .any(|one| one.id == self.property && one.verdict == Outcome::Fail);
+            // A run that could not check the property says nothing about the rate.
+            let has = |verdict| {
+                report
+                    .properties
+                    .iter()
+                    .any(|one| one.id == self.property && one.verdict == verdict)
+            };
+            let is_violated = has(Outcome::Fail);
+            if !is_violated && (has(Outcome::Unknown) || has(Outcome::Vacuous)) {
+                continue;
+            }
             rate.runs += 1;
             rate.failed += u32::from(is_violated);
             runner.status(&format!(

@@ -10,10 +10,10 @@ use tribunal_history::{AnomalyClass, Report};
 use super::decide::Decision;
 use super::source::has_single_client;
 use super::{CheckEvent, HistoryCheck, InitialState};
+use crate::output::headline;
 use crate::output::recheck::{self, ReportExtras, Source};
-use crate::output::report::ReportDraft;
-use crate::verdict::headline::headline;
-use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::output::{Sources, TestResults, sentence};
+use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::{Assessment, BuiltInProperty};
 
 impl HistoryCheck<'_> {
@@ -22,7 +22,7 @@ impl HistoryCheck<'_> {
         let (source, extras) = self.report_inputs(decision);
         let results = (decision.verdict.clone(), decision.other_verdicts.clone());
         let (found, _) = recheck::evaluate(&source, (&decision.events, &decision.counts), results, &extras);
-        let outcome = outcome(&found.properties, false);
+        let outcome = decide(&found.properties, false);
         (
             outcome,
             headline(outcome, &found.properties, &found.findings, String::new),
@@ -137,9 +137,9 @@ pub fn unfinished_report(history: &Path, reason: &str, violation: Option<&str>, 
     };
     let property =
         BuiltInProperty::Consistency.property_with_name("consistency", "The history is consistent", assessment);
-    let headline = property.detail.clone();
 
-    let mut draft = ReportDraft::new(run, &[], 0);
+    let mut draft = TestResults::new(run, &[], 0);
+    draft.headline = sentence(property.note());
     draft.properties.push(property);
-    draft.finish(policy, headline)
+    draft.render(policy, Sources::default()).report
 }

@@ -18,6 +18,8 @@ use tribunal_world_process::disk::monotonic_ns;
 use super::execute::{ClusterSession, DEPTH_MAX};
 use super::history::ClientOperation;
 use super::symptom::Symptom;
+use super::symptom::SymptomKind;
+use super::symptom::{READS_FAIL, READS_NEVER_END, WRITES_FAIL};
 use crate::config::BoxClient;
 use crate::config::spec::RunSpec;
 use crate::support::threads::lock;
@@ -85,7 +87,7 @@ impl<'a> CrashClient<'a> {
 
     /// Writes to a key until that succeeds.
     pub async fn write(&mut self, key: &str) -> Result<(), Symptom> {
-        self.retry("writes fail", |generator| generator.write(key)).await
+        self.retry(WRITES_FAIL, |generator| generator.write(key)).await
     }
 
     /// Like [`CrashClient::write`], but an indeterminate attempt does not retire the client's own process. Its reads before
@@ -99,7 +101,7 @@ impl<'a> CrashClient<'a> {
     }
 
     /// Performs operations until one succeeds. `kind` is the symptom if none does.
-    pub async fn retry(&mut self, kind: &str, next: impl Fn(&mut dyn Generator) -> Op) -> Result<(), Symptom> {
+    pub async fn retry(&mut self, kind: SymptomKind, next: impl Fn(&mut dyn Generator) -> Op) -> Result<(), Symptom> {
         let patience = self.session.patience;
         let began = Instant::now();
         loop {
@@ -149,7 +151,7 @@ impl<'a> CrashClient<'a> {
         let Some(first) = keys.pop_first() else { return Ok(()) };
 
         // Most nodes recover within milliseconds, and the final reads wait much longer between two attempts.
-        self.retry("reads fail", |generator| generator.read(&first)).await?;
+        self.retry(READS_FAIL, |generator| generator.read(&first)).await?;
         keys.extend((!self.generator.is_read_out(&first)).then_some(first));
 
         let session = self.session;
@@ -160,9 +162,9 @@ impl<'a> CrashClient<'a> {
         }
 
         let (kind, reason) = match self.last_error() {
-            Some(error) => ("reads fail", error),
+            Some(error) => (READS_FAIL, error),
             None => (
-                "reads never end",
+                READS_NEVER_END,
                 "it still returns data, or accepts no connection".to_owned(),
             ),
         };

@@ -1,10 +1,11 @@
 //! Passes one run of the nodes to the evaluator, and turns its worst violation into a symptom.
 
 use anyhow::bail;
-use tribunal_history::{Event, Outcome, Phase, Property, PropertyClass};
+use tribunal_history::{Event, Outcome, Phase, PropertyClass};
 
 use super::execute::{ClusterExecutor, ExecutionRecord};
 use super::report::UNDECIDED_FILE;
+use super::symptom::{CHECK_FAILS, REPORTS_PROBLEM, STOPS_SERVING};
 use super::symptom::{EXITS, Symptom};
 use crate::checks::activity::ClientActivity;
 use crate::checks::evaluate::{Evaluation, ObservedTest, RecordedExecution};
@@ -15,7 +16,9 @@ use crate::config::check::{run_check, with_distinct_ids};
 use crate::config::extensions::NodeOutput;
 use crate::config::spec::RunSpec;
 use crate::config::{CheckResult, History};
+use crate::output::sentence;
 use crate::support::threads::lock;
+use crate::verdict::Assessed;
 use crate::verdict::BuiltInProperty;
 
 /// The checks that can be trusted with a history. The user's own may rely on reads that it never got to.
@@ -113,14 +116,14 @@ pub(super) fn evaluate_execution(
     };
     let evaluation = ObservedTest::of_recorded_execution(spec, recorded).evaluate();
 
-    let with = |verdict| evaluation.properties.iter().find(|one| one.verdict == verdict);
+    let with = |verdict| evaluation.properties.iter().find(|one| one.verdict() == verdict);
     if let Some(error) = with(Outcome::Error).filter(|_| evaluation.findings.is_empty()) {
-        bail!("{}", error.detail);
+        bail!(sentence(error.note()));
     }
     Ok(ExecutionVerdict {
         symptom: worst_symptom(&evaluation, &results, execution.symptom.clone()),
         has_held: results.first().is_some_and(|main| main.outcome() == Outcome::Pass),
-        undecided: with(Outcome::Unknown).map(|property| property.detail.clone()),
+        undecided: with(Outcome::Unknown).map(|property| sentence(property.note())),
         responses: activity.responses.counts,
         of_history: results,
     })
@@ -130,7 +133,7 @@ pub(super) fn evaluate_execution(
 /// be excused later, so it must not stand for a violation that cannot.
 fn worst_symptom(evaluation: &Evaluation, of_history: &[CheckResult], ended: Option<Symptom>) -> Option<Symptom> {
     let is_of_history =
-        |id: &str| id == BuiltInProperty::Durability.id() || of_history.iter().any(|one| one.property.id == id);
+        |id: &str| id == BuiltInProperty::Durability.id() || of_history.iter().any(|one| one.property.id() == id);
     if let Some(finding) = evaluation
         .findings
         .iter()
@@ -139,20 +142,19 @@ fn worst_symptom(evaluation: &Evaluation, of_history: &[CheckResult], ended: Opt
         return Some(Symptom::from_finding(finding.clone()));
     }
 
-    let is_violated = |one: &&Property| one.verdict == Outcome::Fail && one.class != PropertyClass::Coverage;
+    let is_violated = |one: &&Assessed| one.verdict() == Outcome::Fail && one.class() != PropertyClass::Coverage;
     let Some(violated) = evaluation.properties.iter().find(is_violated) else {
         return ended;
     };
+    let detail = sentence(violated.note());
     Some(match ended {
-        _ if is_of_history(&violated.id) => Symptom::with_message("a check fails", &violated.detail),
+        _ if is_of_history(&violated.id()) => Symptom::with_message(CHECK_FAILS, &detail, violated.quote()),
         // The exit says more than the line that the node has logged about it.
         Some(exit) if exit.kind == EXITS => Symptom {
             is_outage: false,
             ..exit
         },
-        _ if violated.class == PropertyClass::Liveness => {
-            Symptom::new("a node stops serving", &violated.detail).into_outage()
-        }
-        _ => Symptom::with_message("the node reports a problem", &violated.detail),
+        _ if violated.class() == PropertyClass::Liveness => Symptom::new(STOPS_SERVING, &detail).into_outage(),
+        _ => Symptom::with_message(REPORTS_PROBLEM, &detail, violated.quote()),
     })
 }

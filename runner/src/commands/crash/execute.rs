@@ -240,7 +240,7 @@ impl<'a> ClusterExecutor<'a> {
             if sampled.elapsed() >= SAMPLE_INTERVAL {
                 sampled = Instant::now();
                 let load = &session.execution.borrow().load;
-                load.sample(monotonic_ns(), self.cluster.cluster().cpu_waits());
+                load.sample(monotonic_ns(), self.cluster.cluster().thread_times());
             }
 
             if let Some(symptom) = nodes

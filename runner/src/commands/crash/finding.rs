@@ -16,6 +16,8 @@ use super::symptom::Symptom;
 use super::{explain, picture};
 use crate::verdict::BuiltInProperty;
 
+const AFTER_A_CRASH: &str = "after a crash";
+
 /// A crash state from which the nodes did not recover.
 pub(super) struct FailedState {
     pub state: CrashState,
@@ -61,8 +63,7 @@ impl FailedState {
     /// does, since most bugs show in several steps.
     pub fn causal_conditions(&self) -> BTreeSet<FailureCondition> {
         let mut conditions = self.conditions.clone();
-        if !self.symptom.signature.is_empty() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_)))
-        {
+        if self.symptom.cause.is_some() || conditions.iter().any(|one| matches!(one, FailureCondition::Loses(_))) {
             conditions.retain(|condition| !matches!(condition, FailureCondition::Step(_)));
         }
         conditions
@@ -94,12 +95,10 @@ impl CrashFinding {
         let (effect, mut finding) = match symptom.finding.take() {
             Some(finding) => (symptom.detail.clone(), *finding),
             None => {
-                let sentence = format!("{}{}, {}.", when[..1].to_uppercase(), &when[1..], symptom.describe());
-                let mut finding = Finding::new(
-                    property,
-                    AnomalyClass::BrokenPromise,
-                    sentence.replacen("After a ", "After the ", 1),
-                );
+                let when_exactly = if when == AFTER_A_CRASH { "after the crash" } else { when };
+                let (initial, rest) = when_exactly.split_at(1);
+                let sentence = format!("{}{rest}, {}.", initial.to_uppercase(), symptom.describe());
+                let mut finding = Finding::new(property, AnomalyClass::BrokenPromise, sentence);
                 finding.time_ns = history.last().map_or(0, Event::time_ns);
                 (format!("{} {when}", symptom.kind), finding)
             }
@@ -107,12 +106,9 @@ impl CrashFinding {
         property.clone_into(&mut finding.property);
 
         // The edges of a cycle must stay at the end of its sentence.
-        let edges_at = finding
-            .sentence
-            .find(" T1 must precede T")
-            .unwrap_or(finding.sentence.len());
-        let (lead, edges) = finding.sentence.split_at(edges_at);
-        finding.sentence = format!("{} {explanation}{edges}", abbreviate_long_lists(lead));
+        let mut lines = tribunal_reports::finding_lines(&finding);
+        lines[0] = format!("{} {explanation}", abbreviate_long_lists(&lines[0]));
+        finding.sentence = lines.join(" ");
         Self {
             kind,
             symptom,
@@ -142,7 +138,7 @@ impl CrashFinding {
             rows: picture::file_operation_rows(&failed.state),
             crashes: picture::crash_fault_summaries(&failed.state),
             logs: failed.logs,
-            ..Self::new(failed.symptom, "after a crash", &cause, &explanation, failed.history)
+            ..Self::new(failed.symptom, AFTER_A_CRASH, &cause, &explanation, failed.history)
         }
     }
 
@@ -209,7 +205,7 @@ impl CrashFinding {
     pub fn is_same_cause(&self, other: &Self) -> bool {
         let mut differences = self.conditions.symmetric_difference(&other.conditions);
         self.symptom.is_same_symptom(&other.symptom)
-            && !self.symptom.signature.is_empty()
+            && self.symptom.cause.is_some()
             && differences.all(|one| matches!(one, FailureCondition::SecondCrash | FailureCondition::NoResponse))
     }
 
@@ -247,7 +243,11 @@ mod tests {
     use super::*;
 
     fn finding(message: &str, conditions: &[FailureCondition]) -> CrashFinding {
-        let symptom = Symptom::with_message("the node exits", message);
+        let symptom = Symptom::with_message(
+            super::super::symptom::EXITS,
+            message,
+            Some(message).filter(|text| !text.is_empty()),
+        );
         CrashFinding {
             conditions: conditions.iter().cloned().collect(),
             ..CrashFinding::new(symptom, "after a crash", &format!("{conditions:?}"), "", Vec::new())

@@ -10,7 +10,8 @@ use tribunal_world_process::cluster::RecordedCluster;
 use tribunal_world_process::disk::model::{DiskModel, FileTree, Loss};
 use tribunal_world_process::disk::{FileOperation, RecordingSettings, monotonic_ns};
 
-use super::symptom::{BREAKS_PROTOCOL, EXITS, FLOODS_DISK, Symptom};
+use super::symptom::DOES_NOT_START;
+use super::symptom::{BREAKS_PROTOCOL, FLOODS_DISK, FLOODS_OUTPUT, Symptom};
 
 /// The data directory of each node.
 pub(super) type ClusterFiles = BTreeMap<NodeId, FileTree>;
@@ -116,7 +117,7 @@ impl<'a> Nodes<'a> {
             while let Some(reason) = self.cluster.unready(node).await {
                 if began.elapsed() > patience {
                     return Err(Symptom::timeout(
-                        "the node does not start",
+                        DOES_NOT_START,
                         patience,
                         &self.prefix_with_node_name(node, &reason),
                     ));
@@ -198,9 +199,9 @@ impl<'a> Nodes<'a> {
     }
 
     pub fn detect_node_exit(&self) -> Option<Symptom> {
-        let exit = |node| Some(self.prefix_with_node_name(node, &self.cluster.exit(node)?));
-        let exit = self.running().into_iter().find_map(exit)?;
-        Some(Symptom::with_message(EXITS, &exit).into_outage())
+        let (exit, detail) = self.running().into_iter().find_map(|node| self.cluster.crash(node))?;
+        let detail = self.prefix_with_node_name(exit.process().0, &detail);
+        Some(Symptom::from_exit(exit.redacted(|text| self.cluster.hide_secrets(text)), &detail).into_outage())
     }
 
     /// Returns the first protocol error of a client in this run. Corrupt data can cause one.
@@ -213,12 +214,7 @@ impl<'a> Nodes<'a> {
     pub fn detect_excessive_output(&self) -> Option<Symptom> {
         let mut sizes = self.running().into_iter().flat_map(|node| {
             [
-                (
-                    node,
-                    "the node floods its output",
-                    self.cluster.printed_bytes(node),
-                    LOG_BYTES_MAX,
-                ),
+                (node, FLOODS_OUTPUT, self.cluster.printed_bytes(node), LOG_BYTES_MAX),
                 (
                     node,
                     FLOODS_DISK,

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
+use tribunal_history::NodeId;
+use tribunal_history::fault::Injected;
 use tribunal_history::report::FaultSummary;
-use tribunal_history::{Fault, NodeId};
 use tribunal_reports::{FileOperationMark as Mark, FileOperationRow};
 
 use super::history::{ClientOperation, DOWNTIME_NS};
@@ -161,7 +162,7 @@ pub(super) fn crash_fault_summaries(state: &CrashState) -> Vec<FaultSummary> {
             .unwrap_or(0)
             .saturating_sub(origin_ns);
         let next_ns = steps.get(before.len()).map(|next| next.invoked_ns - origin_ns);
-        let fault = Fault::Recorded { name: name.to_owned() };
+        let fault = Injected::CrashState(name).to_fault();
         FaultSummary {
             step,
             kind: fault.kind(),

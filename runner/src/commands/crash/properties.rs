@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::Property;
 use tribunal_history::text::listed;
 use tribunal_reports::{grouped, plural};
 
@@ -13,6 +12,7 @@ use super::results::{FileOperationCoverage, SearchResults};
 use crate::checks::evaluate::ObservedTest;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, harness_status};
 
 /// Number of kinds of file that a property lists.
@@ -32,7 +32,7 @@ const SITUATIONS: [(CrashKind, &str, &str); 3] = [
     ),
 ];
 
-pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<String>) -> Vec<Property> {
+pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<String>) -> Vec<Assessed> {
     let status = errors
         .first()
         .map_or(Ok("no errors".to_owned()), |error| Err(Assessment::error(error)));
@@ -57,7 +57,7 @@ pub(super) fn properties(results: &SearchResults, spec: &RunSpec, errors: Vec<St
     observations.evaluate().properties
 }
 
-fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Property>) {
+fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Assessed>) {
     let plan = CrashPlan::from_spec(spec);
     properties.extend([
         crash_points_property(results, &plan, spec.time_limit),
@@ -85,7 +85,7 @@ fn add_coverage(results: &SearchResults, spec: &RunSpec, properties: &mut Vec<Pr
 }
 
 /// Returns a row for each step of the tour.
-fn tour_step_properties(results: &SearchResults) -> impl Iterator<Item = Property> {
+fn tour_step_properties(results: &SearchResults) -> impl Iterator<Item = Assessed> {
     results.tour.iter().map(|(name, step)| {
         let states = plural(step.states_tried, "state");
         let reason = step.miss.as_ref().map_or("no tour has finished it", |miss| &miss.0);
@@ -107,7 +107,7 @@ fn tour_step_properties(results: &SearchResults) -> impl Iterator<Item = Propert
     })
 }
 
-fn bare_quorum_property(results: &SearchResults) -> Property {
+fn bare_quorum_property(results: &SearchResults) -> Assessed {
     BuiltInProperty::BareQuorum.property(Assessment::pass_if_observed(
         results.quorums.values().map(|served| served.succeeded).sum::<u64>(),
         |count| {
@@ -159,14 +159,14 @@ pub(super) fn describe_limits(results: &SearchResults, spec: &RunSpec) -> String
 }
 
 /// Points out that only one node of a cluster was tested. A store may sync less once it has peers.
-fn single_node_property(spec: &RunSpec) -> Option<Property> {
+fn single_node_property(spec: &RunSpec) -> Option<Assessed> {
     let usual = spec.cluster.usual_nodes;
     let reason = format!("only one node was started; to test the cluster, use --nodes {usual}");
     (spec.cluster.nodes == 1 && usual > 1).then(|| BuiltInProperty::WholeCluster.property(Assessment::untested(reason)))
 }
 
 /// Names the workloads of the system that this test leaves out. Only some of them check that a transaction is atomic.
-fn untested_workloads_property(spec: &RunSpec) -> Option<Property> {
+fn untested_workloads_property(spec: &RunSpec) -> Option<Assessed> {
     let tested = spec.clients.workload.name();
     let others = spec
         .system
@@ -178,7 +178,7 @@ fn untested_workloads_property(spec: &RunSpec) -> Option<Property> {
     (!others.is_empty()).then(|| BuiltInProperty::Workloads.property(Assessment::untested(reason)))
 }
 
-fn recovery_property(results: &SearchResults, spec: &RunSpec) -> Property {
+fn recovery_property(results: &SearchResults, spec: &RunSpec) -> Assessed {
     let tried = plural(results.tried.values().sum::<u64>(), "state");
     let retried = match (results.retried.count, &results.retried.last) {
         (0, _) => String::new(),
@@ -216,7 +216,7 @@ fn recovery_property(results: &SearchResults, spec: &RunSpec) -> Property {
     }
 }
 
-fn recordings_property(results: &SearchResults, plan: &CrashPlan) -> Property {
+fn recordings_property(results: &SearchResults, plan: &CrashPlan) -> Assessed {
     let cut = format!(
         "cut short after {} file operations",
         grouped(plan.file_operations_max() as u64)
@@ -271,15 +271,18 @@ pub(super) fn coverage_shortfall(results: &SearchResults, plan: &CrashPlan) -> O
 }
 
 /// Returns the property that keeps a test which was too short from passing.
-fn crash_points_property(results: &SearchResults, plan: &CrashPlan, time_limit: Duration) -> Property {
+fn crash_points_property(results: &SearchResults, plan: &CrashPlan, time_limit: Duration) -> Assessed {
     let assessment = match coverage_shortfall(results, plan) {
-        _ if results.coverage.len() == 1 => Assessment::untested("the node did not write to {data}"),
+        _ if results.coverage.len() == 1 => {
+            Assessment::untested("the node did not write to {data}").with_remedy("make the store keep its files there")
+        }
         Some((when, share)) => {
             // Twice the time that the rest would take at this pace, rounded up to half minutes. The factor is capped,
             // because recording takes much of a very short test.
             let needed = (time_limit + results.overtime).as_secs_f64() * (2.0 / share).min(8.0);
             let seconds = (needed / 30.0).ceil() * 30.0;
-            Assessment::untested(format!("time ran out {when}; run again with --time-limit {seconds}s"))
+            Assessment::untested(format!("time ran out {when}"))
+                .with_remedy(format!("run again with --time-limit {seconds}s"))
         }
         None => {
             let kinds = results.coverage.values().filter(|kind| kind.points_tried > 0).count();
@@ -294,7 +297,7 @@ fn crash_points_property(results: &SearchResults, plan: &CrashPlan, time_limit: 
     )
 }
 
-fn file_operation_properties(results: &SearchResults) -> Vec<Property> {
+fn file_operation_properties(results: &SearchResults) -> Vec<Assessed> {
     let kinds = results.coverage.iter();
     let by_verb = kinds.filter_map(|(name, kind)| Some((name.split_once(' ')?, kind)));
 
@@ -355,7 +358,7 @@ pub(super) mod tests {
     use crate::commands::crash::symptom::Symptom;
     use crate::commands::crash::tour::StepCoverage;
     use crate::config::resolve::tests::resolved;
-    use crate::verdict::outcome::{exit_code, outcome};
+    use crate::verdict::outcome::{decide, exit_code};
 
     const CLUSTER: &[&str] = &["--nodes=3"];
 
@@ -376,19 +379,19 @@ pub(super) mod tests {
     }
 
     /// Returns the exit code and one property of a sufficient test, after a change to its results.
-    fn verdict_after_change(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Property) {
+    fn verdict_after_change(id: &str, flags: &[&str], change: impl FnOnce(&mut SearchResults)) -> (u8, Assessed) {
         let mut results = sufficient_results();
         change(&mut results);
 
         let mut flags = flags.to_vec();
         flags.extend((flags != CLUSTER).then_some("--nodes=1"));
         let all = properties(&results, &resolved(&flags, |_| {}).expect("valid flags"), Vec::new());
-        let code = exit_code(outcome(&all, false));
-        (code, all.into_iter().find(|property| property.id == id).expect(id))
+        let code = exit_code(decide(&all, false));
+        (code, all.into_iter().find(|property| property.id() == id).expect(id))
     }
 
     /// Returns a property before and after a change that must turn exit code 0 into 3.
-    fn with_gap(id: &str, change: impl FnOnce(&mut SearchResults)) -> [Property; 2] {
+    fn with_gap(id: &str, change: impl FnOnce(&mut SearchResults)) -> [Assessed; 2] {
         let cases = [
             verdict_after_change(id, &[], |_| {}),
             verdict_after_change(id, &[], change),
@@ -402,9 +405,13 @@ pub(super) mod tests {
         let id = BuiltInProperty::CrashRecovery.id();
         let [held, untested] = with_gap(id, |results| results.witnesses = 0);
         let (_, failed) = verdict_after_change(id, &[], |results| {
-            results
-                .findings
-                .push(CrashFinding::new(Symptom::new("", ""), "later", "", "", Vec::new()))
+            results.findings.push(CrashFinding::new(
+                Symptom::new(crate::commands::crash::symptom::EXITS, ""),
+                "later",
+                "",
+                "",
+                Vec::new(),
+            ))
         });
         BuiltInProperty::CrashRecovery.assert_expected_outcomes([held, failed, untested]);
     }

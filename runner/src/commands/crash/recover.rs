@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
 use tribunal_checker::{convergence, durability};
 use tribunal_history::text::listed;
-use tribunal_history::{NodeId, Outcome, Property};
+use tribunal_history::{NodeId, Outcome};
 use tribunal_world_process::disk::RecordingSettings;
 
 use super::client::{CrashClient, generator_count};
@@ -21,10 +21,12 @@ use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionReco
 use super::history::{ClientOperation, build_history};
 use super::nodes::ClusterFiles;
 use super::symptom::{DIVERGES, Symptom};
+use super::symptom::{INTEGRITY_FAILS, LAGS, READS_FAIL, REVISION_GOES_BACK};
 use crate::checks::agreement::{Agreement, Members};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::ReplicaComparison;
 use crate::support::threads::lock;
+use crate::verdict::Assessed;
 
 /// Time for replicas that may return stale data to show a write, as in an ordinary run.
 const STALENESS_MAX: Duration = Duration::from_secs(3);
@@ -119,7 +121,7 @@ impl ClusterExecutor<'_> {
         let cluster = self.cluster.cluster();
         for node in cluster.hosts().into_iter().filter(|node| cluster.serves_clients(*node)) {
             if let Some(error) = self.cluster.check_integrity(node, checks.liveness_bound).await {
-                return Some(Symptom::with_message("the integrity check fails", &error));
+                return Some(Symptom::with_message(INTEGRITY_FAILS, &error, Some(&error)));
             }
         }
         None
@@ -134,7 +136,7 @@ fn revision_regression(before: &[Arc<ClientOperation>], after: &[ClientOperation
     let found = reads.filter_map(ClientOperation::revision).min()?;
 
     let detail = format!("a read returned revision {found}, but {acknowledged} had been acknowledged");
-    (found < acknowledged).then(|| Symptom::new("the revision goes back", &detail))
+    (found < acknowledged).then(|| Symptom::new(REVISION_GOES_BACK, &detail))
 }
 
 async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) -> Result<(), AbortReason> {
@@ -225,7 +227,7 @@ async fn send_and_poll(session: &ClusterSession<'_>, client: &mut CrashClient<'_
 
     let began = Instant::now();
     loop {
-        client.retry("reads fail", |generator| generator.read(key)).await?;
+        client.retry(READS_FAIL, |generator| generator.read(key)).await?;
         if !client.generator.is_read_out(key) || began.elapsed() > session.executor.spec.checks.liveness_bound {
             return client.read_all(&[key.to_owned()].into()).await;
         }
@@ -244,7 +246,7 @@ pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<boo
             .await
             .map(Box::new);
         let Some(dumps) = &dumps else { return Ok(false) };
-        dumps.property()
+        dumps.assess()
     } else {
         let nodes = session.nodes.all();
         let clients = nodes
@@ -253,23 +255,23 @@ pub(super) async fn compare_replicas(session: &ClusterSession<'_>) -> Result<boo
         let mut agreement = Agreement::default();
         let mut members = Members::new(clients, session.patience);
         members.rest(&executor.env, session.patience, &mut agreement).await;
-        agreement.property(nodes.len())
+        agreement.assess(nodes.len())
     };
 
     replica_comparison_result(&property, began.elapsed() >= session.patience)
         .map_err(|symptom| Symptom { dumps, ..symptom })
 }
 
-pub(super) fn replica_comparison_result(property: &Property, is_timeout: bool) -> Result<bool, Symptom> {
-    let kind = match property.verdict {
+pub(super) fn replica_comparison_result(property: &Assessed, is_timeout: bool) -> Result<bool, Symptom> {
+    let kind = match property.verdict() {
         Outcome::Fail => DIVERGES,
-        Outcome::Unknown => "a replica does not catch up",
+        Outcome::Unknown => LAGS,
         verdict => return Ok(verdict == Outcome::Pass),
     };
     Err(Symptom {
         is_outage: kind != DIVERGES,
         is_timeout,
-        ..Symptom::new(kind, &property.detail)
+        ..Symptom::new(kind, &crate::output::sentence(property.note()))
     })
 }
 

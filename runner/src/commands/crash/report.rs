@@ -15,9 +15,8 @@ use super::finding::CrashFinding;
 use super::properties::{describe_limits, properties, sum_coverage};
 use super::saved::node_directory;
 use super::{FindingKind, SearchResults, SharedSearchState};
-use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, evidence, write_report};
+use crate::output::{RunError, Sources, TestResults, evidence};
 use crate::support::nanos;
 use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::severity;
@@ -51,22 +50,14 @@ pub(super) fn write(
             })?;
             dumps.add_differences(&mut finding.finding);
         }
-        if let FindingKind::Exit(message) = &finding.kind {
-            let cause = message
-                .split("; its last line")
-                .next()
-                .and_then(|cause| cause.rsplit(": ").next());
-            if let Some((node, log)) = finding
-                .logs
-                .iter()
-                .find(|(_, log)| log.contains(cause.unwrap_or_default()))
-            {
-                add_excerpt(
-                    &mut finding.finding,
-                    &format!("The last output of {node}"),
-                    &stack_trace(log),
-                );
-            }
+        if let FindingKind::Exit(node, _) = finding.kind
+            && let Some(log) = finding.logs.get(&node)
+        {
+            add_excerpt(
+                &mut finding.finding,
+                &format!("The last output of {node}"),
+                &stack_trace(log),
+            );
         }
     }
 
@@ -96,10 +87,15 @@ pub(super) fn write(
         duration_ns: nanos(shared.began.elapsed()),
         disk: Some(format!("simulated crash states {crashes}")),
     };
-    let mut draft = ReportDraft::new(run, events, events.last().map_or(0, Event::time_ns));
+    let mut draft = TestResults::new(run, events, events.last().map_or(0, Event::time_ns));
     draft.properties = properties(&results, spec, shared.harness.errors());
-    draft.properties.sort_by_key(|property| severity(property.verdict));
+    draft.properties.sort_by_key(|property| severity(property.verdict()));
     draft.findings = results.findings.iter().map(|one| one.finding.clone()).collect();
+    let causes = results.findings.iter().map(|one| match one.kind {
+        FindingKind::History(_) => None,
+        _ => Some(one.symptom.full_cause()),
+    });
+    draft.causes = causes.collect();
     draft.faults = results
         .findings
         .first()
@@ -108,19 +104,19 @@ pub(super) fn write(
     draft.operations = tribunal_reports::function_counts(&pair(events).unwrap_or_default());
     draft.commands = vec![spec.record.command()];
     draft.interrupted = is_interrupted;
-    let headline = match results
+    draft.headline = match results
         .findings
         .first()
         .filter(|_| draft.outcome() == RunOutcome::Violation)
     {
         Some(finding) => finding.headline.clone(),
-        None if spec.config.crash_state.is_some() => draft.headline(|| {
+        None if spec.config.crash_state.is_some() => draft.usual_headline(|| {
             format!(
                 "recovered from the saved crash state {}; no other state was tried",
                 plural(results.witnesses, "time")
             )
         }),
-        None => draft.headline(|| {
+        None => draft.usual_headline(|| {
             let all = sum_coverage(results.coverage.values());
             format!(
                 "recovered from {} {crashes} · tried {} of {} crash points · {}{}",
@@ -132,10 +128,13 @@ pub(super) fn write(
             )
         }),
     };
-    let mut report = draft.finish(policy, headline);
-    evidence::prepare_for_sharing(&mut report, shared.test.backend.system_file());
-    write_report(&mut report, dir, events, &[])?;
-    Ok(report)
+    let sources = Sources {
+        file: shared.test.backend.system_file(),
+        ..Sources::default()
+    };
+    let mut rendered = draft.render(policy, sources);
+    rendered.write(dir, events, &[])?;
+    Ok(rendered.report)
 }
 
 fn save_finding(finding: &CrashFinding, directory: &Path) -> io::Result<()> {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use tribunal_history::{Event, NodeId, Outcome, Property};
+use tribunal_history::{Event, NodeId, Outcome};
 
 use super::finding::CrashFinding;
 use super::history::build_history;
@@ -13,6 +13,7 @@ use super::recording::{CrashKind, Recording};
 use super::tour::{StepCoverage, StepRecord, TourLog};
 use crate::checks::evaluate::CrashTestTotals;
 use crate::execution::tour::NoEffectReason;
+use crate::verdict::Assessed;
 
 #[derive(Default)]
 pub(super) struct SearchResults {
@@ -52,7 +53,7 @@ pub(super) struct SearchResults {
     /// The history of the first recording.
     pub history: Vec<Event>,
     /// For each check beside the workload's own, its row as long as no history has exercised it.
-    pub unexercised_checks: BTreeMap<String, Option<Property>>,
+    pub unexercised_checks: BTreeMap<String, Option<Assessed>>,
     pub totals: CrashTestTotals,
     /// The reason why Tribunal cannot build or judge this system's crash states, with the remedy.
     pub obstacle: Option<String>,
@@ -106,12 +107,12 @@ pub(super) struct FileOperationCoverage {
 
 impl SearchResults {
     /// Notes whether one history has exercised a check.
-    pub fn add_check_result(&mut self, property: &Property) {
+    pub fn add_check_result(&mut self, property: &Assessed) {
         let row = self
             .unexercised_checks
-            .entry(property.id.clone())
+            .entry(property.id().to_owned())
             .or_insert_with(|| Some(property.clone()));
-        row.take_if(|_| property.verdict != Outcome::Vacuous);
+        row.take_if(|_| property.verdict() != Outcome::Vacuous);
     }
 
     /// Counts the crash points of a recording of the workload.

@@ -3,8 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Mutex;
 
+use tribunal_history::NodeId;
+
 use super::queue::TryCounts;
 use super::symptom::Symptom;
+use crate::verdict::Cause;
 
 /// What the crash tests of a series have done so far. A test that stands alone has an empty one.
 #[derive(Default)]
@@ -31,11 +34,11 @@ pub(crate) struct FindingSummary {
 pub(crate) enum FindingKind {
     /// The check with this ID has rejected the history.
     History(String),
-    /// A node has exited, with this status and message.
-    Exit(String),
+    /// This node has exited.
+    Exit(NodeId, Cause),
     Divergence,
-    /// Anything else, in words that are the same each time.
-    Other(String),
+    /// Anything else.
+    Other(Cause),
 }
 
 #[cfg(feature = "bundled")]

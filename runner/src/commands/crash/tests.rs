@@ -36,9 +36,9 @@ use crate::config::extensions::Extensions;
 use crate::config::resolve::tests::resolved_with;
 use crate::config::spec::RunSpec;
 use crate::output::recheck;
-use crate::output::report::build_run_report;
+use crate::output::report::evaluate_run;
 use crate::verdict::BuiltInProperty;
-use crate::verdict::outcome::{ExitPolicy, PropertySum, exit_code, outcome};
+use crate::verdict::outcome::{ExitPolicy, PropertySum, decide, exit_code};
 
 /// Each behavior with its exit code, and the property that fails in a run.
 const ROWS: [(&str, u8, &str); 12] = [
@@ -167,7 +167,9 @@ impl Recorded {
             load: &MachineLoad::default(),
         };
         let checked = CheckedHistory::check_in_memory(&self.spec, &self.events);
-        build_run_report(finished, checked, String::new(), Vec::new(), &ExitPolicy::default())
+        evaluate_run(finished, checked, String::new(), Vec::new())
+            .render(&ExitPolicy::default(), crate::output::Sources::default())
+            .report
     }
 
     fn check(&self, run: &Report) -> u8 {
@@ -206,7 +208,7 @@ impl Recorded {
         let divergence = self
             .seen
             .holdings
-            .and_then(|dumps| replica_comparison_result(&dumps.property(), true).err());
+            .and_then(|dumps| replica_comparison_result(&dumps.assess(), true).err());
         let execution = ExecutionRecord {
             was_ready: true,
             progress: self.seen.progress,
@@ -225,7 +227,7 @@ impl Recorded {
                 .symptom
                 .map(|symptom| CrashFinding::new(symptom, "later", "", "", Vec::new())),
         );
-        exit_code(outcome(&properties(&results, &self.spec, Vec::new()), false))
+        exit_code(decide(&properties(&results, &self.spec, Vec::new()), false))
     }
 }
 
@@ -252,7 +254,9 @@ fn stored_results(run: &Report, shard: Shard) -> (TempDir, Results) {
             failures: failures(run, "none"),
             ..campaign::run(seed, &[], Outcome::Pass)
         };
-        results.append(&stored).expect("written");
+        results
+            .append(&crate::batch::earlier::read_run(&stored))
+            .expect("written");
     }
     (dir, results)
 }

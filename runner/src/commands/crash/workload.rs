@@ -15,6 +15,7 @@ use super::client::CrashClient;
 use super::execute::{AbortReason, ClusterExecutor, ClusterSession, ExecutionRecord, WATCH_INTERVAL};
 use super::history::{ClientOperation, effective_removals};
 use super::nodes::ClusterFiles;
+use super::symptom::SETUP_FAILS;
 use super::tour;
 use crate::checks::exercised::ATTEMPTS_MIN;
 use crate::checks::load::MachineLoad;
@@ -83,7 +84,7 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
         return Ok(());
     }
     for op in client.generator.setup() {
-        client.retry("the workload's setup fails", |_| op.clone()).await?;
+        client.retry(SETUP_FAILS, |_| op.clone()).await?;
         session.execution.borrow_mut().setup_end_ns = monotonic_ns();
     }
 

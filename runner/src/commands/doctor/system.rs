@@ -345,7 +345,7 @@ impl SystemCheck<'_> {
         let on_step = self.on_step;
         let extensions = Extensions::load(self.file, &crate::config::Registry::default())?;
         let requests = FirstRequests {
-            workload: workload.name(),
+            reads: tribunal_workload::definition::Workload::profile(&workload).reads,
             protocol: Protocol::Messages,
             is_declared: details.has_declared_client(),
             is_routed: details.route == Route::Leader,

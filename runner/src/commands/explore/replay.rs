@@ -5,15 +5,17 @@ use std::time::Instant;
 
 use tribunal_exploration::{Settings, TraceEvent, TraceStep, TransitionCover, cover};
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, Property};
+use tribunal_history::{AnomalyClass, Finding};
 use tribunal_store::defect::{Defect, Defects};
 
 use super::conform::{ModelMismatch, replay, shrink_trace};
 use super::report::format_trace_on_one_line;
 use super::trace_view::trace_view;
 use crate::output::report::ReportWithoutHistory;
+use crate::output::sentence;
 use crate::support::grouped;
 use crate::support::threads::{cores, find_first};
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// Traces that take every transition of the model, to be replayed on the bundled store.
@@ -108,7 +110,7 @@ impl Replay {
             defect: self.defect.map(|defect| defect.name().to_owned()),
             started,
             took: began.elapsed(),
-            headline: properties[0].detail.clone(),
+            headline: sentence(properties[0].note()),
             properties,
             findings: difference.iter().map(mismatch_finding).collect(),
             traces: Vec::from_iter(
@@ -122,7 +124,7 @@ impl Replay {
     }
 }
 
-fn conformance_property(difference: Option<&str>, is_interrupted: bool, steps: usize, traces: usize) -> Property {
+fn conformance_property(difference: Option<&str>, is_interrupted: bool, steps: usize, traces: usize) -> Assessed {
     let same = format!(
         "the store matched the model in {} steps on {} traces",
         grouped(steps as u64),

@@ -9,13 +9,15 @@ use tribunal_exploration::{
     Counterexample, Defect, Invariant, ModelDefect, Progress, Scope, Search, SearchOutcome, Settings, State,
     TraceEvent, Violation,
 };
+use tribunal_history::PropertyClass;
 use tribunal_history::picture::{Basis, Holding, MemberPicture, Standing};
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Property, Term};
+use tribunal_history::{AnomalyClass, Finding, LogIndex, MemberId, NodeId, Picture, Term};
 
 use super::trace_view::trace_view;
 use crate::output::report::ReportWithoutHistory;
 use crate::support::grouped;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, measurement_property};
 
 /// Why the exploration of a layer ended early.
@@ -197,9 +199,10 @@ impl Exploration {
                 plural(first.trace.len(), "step")
             ),
             None if parts.iter().any(|part| part.traces.is_some()) => format!("no violation in {states} random steps"),
-            None if parts.iter().all(LayerResult::is_complete_without_violation) => {
-                format!("every invariant holds in all {states} states within the bounds")
-            }
+            None if parts.iter().all(LayerResult::is_complete_without_violation) => describe_exhaustive_pass(
+                &properties,
+                parts.iter().map(|part| part.explored.progress.distinct).sum(),
+            ),
             None => format!("no violation in {states} states, but the search is incomplete"),
         };
         let (findings, traces) = violations
@@ -234,8 +237,29 @@ impl Exploration {
     }
 }
 
+/// A layer checks only the invariants that its steps can violate, so some were checked in fewer than all `states`.
+fn describe_exhaustive_pass(properties: &[Assessed], states: u64) -> String {
+    let invariants = properties.iter().filter(|one| one.class() == PropertyClass::Safety);
+    let (checked, unchecked): (Vec<u64>, Vec<u64>) = invariants.map(Assessed::witnesses).partition(|count| *count > 0);
+
+    let each = match checked.iter().minmax().into_option() {
+        Some((fewest, most)) if fewest < most => format!("{} to {} of them", grouped(*fewest), grouped(*most)),
+        Some((&count, _)) if count < states => format!("{} of them", grouped(count)),
+        _ => "all of them".to_owned(),
+    };
+    let others = match unchecked.len() {
+        0 => String::new(),
+        count => format!("; {count} more did not apply"),
+    };
+    format!(
+        "no violation in all {} states within the bounds · {}, each checked in {each}{others}",
+        grouped(states),
+        plural(checked.len(), "invariant")
+    )
+}
+
 /// Returns the property for an invariant, over all parts in which it can be violated.
-fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
+fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Assessed {
     let broken = parts.iter().find_map(|part| {
         let found = part
             .explored
@@ -271,7 +295,7 @@ fn invariant_property(invariant: Invariant, parts: &[LayerResult]) -> Property {
 }
 
 /// Returns the property that a part was explored completely, and reached the events that make it worth exploring.
-fn coverage_property(part: &LayerResult) -> Property {
+fn coverage_property(part: &LayerResult) -> Assessed {
     let explored = &part.explored;
     let never: Vec<&str> = explored
         .happened
@@ -289,6 +313,7 @@ fn coverage_property(part: &LayerResult) -> Property {
             "the bounds are too small; these situations never occurred: {}",
             never.join("; ")
         ))
+        .with_remedy("raise them")
         .fail_if_untested()
     } else if explored.is_complete {
         Assessment::from_observation_count(
@@ -424,13 +449,25 @@ mod tests {
     }
 
     #[test]
+    fn pass_says_in_how_many_states_the_invariants_were_checked() {
+        let describe = |counts: &[usize]| {
+            let assessed = |count: &usize| {
+                BuiltInProperty::ModelInvariant.property(Assessment::from_observation_count(*count, String::new()))
+            };
+            describe_exhaustive_pass(&counts.iter().map(assessed).collect_vec(), 90)
+        };
+        assert!(describe(&[90, 90]).ends_with("2 invariants, each checked in all of them"));
+        assert!(describe(&[90, 7, 0]).ends_with("2 invariants, each checked in 7 to 90 of them; 1 more did not apply"));
+    }
+
+    #[test]
     fn violation_names_its_node_and_leaves_other_invariants_untested() {
         let exploration = exploration_with_early_ack();
         assert_eq!(exploration.violations()[0].1.steps.len(), 4);
 
         let report = exploration.report();
         assert!(report.headline.starts_with("n1 acknowledged"), "{}", report.headline);
-        let verdicts = report.properties.iter().map(|property| property.verdict).dedup();
+        let verdicts = report.properties.iter().map(|property| property.verdict()).dedup();
         assert_eq!(verdicts.collect_vec(), [Outcome::Fail, Outcome::Vacuous]);
     }
 }

@@ -11,16 +11,18 @@ use anyhow::{Context as _, bail};
 use tribunal_exploration::evidence::{Action, Unexplained, ValidationResult, Validator, foreign_nodes, validate};
 use tribunal_history::report::RunOutcome;
 use tribunal_history::text::plural;
-use tribunal_history::{AnomalyClass, Finding, Incarnation, Property};
+use tribunal_history::{AnomalyClass, Finding, Incarnation};
 
 use crate::backend::Test;
 use crate::backend::simulation::{record, run as simulated};
 use crate::checks::evidence::{RunEvidence, read_folder};
 use crate::config::{Registry, RunConfig};
 use crate::output::report::ReportWithoutHistory;
+use crate::output::sentence;
 use crate::support::threads::{lock, on_threads};
 use crate::support::{grouped, nanos};
-use crate::verdict::outcome::outcome;
+use crate::verdict::Assessed;
+use crate::verdict::outcome::decide;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The result for a run: its explained events, or why they could not be checked.
@@ -138,9 +140,9 @@ impl<'a> Validation<'a> {
             defect: defect.map(str::to_owned),
             started: self.started,
             took: self.began.elapsed(),
-            headline: match outcome(&properties, interrupted) {
-                RunOutcome::Interrupted => format!("interrupted; {}", properties[0].detail),
-                _ => properties[0].detail.clone(),
+            headline: match decide(&properties, interrupted) {
+                RunOutcome::Interrupted => format!("interrupted; {}", sentence(properties[0].note())),
+                _ => sentence(properties[0].note()),
             },
             properties,
             findings: findings.take(LISTED_MAX).collect(),
@@ -249,7 +251,7 @@ fn summary_line(result: &RunResult) -> String {
     }
 }
 
-fn run_property(name: &str, result: &RunResult) -> Property {
+fn run_property(name: &str, result: &RunResult) -> Assessed {
     let assessment = match result {
         Err(_) => Assessment::undecided(summary_line(result)),
         Ok(validated) if validated.unexplained > 0 => Assessment::violated(summary_line(result)),
@@ -263,7 +265,7 @@ fn conformance_property(
     results: &BTreeMap<String, RunResult>,
     all: &ValidationResult,
     is_interrupted: bool,
-) -> Property {
+) -> Assessed {
     let unknown = results
         .iter()
         .find_map(|(name, result)| Some((name, result.as_ref().err()?)));
@@ -298,7 +300,7 @@ fn conformance_property(
     BuiltInProperty::EvidenceExplained.property(assessment)
 }
 
-fn step_coverage_property(all: &ValidationResult) -> Property {
+fn step_coverage_property(all: &ValidationResult) -> Assessed {
     let is_all = Action::ALL.iter().all(|action| all.actions.contains_key(action));
     let counts: Vec<String> = all
         .actions

@@ -12,8 +12,9 @@ use std::time::{Duration, Instant};
 use anyhow::Context as _;
 use futures_util::FutureExt as _;
 use futures_util::future::{AbortHandle, Abortable, pending};
+use tribunal_history::Property;
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Finding, Outcome, Property, PropertyClass, Record as _, Report};
+use tribunal_history::{Finding, Outcome, PropertyClass, Record as _, Report};
 use tribunal_reports::plural;
 use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::System;
@@ -24,12 +25,13 @@ use crate::config::quorum::{QuorumExperiment, QuorumPromise, suitable_workloads}
 use crate::config::resolve::CallerOptions;
 use crate::config::{Registry, RunConfig};
 use crate::execution::{Progress, Quiet};
-use crate::output::RunError;
+use crate::output::headline;
 use crate::output::report::ReportWithoutHistory;
 use crate::output::run_dir::{RunDir, STAMP};
+use crate::output::{self, RenderedTest, RunError, sentence};
 use crate::support::threads::{block_on, wait_until_set};
-use crate::verdict::headline::headline;
-use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::Assessed;
+use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The run before the experiment only has to show that the client works.
@@ -65,11 +67,10 @@ pub struct Quorum {
 }
 
 /// One run of a test.
-#[derive(Clone, Copy)]
 struct Part {
     nodes: u16,
     /// `None` for the default of a system without a file.
-    workload: Option<&'static str>,
+    workload: Option<String>,
     /// False for a further workload.
     is_first: bool,
 }
@@ -78,9 +79,9 @@ struct Part {
 #[derive(Default)]
 struct Results {
     /// The answer for each size.
-    answers: Vec<Property>,
+    answers: Vec<Assessed>,
     /// Whatever else went wrong.
-    others: Vec<Property>,
+    others: Vec<Assessed>,
     findings: Vec<Finding>,
     probes: ProbeTable,
 }
@@ -107,7 +108,7 @@ impl Quorum {
     #[doc(hidden)]
     pub fn validate(&self) -> anyhow::Result<()> {
         let mut parts = self.sizes.clone().flat_map(|nodes| self.parts(nodes));
-        parts.try_for_each(|part| self.test(part, &self.runs_dir).map(drop))
+        parts.try_for_each(|part| self.test(&part, &self.runs_dir).map(drop))
     }
 
     /// Tests a cluster of each size, and passes each result to `on_result`.
@@ -133,7 +134,7 @@ impl Quorum {
         let mut results = Results::default();
         for nodes in self.sizes.clone() {
             let answer = self.test_size(nodes, dir.path(), &mut results, interrupted, progress)?;
-            on_result(&answer);
+            on_result(&output::property(&answer));
             results.answers.push(answer);
             if interrupted.load(Ordering::SeqCst) {
                 break;
@@ -144,7 +145,7 @@ impl Quorum {
             results.probes.save(&path).map_err(RunError::write(path))?;
         }
 
-        let is_about_quorum = |finding: &Finding| results.answers.iter().any(|answer| answer.id == finding.property);
+        let is_about_quorum = |finding: &Finding| results.answers.iter().any(|answer| answer.id() == finding.property);
         results.findings.sort_by_key(|finding| !is_about_quorum(finding));
         let properties = [&results.answers[..], &results.others].concat();
         let was_interrupted = interrupted.load(Ordering::SeqCst);
@@ -160,7 +161,7 @@ impl Quorum {
             },
             started,
             took: began.elapsed(),
-            headline: self.headline(outcome(&properties, was_interrupted), &properties, &results),
+            headline: self.headline(decide(&properties, was_interrupted), &properties, &results),
             properties,
             findings: results.findings,
             traces: Vec::new(),
@@ -176,10 +177,10 @@ impl Quorum {
         results: &mut Results,
         interrupted: &AtomicBool,
         progress: &dyn Progress,
-    ) -> anyhow::Result<Property> {
+    ) -> anyhow::Result<Assessed> {
         let mut first_answer = None;
         for part in self.parts(nodes) {
-            let test = self.test(part, dir)?;
+            let test = self.test(&part, dir)?;
             let name = &test.spec.config.name;
             let workload = test.spec.clients.workload.name();
             progress.notice(&format!(
@@ -200,8 +201,8 @@ impl Quorum {
                     .add(name, ProbeTable::load_within(&run_dir, ProbeTable::FILE)?);
             }
 
-            let answer = self.keep_results(report, part, results);
-            if answer.verdict != Outcome::Pass || interrupted.load(Ordering::SeqCst) {
+            let answer = self.keep_results(RenderedTest::load(report, &run_dir)?, &part, results);
+            if answer.verdict() != Outcome::Pass || interrupted.load(Ordering::SeqCst) {
                 return Ok(answer);
             }
             first_answer.get_or_insert(answer);
@@ -212,10 +213,7 @@ impl Quorum {
     fn parts(&self, nodes: u16) -> Vec<Part> {
         let traits = self.system.traits();
         let suitable = suitable_workloads(self.recall.then_some(QuorumExperiment::Recall));
-        let mut workloads = suitable
-            .iter()
-            .copied()
-            .filter(|name| traits.functions.contains_key(*name));
+        let mut workloads = suitable.into_iter().filter(|name| traits.functions.contains_key(name));
         let first = Part {
             nodes,
             workload: workloads.next(),
@@ -232,7 +230,7 @@ impl Quorum {
         [first].into_iter().chain(further).collect()
     }
 
-    fn test(&self, part: Part, dir: &Path) -> anyhow::Result<Test> {
+    fn test(&self, part: &Part, dir: &Path) -> anyhow::Result<Test> {
         let nodes = part.nodes;
         let experiment = match self.recall {
             true => {
@@ -247,6 +245,7 @@ impl Quorum {
         let mut name = plural(nodes.into(), "node").replace(' ', "-");
         name.extend(
             part.workload
+                .as_ref()
                 .filter(|_| !part.is_first)
                 .map(|workload| format!("-{workload}")),
         );
@@ -261,7 +260,7 @@ impl Quorum {
             system,
             defect,
             nodes: Some(nodes),
-            workload: part.workload.map(str::to_owned),
+            workload: part.workload.clone(),
             quorum: (!self.recall).then(|| self.promise()),
             // A system file has its own time limits. These leave room for a busy machine.
             op_timeout: traits.takes_etcd_flags().then_some(Duration::from_secs(3)),
@@ -288,50 +287,54 @@ impl Quorum {
 
     /// Returns the result of the experiment under the name of this size, and keeps whatever else went wrong. The run is too
     /// short for its other passes and its coverage to mean anything.
-    fn keep_results(&self, mut report: Report, part: Part, results: &mut Results) -> Property {
+    fn keep_results(&self, mut test: RenderedTest, part: &Part, results: &mut Results) -> Assessed {
         let nodes = part.nodes;
         let (main, id) = match self.recall {
             true => (BuiltInProperty::MajorityRecall, format!("majority-recall-of-{nodes}")),
             false => (BuiltInProperty::Quorum, format!("quorum-of-{nodes}")),
         };
-        let answer = report.properties.iter().find(|one| main.matches(one)).cloned();
+        let answer = test.properties.iter().find(|one| main.matches(one)).cloned();
         let mut answer = answer.unwrap_or_else(|| main.property(Assessment::untested("the run ended early")));
-        answer.title = format!("With {}, {}", plural(nodes.into(), "node"), answer.title.to_lowercase());
-        answer.id = id;
+        answer.set_title(format!(
+            "With {}, {}",
+            plural(nodes.into(), "node"),
+            main.title().to_lowercase()
+        ));
+        answer.set_id(&id);
 
-        for mut finding in report.findings {
+        for mut finding in test.report.findings {
             if finding.property == main.id() {
-                finding.property.clone_from(&answer.id);
+                finding.property.clone_from(&id);
             }
             results.findings.push(finding);
         }
-        report.properties.retain(|one| match (one.class, one.verdict) {
+        test.properties.retain(|one| match (one.class(), one.verdict()) {
             (_, Outcome::Pass) => BuiltInProperty::NoCrash.matches(one) && part.is_first && nodes == *self.sizes.end(),
             (PropertyClass::Coverage, _) => BuiltInProperty::QuorumProbes.matches(one),
             (_, verdict) => verdict != Outcome::Vacuous && !main.matches(one),
         });
 
         // Another size must not earn the pass.
-        if answer.verdict == Outcome::Vacuous && !report.properties.iter().any(|one| one.verdict == Outcome::Fail) {
-            let gap = Assessment::untested(&answer.detail).fail_if_untested();
-            report.properties.push(BuiltInProperty::QuorumProbes.property(gap));
+        if answer.verdict() == Outcome::Vacuous && !test.properties.iter().any(|one| one.verdict() == Outcome::Fail) {
+            let gap = answer.to_gap().fail_if_untested();
+            test.properties.push(BuiltInProperty::QuorumProbes.property(gap));
         }
-        results.others.extend(report.properties);
+        results.others.extend(test.properties);
         answer
     }
 
-    fn headline(&self, outcome: RunOutcome, properties: &[Property], results: &Results) -> String {
+    fn headline(&self, outcome: RunOutcome, properties: &[Assessed], results: &Results) -> String {
         let usual = headline(outcome, properties, &results.findings, || {
             self.describe_pass(properties, &results.answers)
         });
 
-        let first_with = |verdict| results.answers.iter().find(|answer| answer.verdict == verdict);
+        let first_with = |verdict| results.answers.iter().find(|answer| answer.verdict() == verdict);
         match (first_with(Outcome::Fail), outcome) {
             // The finding of a recall has only one of its writes.
-            (Some(answer), _) if self.recall => answer.detail.clone(),
+            (Some(answer), _) if self.recall => sentence(answer.note()),
             (None, RunOutcome::Violation) => {
-                match results.answers.iter().find(|answer| answer.verdict != Outcome::Pass) {
-                    Some(gap) => format!("{usual} · no result for the quorum: {}", gap.detail),
+                match results.answers.iter().find(|answer| answer.verdict() != Outcome::Pass) {
+                    Some(gap) => format!("{usual} · no result for the quorum: {}", output::property(gap).detail),
                     None => format!("{usual} · the quorum test itself passed"),
                 }
             }
@@ -339,7 +342,7 @@ impl Quorum {
         }
     }
 
-    fn describe_pass(&self, properties: &[Property], answers: &[Property]) -> String {
+    fn describe_pass(&self, properties: &[Assessed], answers: &[Assessed]) -> String {
         let sizes = match self.sizes.clone().into_inner() {
             (first, last) if first == last => plural(last.into(), "node"),
             (first, last) => format!("{first} to {last} nodes"),
@@ -349,7 +352,7 @@ impl Quorum {
             false => (self.promise(), ""),
         };
         let numbers = match answers {
-            [only] => format!(" · {}", only.detail),
+            [only] => format!(" · {}", sentence(only.note())),
             _ => String::new(),
         };
         match self.recall {

@@ -33,11 +33,11 @@ fn fault_class(kind: FaultKind) -> Option<&'static str> {
     }
 }
 
-/// Returns the ID of an occurrence of `symptom` after these faults.
-pub(super) fn occurrence_id(symptom: &str, faults: impl Iterator<Item = FaultKind>, workload: &str) -> String {
+/// Returns the last part of the ID of an occurrence after these faults.
+pub(super) fn fault_suffix(faults: impl Iterator<Item = FaultKind>, workload: &str) -> String {
     let classes = faults.filter_map(fault_class).sorted().dedup();
     format!(
-        "{symptom}/{}.{}",
+        "{}.{}",
         classes.pad_using(1, |_| NO_FAULTS).join("-"),
         sanitize_name(workload)
     )

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use itertools::Itertools as _;
 use tribunal_history::PropertyClass;
-use tribunal_history::campaign::{CampaignRun, FailingRun, Failure};
+use tribunal_history::campaign::{FailingRun, Failure};
 use tribunal_history::report::RunOutcome;
 
 use super::causes::{FailureCauses, FailureOccurrence};
@@ -17,13 +17,13 @@ use super::cutoff::{TestWatchdog, TimeLimits};
 use super::draw::{DrawnTest, TestSettings, workload_of};
 use super::feedback::TestScheduler;
 use super::journal::{Journal, JournalEntry, SmallestTest, TestEntry};
-use super::observations::TestObservations;
+use super::observations::{TestObservations, is_undecided};
 use super::perform::{self, TestOutput};
 use super::reduce::{self, FailureReduction};
 use super::space::CRASH_TEST_TIME_MIN;
 use super::{Search, journal};
 use crate::batch::folder::RUNS_DIR;
-use crate::batch::record::{harness_error_record, remove_empty_case_dirs};
+use crate::batch::record::{RunRecord, remove_empty_case_dirs};
 use crate::batch::results::Results;
 use crate::batch::{Batch, FinishedTest, StopRule, TestSource};
 use crate::commands::crash::CrashSeries;
@@ -268,7 +268,7 @@ impl TestSource for SearchSource<'_> {
             dir,
             cut_off,
         } = output.unwrap_or_else(|error| TestOutput {
-            run: harness_error_record(&format!("{error:#}")),
+            run: RunRecord::of_harness_error(&format!("{error:#}")),
             observed: TestObservations::default(),
             dir: None,
             cut_off: None,
@@ -304,7 +304,10 @@ impl TestSource for SearchSource<'_> {
         }
 
         let mut is_kept = is_cut_off || observed.obstacle.is_some();
-        if let Some(index) = reduction.filter(|_| is_cut_off) {
+        // A test without a verdict could not have shown the failure, so it is no try.
+        if let Some(index) =
+            reduction.filter(|_| is_cut_off || is_undecided(&run) || run.outcome == RunOutcome::HarnessError)
+        {
             self.reductions[index].cancel_current_test();
             is_kept = false;
         } else if let Some(index) = reduction {
@@ -323,7 +326,7 @@ impl TestSource for SearchSource<'_> {
         let counts = reduction.is_none() || run.failures.iter().any(|failure| !self.causes.explains(&failure.id));
         let mut distinct = Vec::new();
         if counts {
-            is_kept |= self.results.has_new_exception(&run);
+            is_kept |= self.results.has_new_exception(&run) || is_undecided(&run);
             distinct = self.distinct_failures(&run);
             for failure in &distinct {
                 is_kept |= self.add_occurrence(&drawn, &run, failure, &observed)?;
@@ -435,7 +438,7 @@ impl SearchSource<'_> {
             .unwrap_or(OVERHEAD)
     }
 
-    fn record_overhead(&mut self, run: &CampaignRun, overhead: Duration) {
+    fn record_overhead(&mut self, run: &RunRecord, overhead: Duration) {
         match run.outcome {
             RunOutcome::HarnessError => {}
             // A test that failed has ended early or waited for a timeout, so its time says little.
@@ -453,7 +456,7 @@ impl SearchSource<'_> {
     }
 
     /// Learns the causes in a run, and returns those of its failures that are not symptoms of another.
-    fn distinct_failures(&mut self, run: &CampaignRun) -> Vec<Failure> {
+    fn distinct_failures(&mut self, run: &RunRecord) -> Vec<Failure> {
         self.causes.add_test(run.failures.iter().map(|failure| &failure.id));
         let mut run = run.clone();
         self.causes.separate_unrelated_failures(&mut run.failures);
@@ -467,7 +470,7 @@ impl SearchSource<'_> {
     fn add_occurrence(
         &mut self,
         drawn: &DrawnTest,
-        run: &CampaignRun,
+        run: &RunRecord,
         failure: &Failure,
         observed: &TestObservations,
     ) -> anyhow::Result<bool> {
@@ -512,7 +515,7 @@ impl SearchSource<'_> {
     fn record_test_result(
         &mut self,
         drawn: &DrawnTest,
-        run: &CampaignRun,
+        run: &RunRecord,
         distinct: &[Failure],
         mut observed: TestObservations,
     ) -> anyhow::Result<()> {
@@ -545,7 +548,7 @@ impl SearchSource<'_> {
     fn build_failure_example(
         &self,
         drawn: &DrawnTest,
-        run: &CampaignRun,
+        run: &RunRecord,
         failure: &Failure,
         observed: &TestObservations,
     ) -> SmallestTest {
@@ -574,7 +577,7 @@ impl SearchSource<'_> {
 }
 
 /// Removes the directory of a run.
-fn remove_run_dir(dir: Option<PathBuf>, run: &mut CampaignRun) {
+fn remove_run_dir(dir: Option<PathBuf>, run: &mut RunRecord) {
     // A directory that cannot be removed only takes space, and stays linked from the results.
     if dir.is_none_or(|dir| std::fs::remove_dir_all(dir).is_ok()) {
         run.dir = None;

@@ -1,126 +1,129 @@
-//! The IDs of a search's failures, which name their symptom and the faults that came before it.
+//! The IDs under which a search counts its failures: their identity, and the faults that came before them.
 
-use std::collections::BTreeMap;
+use tribunal_history::fault::Injected;
+use tribunal_history::{AnomalyClass, Fault, FaultKind, Finding, PropertyClass, Report};
 
-use itertools::Itertools as _;
-use tribunal_history::campaign::Failure;
-use tribunal_history::{Fault, FaultKind, PropertyClass, Report};
-
-use super::causes::{ANY_FAULTS, DIVERGENCE, FailureOccurrence, occurrence_id};
-use crate::batch::failure;
-use crate::batch::matching::is_lost_write;
+use super::causes::{ANY_FAULTS, DIVERGENCE, fault_suffix};
+use crate::batch::record::RunRecord;
 use crate::commands::crash::{FindingKind, FindingSummary};
-use crate::verdict::BuiltInProperty;
-use crate::verdict::headline::EXIT_SEPARATOR;
+use crate::output::RenderedTest;
+use crate::verdict::{BuiltInProperty, FailureId, TestFailure};
 
-/// Number of words of a crash message that its ID keeps.
-const WORDS_MAX: usize = 8;
-
-/// Returns the failures of a live test. `maintenance` names the system's commands that are ordinary work.
-pub(super) fn live_test_failures(report: &Report, maintenance: &[String]) -> Vec<Failure> {
-    let mut failures = failure::failures(report, ANY_FAULTS);
-
-    // The final reads only confirm a loss that another check has described.
-    if failures.iter().any(|failure| is_lost_write(&failure.id)) {
-        failures.retain(|failure| failure.property != BuiltInProperty::Durability.id() || is_lost_write(&failure.id));
-    }
-
-    let exits = report
-        .properties
-        .iter()
-        .find(|property| BuiltInProperty::NoCrash.matches(property));
-    let index = failures
-        .iter()
-        .position(|failure| failure.property == BuiltInProperty::NoCrash.id());
-    if let Some((exits, index)) = exits.zip(index) {
-        let crash = failures[index].clone();
-        let names = exits.detail.split(EXIT_SEPARATOR).map(crash_signature).unique();
-        let ids = names.map(|name| format!("no-crash/{name}/{ANY_FAULTS}")).collect_vec();
-        failures.retain(|failure| failure.property != crash.property);
-        failures.splice(
-            index..index,
-            ids.iter().map(|id| Failure {
-                id: id.clone(),
-                after: ids.first().filter(|first| *first != id).cloned(),
-                ..crash.clone()
-            }),
-        );
-
+/// Gives a live test its failures. `maintenance` names the system's commands that are ordinary work.
+pub(super) fn set_live_failures(run: &mut RunRecord, test: &RenderedTest, maintenance: &[String]) {
+    let mut failures = test.failures.clone();
+    let has_loss = failures.iter().any(|failure| failure.id.is_lost_write());
+    let has_crash = failures.iter().any(|failure| failure.id.is_crash());
+    failures.retain(|failure| {
+        // The final reads only confirm a loss that another check has described.
+        let confirms_loss = failure.id.property() == BuiltInProperty::Durability.id() && !failure.id.is_lost_write();
         // A node that has crashed makes no progress either.
-        failures.retain(|failure| failure.class != PropertyClass::Liveness);
+        !(has_loss && confirms_loss || has_crash && failure.class == PropertyClass::Liveness)
+    });
+
+    run.failures.clear();
+    for failure in &failures {
+        let renamed = TestFailure {
+            id: without_request(&failure.id),
+            after: None,
+            ..failure.clone()
+        };
+        run.add_failure(&renamed, test, &faults_before(failure, &test.report, maintenance));
     }
 
-    let renamed = |failure: &Failure| (failure.id.clone(), failure_id_with_faults(failure, report, maintenance));
-    let ids: BTreeMap<String, String> = failures.iter().map(renamed).collect();
-    for failure in &mut failures {
-        failure.id = ids[&failure.id].clone();
-        failure.after = failure.after.as_ref().and_then(|after| ids.get(after)).cloned();
+    // Each ID has other faults.
+    for (index, failure) in failures.iter().enumerate() {
+        let first = failures
+            .iter()
+            .position(|other| Some(&other.id) == failure.after.as_ref());
+        run.failures[index].after = first.map(|first| run.failures[first].id.clone());
     }
-    failures
 }
 
-/// Returns the ID of a failure with the faults that had begun when it showed.
-fn failure_id_with_faults(failure: &Failure, report: &Report, maintenance: &[String]) -> String {
-    if failure.class == PropertyClass::Harness || failure.property == BuiltInProperty::NoCrash.id() {
-        return failure.id.clone();
+/// Only the first test looks for the request behind a divergence, which would give it another ID.
+fn without_request(id: &FailureId) -> FailureId {
+    match (id.property(), id.anomaly()) {
+        (property, Some(AnomalyClass::MembersDiffer)) if property == BuiltInProperty::MembersAgree.id() => divergence(),
+        _ => id.clone(),
+    }
+}
+
+fn divergence() -> FailureId {
+    FailureId::from(DIVERGENCE.to_owned())
+}
+
+/// Returns the last part of a failure's ID, with the faults that had begun when it showed.
+fn faults_before(failure: &TestFailure, report: &Report, maintenance: &[String]) -> String {
+    if failure.class == PropertyClass::Harness || failure.id.is_crash() {
+        return ANY_FAULTS.to_owned();
     }
 
-    let symptom = FailureOccurrence::from_id(&failure.id).symptom;
-    let findings = report
+    let symptom = failure.id.clone().with_promise(None);
+    let is_same = |finding: &&Finding| FailureId::of_finding(&finding.property, finding) == symptom;
+    let found_ns = report
         .findings
         .iter()
-        .filter(|one| failure::symptom_id(&one.property, one) == symptom);
-    let found_ns = findings.map(|finding| finding.time_ns).min().unwrap_or(u64::MAX);
+        .filter(is_same)
+        .map(|finding| finding.time_ns)
+        .min();
     let before = report
         .faults
         .iter()
-        .filter(|fault| fault.start_ns <= found_ns && !fault.is_quorum_probe());
+        .filter(|fault| fault.start_ns <= found_ns.unwrap_or(u64::MAX) && !fault.is_quorum_probe());
 
-    // Only the first test looks for the request behind a divergence, which would give it another ID.
-    let symptom = if symptom.starts_with(DIVERGENCE) {
-        DIVERGENCE
-    } else {
-        symptom
-    };
     let kinds = before.filter_map(|one| kind_unless_maintenance(&one.fault, maintenance));
-    occurrence_id(symptom, kinds, &report.run.workload)
+    fault_suffix(kinds, &report.run.workload)
 }
 
 /// All commands of a system file have the same kind, so only the name tells maintenance from a fault.
 fn kind_unless_maintenance(fault: &Fault, maintenance: &[String]) -> Option<FaultKind> {
-    match fault {
-        Fault::Recorded { name } if maintenance.contains(name) => None,
+    match fault.injected() {
+        Injected::Named(name) if maintenance.iter().any(|command| command == name) => None,
         _ => Some(fault.kind()),
     }
 }
 
-/// Returns a failure for each finding of a crash test, with the ID that a live test would give it.
-pub(super) fn crash_test_failures(report: &Report, summaries: &[FindingSummary]) -> Vec<Failure> {
-    let after_kill = |symptom: &str| occurrence_id(symptom, [FaultKind::Kill].into_iter(), &report.run.workload);
-    let failures = report.findings.iter().zip(summaries).map(|(finding, summary)| Failure {
-        id: match &summary.kind {
-            FindingKind::History(property) => after_kill(&failure::symptom_id(property, finding)),
-            FindingKind::Exit(message) => format!("no-crash/{}/{ANY_FAULTS}", crash_signature(message)),
-            FindingKind::Divergence => after_kill(DIVERGENCE),
-            FindingKind::Other(words) => format!("{}/{}/{ANY_FAULTS}", finding.property, crash_signature(words)),
-        },
-        property: finding.property.clone(),
-        class: PropertyClass::Safety,
-        sentence: finding.sentence.clone(),
-        after: None,
-    });
-    failures.collect()
-}
+/// Gives each finding of a crash test the ID that a live test would give it, and returns those IDs.
+pub(super) fn set_crash_test_failures(
+    run: &mut RunRecord,
+    test: &RenderedTest,
+    summaries: &[FindingSummary],
+) -> Vec<String> {
+    run.failures
+        .retain(|failure| failure.property != BuiltInProperty::CrashRecovery.id());
+    let after_kill = fault_suffix([FaultKind::Kill].into_iter(), &test.report.run.workload);
 
-/// Returns the words of the first node's error that stay the same from run to run.
-fn crash_signature(detail: &str) -> String {
-    let first = detail.split(EXIT_SEPARATOR).next().unwrap_or(detail);
-    let message = first.split_once(": ").map_or(first, |(_, message)| message);
-    let name = failure::stable_words(message, WORDS_MAX);
-    match name.is_empty() {
-        true => "unknown".to_owned(),
-        false => name,
+    let mut ids = Vec::new();
+    for (index, (finding, summary)) in test.report.findings.iter().zip(summaries).enumerate() {
+        let (id, cause, faults) = match &summary.kind {
+            FindingKind::History(property) => (FailureId::of_finding(property, finding), None, &*after_kill),
+            FindingKind::Exit(_, cause) => (
+                FailureId::of_property(BuiltInProperty::NoCrash.id()),
+                Some(cause),
+                ANY_FAULTS,
+            ),
+            FindingKind::Divergence => (divergence(), None, &*after_kill),
+            FindingKind::Other(cause) => (
+                FailureId::of_finding(&finding.property, finding),
+                Some(cause),
+                ANY_FAULTS,
+            ),
+        };
+        let failure = TestFailure {
+            id: id.with_cause(cause),
+            class: PropertyClass::Safety,
+            after: None,
+            finding: Some(index),
+            output: cause.and_then(|cause| cause.output().cloned()),
+        };
+
+        let id = format!("{}/{faults}", failure.id);
+        if !ids.contains(&id) {
+            run.add_failure(&failure, test, faults);
+        }
+        ids.push(id);
     }
+    ids
 }
 
 #[cfg(test)]
@@ -129,26 +132,11 @@ mod tests {
 
     #[test]
     fn maintenance_commands_are_not_listed_as_faults() {
-        let id_after = |name: &str| {
-            let command = Fault::Recorded { name: name.to_owned() };
-            let kind = kind_unless_maintenance(&command, &["rewrite-log".to_owned()]);
-            occurrence_id("lost-write", kind.into_iter().chain([FaultKind::Kill]), "set")
+        let faults_after = |name: &str| {
+            let kind = kind_unless_maintenance(&Injected::Named(name).to_fault(), &["rewrite-log".to_owned()]);
+            fault_suffix(kind.into_iter().chain([FaultKind::Kill]), "set")
         };
-        assert_eq!(id_after("rewrite-log"), "lost-write/kill.set");
-        assert_eq!(id_after("drop-packets"), "lost-write/delay-kill.set");
-    }
-
-    #[test]
-    fn crash_name_omits_nodes_numbers_and_paths() {
-        let exit = |node: u8, error: &str| format!("n{node} exited unexpectedly (exit code 1): {error}");
-        let one = exit(1, "ValueError: bad record at 4096 in /runs/a/n1/log");
-        let same = exit(3, "ValueError: bad record at 77 in /runs/b/n3/log");
-        let other = exit(2, "KeyError: 'term'");
-        assert_eq!(crash_signature(&one), "valueerror-bad-record-at-in");
-        assert_eq!(
-            crash_signature(&format!("{same}{EXIT_SEPARATOR}{other}")),
-            crash_signature(&one)
-        );
-        assert_eq!(crash_signature(&other), "keyerror-term");
+        assert_eq!(faults_after("rewrite-log"), "kill.set");
+        assert_eq!(faults_after("drop-packets"), "delay-kill.set");
     }
 }

@@ -4,16 +4,18 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{FaultKind, Outcome, Property, Record as _, Report};
+use tribunal_history::{FaultKind, Outcome, Record as _};
 use tribunal_nemesis::fault_name;
 use tribunal_world_process::disk::ClusterNames;
 
 use super::draw::{DrawnTest, TestFeature};
 use super::load::ReachedLoad;
+use crate::batch::record::RunRecord;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::search_table::ToleranceAssumption;
-use crate::execution::phases::FINAL_RESTART;
 use crate::execution::triggers::record::{FILE, TriggerRecord};
+use crate::output::RenderedTest;
+use crate::verdict::Assessed;
 use crate::verdict::BuiltInProperty;
 
 /// What a test has done.
@@ -42,7 +44,9 @@ pub(super) struct SavedFinding {
 
 impl TestObservations {
     /// Reads the report and the directory of a test.
-    pub fn read(drawn: &DrawnTest, report: &Report, dir: &Path) -> Self {
+    pub fn read(drawn: &DrawnTest, test: &RenderedTest, dir: &Path) -> Self {
+        let report = &test.report;
+
         // A run has no such file if it had no triggers, or if it ended before its faults began.
         let record = TriggerRecord::load_within(dir, FILE).unwrap_or_default();
         let is_generated = drawn
@@ -58,7 +62,7 @@ impl TestObservations {
             scenario.clear();
         }
 
-        let exercised = exercised_features(drawn, report, &record);
+        let exercised = exercised_features(drawn, test, &record);
         let has_load = !exercised.is_empty() && !drawn.settings.config.crash_test;
         Self {
             exercised,
@@ -78,7 +82,8 @@ impl TestObservations {
 }
 
 /// Returns the features of a test that took effect.
-fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord) -> BTreeSet<TestFeature> {
+fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRecord) -> BTreeSet<TestFeature> {
+    let report = &test.report;
     let has_verdict = match report.verdict.outcome {
         RunOutcome::Pass | RunOutcome::Violation => true,
         // One fault without an effect does not undo what the others did.
@@ -86,16 +91,14 @@ fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord
         _ => false,
     };
     let holds = |wanted: BuiltInProperty| {
-        report
-            .properties
+        test.properties
             .iter()
-            .any(|one| wanted.matches(one) && one.verdict == Outcome::Pass)
+            .any(|one| wanted.matches(one) && one.verdict() == Outcome::Pass)
     };
     let fails = |wanted: BuiltInProperty| {
-        report
-            .properties
+        test.properties
             .iter()
-            .any(|one| wanted.matches(one) && one.verdict == Outcome::Fail)
+            .any(|one| wanted.matches(one) && one.verdict() == Outcome::Fail)
     };
     let effective = || report.faults.iter().filter(|fault| fault.effective);
 
@@ -104,13 +107,13 @@ fn exercised_features(drawn: &DrawnTest, report: &Report, record: &TriggerRecord
         && (fails(BuiltInProperty::NoCrash) || fails(BuiltInProperty::Recovery));
 
     let took_effect = |feature: &&TestFeature| match feature {
-        TestFeature::Workload(_) => !report.properties.iter().any(leaves_workload_untested),
+        TestFeature::Workload(_) => !test.properties.iter().any(leaves_workload_untested),
         TestFeature::Setting(_) | TestFeature::PosixState => true,
         TestFeature::HeavyLoad => {
             report.verdict.outcome == RunOutcome::Violation || holds(BuiltInProperty::EnoughOperations)
         }
         TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
-        TestFeature::FinalRestart => effective().any(|fault| fault.detail.starts_with(FINAL_RESTART)),
+        TestFeature::FinalRestart => test.course.has_final_restart,
         TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
         // The property holds only if all triggers of the test have fired.
         TestFeature::Trigger(text) => holds(BuiltInProperty::Triggers) || has_fired(record, text),
@@ -137,10 +140,20 @@ fn has_fired(record: &TriggerRecord, trigger: &str) -> bool {
         .any(|count| count.trigger == trigger && count.fired > 0)
 }
 
+/// Returns true if a test has run, and says nothing about the system.
+pub(super) fn is_undecided(run: &RunRecord) -> bool {
+    let is_idle = |one: &Assessed| BuiltInProperty::EnoughOperations.matches(one) && one.verdict() == Outcome::Fail;
+    let says_nothing = run
+        .properties
+        .iter()
+        .any(|one| is_idle(one) || leaves_workload_untested(one));
+    run.outcome == RunOutcome::Inconclusive || run.outcome == RunOutcome::InsufficientCoverage && says_nothing
+}
+
 /// Returns true if a property shows that a test has said nothing about the promise of its workload.
-pub(super) fn leaves_workload_untested(property: &Property) -> bool {
+pub(super) fn leaves_workload_untested(property: &Assessed) -> bool {
     let is_essential = BuiltInProperty::Exercised.matches(property) || BuiltInProperty::Concurrency.matches(property);
-    is_essential && property.verdict == Outcome::Fail || crate::verdict::outcome::lacks_function(property)
+    is_essential && property.verdict() == Outcome::Fail || crate::verdict::outcome::lacks_function(property)
 }
 
 #[cfg(test)]

@@ -3,8 +3,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use itertools::Itertools as _;
-use tribunal_history::campaign::CampaignRun;
 use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
@@ -13,18 +11,19 @@ use super::draw::{DrawnTest, TestFeature};
 use super::fingerprint;
 use super::observations::{SavedFinding, TestObservations};
 use crate::backend::Test;
-use crate::batch::record::run_record;
+use crate::batch::record::RunRecord;
 use crate::commands::crash::{self, CrashSeries, FindingSummary};
 use crate::config::search_table::ToleranceAssumption;
 use crate::execution::Quiet;
 use crate::execution::triggers::CrashPointHistory;
+use crate::output::RenderedTest;
 use crate::support::threads::block_on;
 use crate::verdict::BuiltInProperty;
 use crate::verdict::outcome::ExitPolicy;
 
 /// A test that has ended.
 pub(super) struct TestOutput {
-    pub run: CampaignRun,
+    pub run: RunRecord,
     pub observed: TestObservations,
     pub dir: Option<PathBuf>,
     /// The reason why the search has interrupted it, if it has.
@@ -42,12 +41,13 @@ pub(super) fn run_live_test(
         ..drawn.test.clone()
     };
     let (report, dir) = block_on(test.run_processes(&ExitPolicy::default(), &**cutoff, cutoff.interruption()))?;
+    let rendered = RenderedTest::load(report, &dir)?;
+
+    let mut run = RunRecord::of_test(&test, rendered.clone());
+    fingerprint::set_live_failures(&mut run, &rendered, &test.spec.checks.extensions.search.maintenance);
     Ok(TestOutput {
-        observed: TestObservations::read(drawn, &report, &dir),
-        run: CampaignRun {
-            failures: fingerprint::live_test_failures(&report, &test.spec.checks.extensions.search.maintenance),
-            ..run_record(&test, report, None)
-        },
+        observed: TestObservations::read(drawn, &rendered, &dir),
+        run,
         dir: Some(dir),
         cut_off: cutoff.interruption_reason(),
     })
@@ -67,40 +67,36 @@ pub(super) fn run_crash_test(
         cutoff.interruption(),
     ))?;
 
-    let mut observed = TestObservations::read(drawn, &report, &dir);
-    let failures = fingerprint::crash_test_failures(&report, &findings);
-    for (number, (failure, finding)) in (1..)
-        .zip(failures.iter().zip(&findings))
+    let rendered = RenderedTest::load(report, &dir)?;
+    let mut observed = TestObservations::read(drawn, &rendered, &dir);
+    let mut run = RunRecord::of_test(&drawn.test, rendered.clone());
+    let ids = fingerprint::set_crash_test_failures(&mut run, &rendered, &findings);
+    for (number, (id, finding)) in (1..)
+        .zip(ids.into_iter().zip(&findings))
         .filter(|(number, _)| has_saved_state(&dir, *number))
     {
         let saved = SavedFinding {
             number,
             assumptions: assumptions_of(finding),
         };
-        observed.crash_states.entry(failure.id.clone()).or_insert(saved);
+        observed.crash_states.entry(id).or_insert(saved);
     }
-
-    let mut run = run_record(&drawn.test, report, None);
-    run.failures
-        .retain(|failure| failure.property != BuiltInProperty::CrashRecovery.id());
-    run.failures
-        .extend(failures.into_iter().unique_by(|failure| failure.id.clone()));
 
     // The user has not asked for this test, so a system that does not suit it must not fail the search.
     let is_unsuited = run
         .properties
         .iter()
-        .any(|one| BuiltInProperty::PowerFailure.matches(one) && one.verdict == Outcome::Fail);
+        .any(|one| BuiltInProperty::PowerFailure.matches(one) && one.verdict() == Outcome::Fail);
     let has_not_started = run.outcome == RunOutcome::HarnessError && run.ok == 0;
     if is_unsuited && run.failures.is_empty() || has_not_started {
         run.failures.clear();
-        observed.obstacle = run.headline.lines().next().map(str::to_owned);
+        observed.obstacle = Some(crate::output::first_line(&run.headline));
         run.outcome = RunOutcome::Inconclusive;
     }
 
     // Its coverage is only a part of that of the series.
     run.properties
-        .retain(|property| property.class == PropertyClass::Safety);
+        .retain(|property| property.class() == PropertyClass::Safety);
     Ok(TestOutput {
         run,
         observed,

@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tribunal_history::text::listed;
-use tribunal_history::{Fault, FaultKind, NodeId, Property, Select};
+use tribunal_history::{Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::FaultContext;
 
 use super::draw::TestFeature;
 use crate::config::RunConfig;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::untested::CoverageGap;
 use crate::verdict::{Assessment, BuiltInProperty};
 
@@ -91,7 +92,7 @@ impl CoverageRequirements {
         &self,
         exercised: &ExercisedFeatureCounts,
         unreached: &[String],
-    ) -> Option<Property> {
+    ) -> Option<Assessed> {
         let missing = Vec::from_iter(self.missing_faults(exercised).into_keys());
         let count = exercised
             .keys()
@@ -101,7 +102,7 @@ impl CoverageRequirements {
         has_faults.then(|| BuiltInProperty::Faults.property(assess_coverage(count, "fault", &missing, unreached)))
     }
 
-    pub(super) fn unused_option_property(&self) -> Option<Property> {
+    pub(super) fn unused_option_property(&self) -> Option<Assessed> {
         let name = self.unused_options.first()?;
         let reason = format!("search.vary names {name}, which has no effect; add {{option.{name}}} to a command");
         Some(BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested()))
@@ -111,7 +112,7 @@ impl CoverageRequirements {
         &self,
         exercised: &ExercisedFeatureCounts,
         obstacle: Option<&str>,
-    ) -> Option<Property> {
+    ) -> Option<Assessed> {
         let reason = format!("no crash state was tried: {}", obstacle.unwrap_or("raise --budget"));
         (self.needs_crash_test && !exercised.contains_key(&TestFeature::CrashTest))
             .then(|| BuiltInProperty::CrashPoints.property(Assessment::untested(reason).fail_if_untested()))
@@ -121,7 +122,7 @@ impl CoverageRequirements {
         &self,
         exercised: &ExercisedFeatureCounts,
         unreached: &[String],
-    ) -> Property {
+    ) -> Assessed {
         let count = exercised
             .keys()
             .filter(|feature| matches!(feature, TestFeature::Workload(_)))
@@ -145,7 +146,7 @@ fn is_excluded_on_every_node(spec: &RunSpec, fault: &Fault) -> bool {
 }
 
 fn assess_coverage(count: usize, noun: &str, missing: &[&String], unreached: &[String]) -> Assessment {
-    let untested = |names| Assessment::untested(format!("no test exercised {names}; raise --budget"));
+    let untested = |names| Assessment::untested(format!("no test exercised {names}")).with_remedy("raise --budget");
     match (missing, unreached) {
         ([], []) => Assessment::from_observation_count(count, counted(count, noun)),
         ([], unreached) => untested(listed(unreached)),

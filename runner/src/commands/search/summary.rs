@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use itertools::Itertools as _;
 use tribunal_checker::convergence::EVENTUAL;
-use tribunal_history::campaign::{CampaignRun, CampaignSummary, Failure};
+use tribunal_history::campaign::{CampaignSummary, Failure};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{Outcome, Property, PropertyClass};
+use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::campaign::Notes;
 use tribunal_world_process::disk::ClusterNames;
 
@@ -17,16 +17,18 @@ use super::feature_names::{feature_kind_and_name, format_features_by_kind};
 use super::grid;
 use super::journal::{JournalEntry, SmallestTest};
 use super::load::ReachedLoad;
-use super::observations::leaves_workload_untested;
+use super::observations::{is_undecided, leaves_workload_untested};
 use super::requirements::{CoverageRequirements, ExercisedFeatureCounts};
-use crate::batch::matching::is_lost_write;
+use crate::batch::record::RunRecord;
 use crate::batch::results::BatchCoverage;
 use crate::config::nemesis::trigger::TOUR;
 use crate::config::search_table::ToleranceAssumption;
+use crate::output::sentence;
 use crate::support::counted;
+use crate::verdict::Assessed;
 use crate::verdict::outcome::PropertySum;
 use crate::verdict::untested::allow_coverage_gaps;
-use crate::verdict::{Assessment, BuiltInProperty};
+use crate::verdict::{Assessment, BuiltInProperty, FailureId, Note};
 
 /// A search passes only if at least this share of its tests reached a verdict.
 const DECIDED_MIN: f64 = 0.5;
@@ -68,7 +70,7 @@ pub(crate) struct SearchSummary {
     /// The properties of all tests, added up.
     sum: PropertySum,
     /// The reason why the last test that said nothing about its workload did so.
-    unexercised: Option<String>,
+    unexercised: Option<Note>,
 }
 
 impl SearchSummary {
@@ -130,7 +132,7 @@ impl SearchSummary {
         causes.separate_unrelated_failures(failures);
         for failure in failures {
             // Which check sees a loss first is a matter of chance.
-            if failure.after.is_none() && is_lost_write(&failure.id) {
+            if failure.after.is_none() && FailureId::with_faults(&failure.id).0.is_lost_write() {
                 let is_same_loss =
                     |id: &str| is_from_final_reads(&failure.id) && causes.may_share_a_bug(id, &failure.id);
                 failure.after = self.losses.iter().find(|id| is_same_loss(id)).cloned();
@@ -159,7 +161,7 @@ impl SearchSummary {
         ))
     }
 
-    fn enough_tests_property(&self) -> Property {
+    fn enough_tests_property(&self) -> Assessed {
         let assessment = if self.undecided as f64 > self.tests as f64 * (1.0 - DECIDED_MIN) {
             let reason = self.last_undecided.as_deref().unwrap_or_default();
             Assessment::untested(format!(
@@ -173,13 +175,14 @@ impl SearchSummary {
                 |tests| tests.format_with_noun("test"),
                 "no test has ended",
             )
+            .with_remedy("raise --budget")
         };
         BuiltInProperty::EnoughTests.property(assessment.fail_if_untested())
     }
 
     /// Returns a property for each kind of test that finds bugs which no other kind can. A short search may pass without
     /// them, but its verdict then names them.
-    fn test_kind_properties(&self) -> impl Iterator<Item = Property> {
+    fn test_kind_properties(&self) -> impl Iterator<Item = Assessed> {
         let kinds = [
             (BuiltInProperty::CrashTests, TestFeature::CrashTest),
             (BuiltInProperty::Tours, TestFeature::Trigger(TOUR.to_owned())),
@@ -204,11 +207,11 @@ impl SearchSummary {
             .sum
             .properties()
             .into_iter()
-            .filter(|one| one.class == PropertyClass::Coverage && one.verdict != Outcome::Pass)
+            .filter(|one| one.class() == PropertyClass::Coverage && one.verdict() != Outcome::Pass)
             .filter(|one| !(has_lost_power && BuiltInProperty::PowerFailure.matches(one)));
 
-        // What follows a semicolon is a list of details, and advice for a single run.
-        gaps.map(|gap| format!("{}: {}", gap.id, gap.detail.split("; ").next().unwrap_or_default()))
+        // The remedy is advice for a single run.
+        gaps.map(|gap| format!("{}: {}", gap.id(), sentence(gap.brief().unwrap_or(gap.note()))))
             .collect()
     }
 
@@ -235,7 +238,7 @@ impl SearchSummary {
             ));
         }
         let dirs = self.undecided_dirs.iter().take(NAMED_MAX);
-        lines.extend(dirs.map(|dir| format!("did not finish: {dir}")));
+        lines.extend(dirs.map(|dir| format!("no verdict: {dir}")));
         lines
     }
 
@@ -280,25 +283,19 @@ impl SearchSummary {
 }
 
 impl BatchCoverage for SearchSummary {
-    fn count(&mut self, run: &mut CampaignRun) {
+    fn count(&mut self, run: &mut RunRecord) {
         self.tests += 1;
         self.name_by_cause(&mut run.failures);
         self.has_complete_test |= run.outcome != RunOutcome::Violation;
 
         // Some other test may supply any other missing witness.
         let unexercised = run.properties.iter().find(|one| leaves_workload_untested(one));
-        let is_idle = run
-            .properties
-            .iter()
-            .any(|one| BuiltInProperty::EnoughOperations.matches(one) && one.verdict == Outcome::Fail);
-        if run.outcome == RunOutcome::Inconclusive
-            || run.outcome == RunOutcome::InsufficientCoverage && (is_idle || unexercised.is_some())
-        {
+        if is_undecided(run) {
             self.undecided += 1;
             self.last_undecided = Some(run.headline.clone());
             self.undecided_dirs.extend(run.dir.clone());
         }
-        self.unexercised = unexercised.map(|one| one.detail.clone()).or(self.unexercised.take());
+        self.unexercised = unexercised.map(|one| one.note().clone()).or(self.unexercised.take());
 
         // The journal accounts for these. Earlier releases also stored the triggers that the search had drawn.
         let mut journaled = vec![
@@ -311,20 +308,29 @@ impl BatchCoverage for SearchSummary {
         journaled.extend(self.required.is_none().then_some(BuiltInProperty::Triggers));
         run.properties
             .retain(|one| !journaled.iter().any(|built_in| built_in.matches(one)));
-        for property in run.properties.iter_mut().filter(|one| one.verdict == Outcome::Unknown) {
-            property.verdict = Outcome::Vacuous;
+        for property in run
+            .properties
+            .iter_mut()
+            .filter(|one| one.verdict() == Outcome::Unknown)
+        {
+            let gap = property.to_gap();
+            property.amend(|_| gap);
         }
         self.sum.add(&run.properties);
         run.properties
-            .retain(|one| one.class != PropertyClass::Coverage || one.verdict == Outcome::Pass);
+            .retain(|one| one.class() != PropertyClass::Coverage || one.verdict() == Outcome::Pass);
     }
 
-    fn properties(&self) -> Vec<Property> {
+    fn properties(&self) -> Vec<Assessed> {
         let required = self.required.clone().unwrap_or_default();
         let mut workloads =
             required.workload_coverage_property(&self.exercised, &self.unexercised_features("workloads"));
-        if let Some(reason) = self.unexercised.as_ref().filter(|_| workloads.verdict == Outcome::Fail) {
-            workloads.detail += &format!(", or fix the cause: {reason}");
+        if let Some(reason) = self
+            .unexercised
+            .as_ref()
+            .filter(|_| workloads.verdict() == Outcome::Fail)
+        {
+            workloads.amend(|gap| gap.with_remedy(Note::from("raise --budget, or fix the cause: ").then(reason)));
         }
 
         let mut properties = vec![self.enough_tests_property(), workloads];
@@ -391,7 +397,7 @@ impl BatchCoverage for SearchSummary {
 }
 
 fn is_from_final_reads(id: &str) -> bool {
-    [BuiltInProperty::Durability.id(), EVENTUAL].contains(&id.split('/').next().unwrap_or_default())
+    [BuiltInProperty::Durability.id(), EVENTUAL].contains(&FailureId::with_faults(id).0.property())
 }
 
 #[cfg(test)]
@@ -401,12 +407,12 @@ mod tests {
     use super::*;
     use crate::batch::summary::tests::run;
     use crate::config::resolve::tests::resolved;
-    use crate::verdict::outcome::{exit_code, outcome};
+    use crate::verdict::outcome::{decide, exit_code};
     use crate::verdict::untested::describe_untested;
 
     /// Returns the properties of a search of registers in which these faults took effect. The user's trigger fired in
     /// each test as often as `firings` says.
-    fn search_properties(flags: &[&str], faults: &str, firings: &[u64]) -> Vec<Property> {
+    fn search_properties(flags: &[&str], faults: &str, firings: &[u64]) -> Vec<Assessed> {
         let spec = resolved(flags, |_| {}).expect("valid flags");
         let kinds = [
             FaultKind::Kill,
@@ -425,7 +431,7 @@ mod tests {
             .exercised
             .extend(faults.split(' ').map(|name| (TestFeature::Fault(name.to_owned()), 1)));
         for count in firings {
-            let mut test = run(1, &[], Outcome::Fail);
+            let mut test = crate::batch::earlier::read_run(&run(1, &[], Outcome::Fail));
             test.properties.push(
                 BuiltInProperty::Triggers
                     .property(Assessment::from_observation_count(*count, String::new()).fail_if_untested()),
@@ -467,7 +473,7 @@ mod tests {
     #[test]
     fn power_failures_are_a_gap_only_if_no_test_exercised_them() {
         let mut summary = SearchSummary::new(Vec::new());
-        let gap = Assessment::untested("no read succeeded; kill earlier");
+        let gap = Assessment::untested("no read succeeded").with_remedy("kill earlier");
         summary.sum.add(&[BuiltInProperty::PowerFailure.property(gap)]);
         assert_eq!(summary.coverage_gaps(), ["power-failure: no read succeeded"]);
 
@@ -491,7 +497,7 @@ mod tests {
         ] {
             let properties = search_properties(flags, faults, &firings);
             assert_eq!(
-                exit_code(outcome(&properties, false)),
+                exit_code(decide(&properties, false)),
                 expected,
                 "{flags:?} {properties:?}"
             );

@@ -80,7 +80,7 @@ fn format_sequence(steps: &[Step]) -> String {
 /// Returns the target as a step names it. A user's own fault chooses its target.
 fn target_name(fault: &Fault) -> Option<String> {
     Some(match fault.select() {
-        _ if matches!(fault, Fault::Recorded { .. }) => return None,
+        _ if !fault.injected().is_built_in() => return None,
         Select::Nodes { nodes } if !nodes.is_empty() => nodes.iter().join(","),
         Select::Leader { .. } => "leader".to_owned(),
         Select::Follower { place, .. } => format!("follower {place}"),

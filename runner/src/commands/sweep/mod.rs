@@ -102,6 +102,16 @@ impl Sweep {
     /// Runs the seeds until there are none left, the budget is used up, or `interrupted` is set. Outside of the
     /// command line, call [`use_tribunal_program`](crate::use_tribunal_program) first.
     pub fn run(&self, interrupted: &AtomicBool, on_progress: OnProgress<'_>) -> SweepSummary {
+        self.run_and_explain(interrupted, on_progress).0
+    }
+
+    /// Like [`Sweep::run`], and also describes the gap that no seed has closed, if there is one.
+    #[doc(hidden)]
+    pub fn run_and_explain(
+        &self,
+        interrupted: &AtomicBool,
+        on_progress: OnProgress<'_>,
+    ) -> (SweepSummary, Option<String>) {
         let workers = Workers {
             settings: self,
             interrupted,
@@ -133,7 +143,8 @@ impl Sweep {
             Ok((result, failing))
         });
         let is_interrupted = workers.is_interrupted() || totals.count(RunOutcome::Interrupted) > 0;
-        source.sums.into_summary(is_interrupted, self)
+        let gap = source.sums.describe_gap();
+        (source.sums.into_summary(is_interrupted, self), gap)
     }
 }
 

@@ -10,9 +10,8 @@ use tribunal_reports::campaign::SUMMARY_FILE;
 use tribunal_reports::{plural, shell_word};
 
 use super::Sweep;
-use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, write_report};
+use crate::output::{RunError, Sources, TestResults};
 use crate::support::program::program;
 use crate::support::{STAMP, nanos};
 use crate::verdict::{Assessment, BuiltInProperty};
@@ -46,7 +45,7 @@ impl Sweep {
             duration_ns: nanos(took),
             disk: None,
         };
-        let mut draft = ReportDraft::new(run, &[], 0);
+        let mut draft = TestResults::new(run, &[], 0);
 
         let failing = summary
             .failing
@@ -78,10 +77,11 @@ impl Sweep {
         draft.commands = vec![format!("{} simulate --seeds {first}..{last}{flags}", program())];
 
         // The sweep's own verdict also covers its coverage and its interruption.
-        let mut report = draft.finish(&self.policy, headline);
-        report.verdict.outcome = summary.outcome;
-        report.verdict.exit_code = summary.exit_code;
-        write_report(&mut report, &dir, &[], &[])?;
+        draft.headline = headline;
+        let mut rendered = draft.render(&self.policy, Sources::default());
+        rendered.report.verdict.outcome = summary.outcome;
+        rendered.report.verdict.exit_code = summary.exit_code;
+        rendered.write(&dir, &[], &[])?;
         Ok(dir.path().to_owned())
     }
 }

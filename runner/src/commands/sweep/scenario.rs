@@ -9,9 +9,8 @@ use tribunal_history::{AnomalyClass, Event, Finding, SeedOutcome, file, jsonl};
 
 use super::{restored, slow_links};
 use crate::checks::streamed::HistoryCounts;
-use crate::output::report::ReportDraft;
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, write_report};
+use crate::output::{RunError, Sources, TestResults};
 use crate::support::STAMP;
 use crate::support::program::program;
 use crate::verdict::outcome::ExitPolicy;
@@ -78,8 +77,8 @@ impl Scenario {
             disk: None,
         };
 
-        let mut draft = ReportDraft::new(run, events, result.lasted_ns);
-        let violation = result.headline.trim_start_matches(slow_links::SLOW_LINKS_HEADLINE);
+        let mut draft = TestResults::new(run, events, result.lasted_ns);
+        let violation = &result.headline;
         draft.operations = HistoryCounts::of(events).functions;
         draft.properties.push(BuiltInProperty::Consistency.property_with_name(
             name,
@@ -101,8 +100,10 @@ impl Scenario {
             result.seed
         )];
 
-        let mut report = draft.finish(&ExitPolicy::default(), result.headline.clone());
-        write_report(&mut report, &dir, events, &[])?;
+        draft.headline.clone_from(&result.headline);
+        draft
+            .render(&ExitPolicy::default(), Sources::default())
+            .write(&dir, events, &[])?;
         Ok(dir.path().to_owned())
     }
 }

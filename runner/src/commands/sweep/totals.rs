@@ -6,6 +6,7 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{FailingSeed, FaultKind, SeedOutcome, SweepSummary};
 
 use super::{SeedResult, Sweep};
+use crate::output::headline;
 use crate::verdict::outcome::{PropertySum, combine};
 use crate::verdict::untested::CoverageGap;
 
@@ -82,6 +83,13 @@ impl SweepTotals {
         }
         sums.failing.push(failing);
         ended
+    }
+
+    /// Describes the first gap that no seed has closed.
+    pub(super) fn describe_gap(&self) -> Option<String> {
+        let outcome = self.properties.outcome();
+        (outcome == RunOutcome::InsufficientCoverage)
+            .then(|| headline(outcome, &self.properties.properties(), &[], String::new))
     }
 
     /// Returns the summary of the sweep.

@@ -25,6 +25,8 @@ const ASSERTIONS_MAX: usize = 10_000;
 /// The Go SDK fails this assertion to describe how it was compiled, which says nothing about the system.
 const BUILD_NOTICE: &str = "Go application under test compiled with CGO enabled";
 
+const REMEDY: &str = "raise --time-limit, or add the faults that lead to it";
+
 #[derive(Deserialize)]
 struct SdkLine {
     antithesis_assert: AssertionEvent,
@@ -119,7 +121,9 @@ pub(super) fn assess(Assertions { tallies, error }: &Assertions, required: &[Str
         .filter(|message| !tallies.keys().any(|(seen, ..)| seen == *message))
     {
         let result = CheckResult::coverage(
-            Assessment::untested(format!("no node reached the assertion \"{message}\"")).fail_if_untested(),
+            Assessment::untested(format!("no node reached the assertion \"{message}\""))
+                .with_remedy(REMEDY)
+                .fail_if_untested(),
         );
         results.push(result.with_id_and_title(&property_id("assertion", message), message));
     }
@@ -136,7 +140,9 @@ pub(super) fn assess(Assertions { tallies, error }: &Assertions, required: &[Str
         );
         let missed = |reason| {
             CheckResult::coverage(
-                Assessment::untested(reason).fail_if_required_and_untested(required.contains(message)),
+                Assessment::untested(reason)
+                    .with_remedy(REMEDY)
+                    .fail_if_required_and_untested(required.contains(message)),
             )
         };
         let result = match &tally.violation {

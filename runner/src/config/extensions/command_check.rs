@@ -129,7 +129,9 @@ impl Check for CommandCheck {
             });
         match shown.reduce(CheckResult::and) {
             Some(mut result) if findings.len() > 1 => {
-                result.property.detail += &format!(" ({} in all)", plural(findings.len() as u64, "finding"));
+                result
+                    .property
+                    .add_to_note(format!(" ({} in all)", plural(findings.len() as u64, "finding")));
                 result
             }
             Some(result) => result,

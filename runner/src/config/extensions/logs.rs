@@ -112,7 +112,11 @@ impl LogRules {
                         |lines| format!("{}; first: {first}", lines.format_with_noun("line")),
                         reason,
                     );
-                    CheckResult::coverage(logged.fail_if_untested())
+                    CheckResult::coverage(
+                        logged
+                            .with_remedy("raise --time-limit, or correct the pattern")
+                            .fail_if_untested(),
+                    )
                 }
             };
             let (id, title) = match rule.is_forbidden {

@@ -149,7 +149,7 @@ fn inspect(tables: &str, files: &[(&str, &str)]) -> Vec<(Outcome, PropertyClass,
     let output = extensions.read_node_output(run.path());
     let results = extensions.assess_node_output(&output).into_iter();
     results
-        .map(|result| (result.outcome(), result.property.class, result.property.detail))
+        .map(|result| (result.outcome(), result.property.class(), result.property.detail()))
         .collect()
 }
 

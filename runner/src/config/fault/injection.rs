@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use tribunal_history::fault::Injected;
 use tribunal_history::{Direction, DiskEffect, Fault as Primitive, FaultKind, LinkEffect, NodeId, Select};
 use tribunal_nemesis::{View, resolve};
 
@@ -127,8 +128,7 @@ pub(crate) fn untargeted_node_fault(kind: FaultKind) -> Option<Primitive> {
 
 /// Returns the built-in kinds that a custom fault uses in a cluster of this size, whichever node leads it.
 pub(crate) fn kinds_used_by(fault: &dyn Fault, nodes: u16) -> BTreeSet<FaultKind> {
-    let name = fault.name().to_owned();
-    let scheduled = Primitive::Recorded { name };
+    let scheduled = Injected::Named(fault.name()).to_fault();
     let members = Vec::from_iter((1..=nodes).map(NodeId));
     let mut kinds = BTreeSet::new();
     for &leader in &members {

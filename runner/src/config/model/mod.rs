@@ -114,13 +114,13 @@ fn measure_sensitivity<M: Model>(
     options: &Options,
 ) -> Option<Property> {
     let inject = |each, options: &Options| model::sensitivity(model, history, each, options);
-    sensitivity::measure_with_injector(judgement, options.time, inject)
+    sensitivity::measure_with_injector(judgement, options.time, inject).map(Property::from)
 }
 
 fn to_check_result(result: Result<ModelResult, CheckError>) -> CheckResult {
     match result {
         Ok(ModelResult { judgement, sensitivity }) => CheckResult {
-            sensitivity,
+            sensitivity: sensitivity.map(Into::into),
             ..judgement.into()
         },
         Err(error) => CheckResult::from_checker_result(Consistency::Linearizable, Err(error)),

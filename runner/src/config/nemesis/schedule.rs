@@ -62,7 +62,7 @@ pub(crate) fn exclusions_broken_by_sequence(spec: &RunSpec) -> impl Iterator<Ite
     let nodes = spec.cluster.nodes;
     let mut written = spec.nemesis.fixed_schedule.clone().unwrap_or_default();
     // The target of a custom fault is not part of its step.
-    written.steps.retain(|step| step.fault.kind() != FaultKind::Recorded);
+    written.steps.retain(|step| step.fault.injected().is_built_in());
 
     let overridden = spec
         .nemesis

@@ -5,6 +5,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use regex_lite::Regex;
+use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, FaultKind, Needs};
 use tribunal_nemesis::{Plan, fault_name};
 
@@ -15,7 +16,7 @@ pub(crate) const TOUR: &str = "tour";
 const SCENARIOS: &str = "scenarios";
 
 /// The name of a stall, in a trigger and in the history.
-pub(crate) const STALL: &str = "stall";
+pub(crate) const STALL: &str = Injected::STALL;
 
 const OPERATIONS: [&str; 7] = ["create", "write", "truncate", "sync", "rename", "delete", "open"];
 
@@ -139,7 +140,10 @@ pub(crate) enum SyntaxError {
 impl Trigger {
     /// Returns the name of its fault, unless that is a built-in kind.
     pub fn custom_fault(&self) -> Option<&str> {
-        (self.kind == TriggerKind::Fault && self.fault.kind() == FaultKind::Recorded).then(|| fault_name(&self.fault))
+        self.fault
+            .injected()
+            .own_name()
+            .filter(|_| self.kind == TriggerKind::Fault)
     }
 
     /// Returns true if it chooses its own events.
@@ -209,7 +213,8 @@ impl Trigger {
             _ => TriggerKind::Fault,
         };
         let fault = match name.parse::<FaultKind>().ok() {
-            _ if custom.contains(&name) || kind == TriggerKind::Stall => Fault::Recorded { name: name.to_owned() },
+            _ if kind == TriggerKind::Stall => Injected::Stall.to_fault(),
+            _ if custom.contains(&name) => Injected::Named(name).to_fault(),
             Some(kind) => draw_triggered_fault(kind, 0).ok_or(SyntaxError::FixedTarget(kind))?,
             None => {
                 let found = name.to_owned();
@@ -259,7 +264,8 @@ impl Trigger {
         if is_in_recovery && matches!(event, Event::CrashPoints) {
             return Err(SyntaxError::CrashPointsInRecovery);
         }
-        let hits_one_node = !matches!(fault.kind(), FaultKind::Kill | FaultKind::Restart | FaultKind::Recorded);
+        let hits_one_node =
+            fault.injected().is_built_in() && !matches!(fault.kind(), FaultKind::Kill | FaultKind::Restart);
         if hits_one_node && matches!(target, Some(Target::Majority | Target::All)) {
             return Err(SyntaxError::TooManyNodes(fault.kind()));
         }

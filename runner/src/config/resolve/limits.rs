@@ -138,7 +138,7 @@ mod tests {
 
         let [gap] = unavailable_feature_properties(&spec).try_into().expect("one row");
         assert!(
-            gap.detail.starts_with("--keys 1 leaves out the walk's own clients"),
+            gap.detail().starts_with("--keys 1 leaves out the walk's own clients"),
             "{gap:?}"
         );
         BuiltInProperty::WithinLimits.assert_expected_outcomes([gap]);

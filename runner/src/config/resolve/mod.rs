@@ -195,6 +195,7 @@ pub(crate) fn resolve(
         checks,
         requested: ExplicitlyRequested {
             faults: Vec::new(),
+            has_final_restart: config.final_restart,
             has_volatile_disk: requests_volatile_disk(config)
                 || config.disk.is_none() && defaults.prefers_volatile_disk,
         },

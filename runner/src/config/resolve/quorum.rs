@@ -26,7 +26,7 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
     );
     let suitable = suitable_workloads(experiment);
     ensure!(
-        suitable.contains(&spec.clients.workload.name()),
+        suitable.iter().any(|name| name == spec.clients.workload.name()),
         "a test of the quorum needs one of the workloads {}",
         suitable.join(", ")
     );
@@ -51,7 +51,9 @@ pub(super) fn resolve(spec: &mut RunSpec, capabilities: &Capabilities) -> anyhow
 impl RunSpec {
     /// Returns as much of the system's promise as a default run or a search probes on this machine.
     pub(super) fn usual_quorum_probes(&self, capabilities: &Capabilities) -> Option<QuorumPromise> {
-        let is_suitable = suitable_workloads(None).contains(&self.clients.workload.name());
+        let is_suitable = suitable_workloads(None)
+            .iter()
+            .any(|name| name == self.clients.workload.name());
         let promise = self.system.quorum.filter(|_| is_suitable && self.cluster.nodes > 1)?;
 
         // The bundled store's evidence proves that every write is durable, and its own disk is faster.

@@ -201,7 +201,7 @@ fn run_accepts_and_stores_every_model_of_transactions() {
         assert_eq!(spec.checks.settings().consistency, [model.name()]);
 
         let result = spec.checks.history[0].check(&crate::config::History::new(&[], &spec.checks.options));
-        assert_eq!(result.property.id, model.name());
+        assert_eq!(result.property.id(), model.name());
     }
 
     let error = resolved(&["--consistency=causal"], |_| {}).err().unwrap();

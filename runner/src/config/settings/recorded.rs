@@ -159,8 +159,8 @@ impl RunConfig {
         // Its probes of the quorum may not suit another workload.
         if self
             .workload
-            .as_deref()
-            .is_some_and(|name| !suitable_workloads(None).contains(&name))
+            .as_ref()
+            .is_some_and(|name| !suitable_workloads(None).contains(name))
         {
             recorded.remove("quorum");
         }

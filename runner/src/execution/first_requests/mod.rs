@@ -16,6 +16,7 @@ use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Cause, CauseCode, Value};
 use tribunal_workload::classify::{Access, classify};
 use tribunal_workload::definition::Protocol;
+use tribunal_workload::definition::ReadResult;
 use tribunal_workload::drive::perform_unrecorded;
 use tribunal_workload::{Client, Completion, Generator, Op, Recorder, Worker};
 use tribunal_world_process::Cluster;
@@ -40,7 +41,7 @@ const VALUE_MIN: i64 = 600;
 
 /// The settings of the first requests.
 pub(crate) struct FirstRequests<'a> {
-    pub workload: &'a str,
+    pub reads: ReadResult,
     pub protocol: Protocol,
     pub is_declared: bool,
     /// True if clients move to the leader, so that one of them stands for all.
@@ -95,14 +96,14 @@ impl<'a> FirstRequests<'a> {
     /// Returns `None` if the user has set up no client, or if the workload has no plain write and read.
     pub fn of_run(spec: &'a RunSpec, cluster: Option<&'a Cluster>, notice: &'a dyn Fn(&str)) -> Option<Self> {
         let system = &spec.system;
-        let workload = spec.clients.workload.name();
+        let profile = spec.clients.workload.profile();
         let protocol = spec.clients.factory.protocol();
         let applies = match protocol {
-            Protocol::Etcd => system.has_configured_client && matches!(workload, "register" | "append"),
-            _ => spec.clients.workload.profile().is_built_in,
+            Protocol::Etcd => system.has_configured_client && profile.reads_only_latest,
+            _ => profile.is_built_in,
         };
         applies.then_some(Self {
-            workload,
+            reads: profile.reads,
             protocol,
             is_declared: system.has_declared_client,
             is_routed: system.routes_to_leader,
@@ -253,8 +254,11 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
 
     fn is_due(&self, step: Step) -> bool {
         // After a write, these cannot show how the store reports that it has no data. Other collections never become empty again.
-        let reads_first =
-            self.missing_key == self.written_key && matches!(self.settings.workload, "register" | "queue" | "bank");
+        let reads_first = self.missing_key == self.written_key
+            && matches!(
+                self.settings.reads,
+                ReadResult::Value | ReadResult::Dequeued | ReadResult::Balances
+            );
         match step {
             // A node that does not serve writes may also serve stale reads, which must not hide the setup error.
             Step::ReadMissing => {
@@ -305,7 +309,7 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
                 .get("value")
                 .and_then(Value::as_int)
                 .is_some_and(|value| value < VALUE_MIN);
-            if !(is_small && self.settings.is_declared && self.settings.workload == "register") {
+            if !(is_small && self.settings.is_declared && self.settings.reads == ReadResult::Value) {
                 return op;
             }
         }

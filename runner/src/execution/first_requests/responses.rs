@@ -1,7 +1,7 @@
 //! Tells a response that shows a working client from one that shows a mistake in its setup.
 
 use tribunal_history::Value;
-use tribunal_workload::definition::Protocol;
+use tribunal_workload::definition::{Protocol, ReadResult};
 use tribunal_workload::{Completion, Op};
 
 use super::error::{FailedRequest, Problem, SentRequest};
@@ -66,7 +66,7 @@ impl<'a> ResponseExaminer<'a> {
 
     fn examine_data(&self, request: &SentRequest, output: &Value) -> Option<Problem> {
         let is_unwritten_number =
-            self.settings.workload == "register" && output.as_int().is_some() && !self.written.contains(output);
+            self.settings.reads == ReadResult::Value && output.as_int().is_some() && !self.written.contains(output);
         let is_value = match request.step {
             // One read has been understood, so another one that differs from it is the store's doing.
             Step::ReadWritten if self.has_read_value && self.has_read_absence => true,
@@ -74,7 +74,10 @@ impl<'a> ResponseExaminer<'a> {
             Step::ReadWritten if is_unwritten_number => self.has_read_absence && !self.contains_written_value(request),
             _ => self.has_form_of_data(output),
         };
-        let is_collection = matches!(self.settings.workload, "set" | "listing" | "counter" | "queue");
+        let is_collection = matches!(
+            self.settings.reads,
+            ReadResult::Elements | ReadResult::Sum | ReadResult::Dequeued
+        );
         let is_old = is_unwritten_number || is_collection && !self.may_have_written();
 
         if self.settings.has_own_model {
@@ -100,11 +103,11 @@ impl<'a> ResponseExaminer<'a> {
     fn has_form_of_data(&self, output: &Value) -> bool {
         // Workloads write only positive numbers, and many stores return 0 or -1 for a missing key.
         let is_element = |value: &Value| value.as_int().is_some_and(|number| number > 0);
-        match self.settings.workload {
+        match self.settings.reads {
             _ if output.is_null() || self.settings.protocol == Protocol::Etcd => true,
-            "register" | "queue" => is_element(output),
-            "counter" => output.as_int().is_some(),
-            "set" | "listing" => output.as_elements().is_some_and(|all| all.iter().all(is_element)),
+            ReadResult::Value | ReadResult::Dequeued => is_element(output),
+            ReadResult::Sum => output.as_int().is_some(),
+            ReadResult::Elements => output.as_elements().is_some_and(|all| all.iter().all(is_element)),
             _ => true,
         }
     }
@@ -139,7 +142,12 @@ mod tests {
         response: &str,
     ) -> Option<String> {
         let settings = FirstRequests {
-            workload,
+            reads: crate::config::Registry::default()
+                .workloads()
+                .get(workload)
+                .unwrap()
+                .profile()
+                .reads,
             protocol: Protocol::Messages,
             is_declared: true,
             is_routed: false,

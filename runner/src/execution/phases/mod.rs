@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
-//! skips to the final reads and omits the replica comparison after them, and `stop` skips the reads too.
+//! leaves only the recovery and the final reads, and `stop` skips those too.
 
 mod follower_reads;
 mod followers;
@@ -17,6 +17,7 @@ mod pile_ups;
 mod quorum;
 mod restart;
 mod tap;
+mod unreadable_keys;
 mod walk;
 
 use std::collections::BTreeSet;
@@ -39,8 +40,6 @@ use tribunal_workload::{
 use tribunal_world::{TaskLost, World};
 use tribunal_world_process::{Cluster, Harness};
 
-#[cfg(feature = "bundled")]
-pub(crate) use self::restart::FINAL_RESTART;
 use crate::checks::agreement::{ANSWER_WITHIN, Agreement, Members};
 use crate::checks::follower_reads::FollowerReads;
 use crate::checks::observations::{FollowerProbeResult, Measurements, Observations};
@@ -113,34 +112,27 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let (mut keys, walk, follower_reads) = self.run_safety_phase(clients, schedule, seen).await;
         keys.main.extend(first_keys);
 
-        // After a violation, only the final reads remain. They tell a lost write from a stale read.
-        let followers = if self.has_workload_ended() {
-            None
-        } else {
-            self.run_liveness_phase(&walk, seen).await
-        };
+        let followers = self.run_liveness_phase(&walk, seen).await;
         let followers = self.failed_failover(&walk, seen).or(followers);
         let quorum = match walk.outage {
             None => self.probe_quorum(&mut keys.main, seen).await,
             Some(_) => None,
         };
-        if self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none() {
-            self.final_restart(&keys.main, seen).await;
-        }
-        let extra_final_reads = match self.is_stopped() {
-            true => 0,
+        let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
+        let has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
+        let of_final_reads = match self.is_stopped() {
+            true => Measurements::default(),
             false => self.run_final_reads(keys, seen).await,
         };
-
         let (recall, missed_write) = self.recall_majorities(seen).await.unzip();
         Measurements {
             followers,
             follower_reads,
             quorum,
-            extra_final_reads,
+            has_final_restart,
             properties: Vec::from_iter(recall),
             missed_write: missed_write.flatten(),
-            ..Measurements::default()
+            ..of_final_reads
         }
     }
 
@@ -172,10 +164,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         requests.send(states.map(ClientState::worker_and_generator)).await
     }
 
-    /// Writes and reads through each node.
+    /// Writes and reads through each node. This also follows a violation: only after a recovery can the final reads tell a
+    /// lost write from a stale read.
     async fn run_liveness_phase(&self, walk: &WalkResult, seen: &mut Observations) -> Option<FollowerProbeResult> {
+        if self.is_stopped() {
+            return None;
+        }
         if !self.spec.clients.workload.profile().checks_liveness {
-            return self.untested_followers();
+            return self.untested_followers().filter(|_| !self.has_workload_ended());
         }
 
         self.progress.stage(Stage::Liveness);
@@ -214,7 +210,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             progress.retain(|node| node.read_after.is_some() || self.recorder.has_exited(node.node));
         }
         seen.progress = Some(progress);
-        if !has_recovered || walk.outage.is_some() || walk.has_diverged {
+        if !has_recovered || walk.outage.is_some() || walk.has_diverged || self.has_workload_ended() {
             return None;
         }
         self.probe_followers(clients, &walk.dispensable)
@@ -250,8 +246,8 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
     }
 
-    /// Reads each key through each node, and compares the replicas. Returns [`Measurements::extra_final_reads`].
-    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) -> u64 {
+    /// Reads each key through each node, and compares the replicas.
+    async fn run_final_reads(&self, keys: UsedKeys, seen: &mut Observations) -> Measurements {
         let profile = self.spec.clients.workload.profile();
         let clock = self.world.env().clock();
 
@@ -278,16 +274,25 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
         }
         if self.is_stopped() {
-            return 0;
+            return Measurements::default();
         }
 
         self.progress.stage(Stage::FinalReads);
         self.begin_phase(Phase::FinalReads);
         let mut reads = self.read_on_each_node(keys.main, true, seen).await;
-        let extra_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        let mut unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
+        let has_read_all = reads.iter().all(|node| node.unread.is_empty());
+        let extra_final_reads = self.read_rest_of_walk(&keys.rest_of_walk, &mut reads, seen).await;
+        if has_read_all {
+            unreadable_keys = self.find_unreadable_keys(&mut reads, seen).await;
+        }
         seen.final_reads = Some(reads);
         self.compare_replicas(seen).await;
-        extra_reads
+        Measurements {
+            extra_final_reads,
+            unreadable_keys,
+            ..Measurements::default()
+        }
     }
 
     /// Reads `keys` through each node. The final reads use the client numbers as process IDs, so earlier rounds

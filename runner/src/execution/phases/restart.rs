@@ -9,37 +9,36 @@ use std::collections::BTreeSet;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
 use tribunal_history::{Fault, NemesisAction, Select};
 use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target as _};
-use tribunal_workload::Workload;
+use tribunal_workload::definition::ReadResult;
 use tribunal_world::World;
 
 use super::{CATCH_UP_TIME, POLL_INTERVAL, PhaseRunner, unless_stopped};
+use crate::checks::coverage::FINAL_RESTART;
 use crate::checks::observations::Observations;
 use crate::config::nemesis::trigger_set::KILL;
 
-/// The cause of the kill in the history.
-pub(crate) const FINAL_RESTART: &str = "the final restart";
-
 impl<W: World> PhaseRunner<'_, W> {
     /// Reads and compares, restarts the nodes, and waits until they serve. A cluster that has already failed is left as it
-    /// is, so that the restart does not get the blame.
-    pub(super) async fn final_restart(&self, keys: &BTreeSet<String>, seen: &mut Observations) {
+    /// is, so that the restart does not get the blame. Returns true if the nodes were restarted.
+    pub(super) async fn final_restart(&self, keys: &BTreeSet<String>, seen: &mut Observations) -> bool {
         if seen.has_unrecovered_node() {
-            return;
+            return false;
         }
 
         // Reading empties a queue, and the final requests of a user's workload may have effects too.
-        let workload = &self.spec.clients.workload;
-        let can_read_twice = workload.profile().is_built_in && workload.name() != Workload::Queue.name();
+        let profile = self.spec.clients.workload.profile();
+        let can_read_twice = profile.is_built_in && profile.reads != ReadResult::Dequeued;
         let keys = if can_read_twice { keys } else { &BTreeSet::new() };
         self.read_on_each_node(keys.clone(), false, seen).await;
         self.compare_replicas(seen).await;
         if self.has_workload_ended() || seen.have_replicas_diverged() {
-            return;
+            return false;
         }
 
         let names_leader = self.cluster.is_some() && self.has_leader().await;
         if let Err(error) = self.kill_and_restart().await {
-            return seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));
+            seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));
+            return false;
         }
         let reads = self
             .read_on_each_node(keys.iter().take(1).cloned().collect(), false, seen)
@@ -56,6 +55,7 @@ impl<W: World> PhaseRunner<'_, W> {
             self.read_on_each_node(keys.clone(), false, seen).await;
             self.await_replay().await;
         }
+        true
     }
 
     async fn has_leader(&self) -> bool {

@@ -6,6 +6,7 @@ use itertools::Itertools as _;
 use rand::RngExt as _;
 use rand::seq::SliceRandom as _;
 use tokio::time::sleep;
+use tribunal_history::fault::Injected;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::{Effect, FaultContext, Target, fault_name};
 
@@ -140,8 +141,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
         let spec = self.spec;
         let abilities = self.target.abilities();
 
-        // Other workloads read old revisions, and send their own compactions.
-        let may_compact = ["register", "append"].contains(&spec.clients.workload.name());
+        let may_compact = spec.clients.workload.profile().reads_only_latest;
         let compact = may_compact.then_some(Fault::Compact {
             select: Select::All,
             keep: 0,
@@ -157,7 +157,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
         });
         built_in
             .filter(|command| abilities.contains(&command.kind()))
-            .chain(names.map(|name| Fault::Recorded { name: name.clone() }))
+            .chain(names.map(|name| Injected::Named(name).to_fault()))
             .collect()
     }
 
@@ -188,7 +188,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
         let registered = &self.spec.nemesis.registered;
         let definition = registered.get(fault_name(command)).ok();
         definition
-            .filter(|_| command.kind() == FaultKind::Recorded)
+            .filter(|_| !command.injected().is_built_in())
             .is_some_and(|fault| matches!(fault.target().select(self.replicas[0]), Select::Leader { .. }))
     }
 

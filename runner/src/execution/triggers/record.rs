@@ -4,12 +4,13 @@ use std::path::Path;
 
 use itertools::Itertools as _;
 use serde::{Deserialize, Serialize};
-use tribunal_history::{NodeId, Property, Record, Report};
+use tribunal_history::{NodeId, Record, Report};
 use tribunal_reports::plural;
 use tribunal_world_process::disk::ClusterNames;
 
 use super::points::{CrashPointCounts, is_log_point};
 use crate::config::nemesis::trigger::TOUR;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The name of the file in the run directory.
@@ -70,7 +71,7 @@ impl Record for TriggerRecord {
 }
 
 /// Returns the properties of the triggers of the run in `dir`; none if it had no triggers.
-pub(crate) fn properties(dir: &Path) -> Vec<Property> {
+pub(crate) fn properties(dir: &Path) -> Vec<Assessed> {
     let Ok(record) = TriggerRecord::load_within(dir, FILE) else {
         return Vec::new();
     };
@@ -110,7 +111,7 @@ impl TriggerRecord {
     }
 
     /// Every trigger was requested, so each must fire.
-    fn triggers_fired_property(&self) -> Property {
+    fn triggers_fired_property(&self) -> Assessed {
         let (fired, idle): (Vec<_>, Vec<_>) = self.triggers.iter().partition(|count| count.fired > 0);
         let fewest = self.triggers.iter().map(|count| count.fired).min().unwrap_or(0);
         let idle = idle.iter().map(|count| match count.skipped {
@@ -126,13 +127,16 @@ impl TriggerRecord {
         let fired = fired
             .iter()
             .map(|count| format!("`{}` fired {}", count.trigger, plural(count.fired, "time")));
-        BuiltInProperty::Triggers
-            .property(Assessment::from_observation_count(fewest, idle.chain(fired).join("; ")).fail_if_untested())
+        BuiltInProperty::Triggers.property(
+            Assessment::from_observation_count(fewest, idle.chain(fired).join("; "))
+                .with_remedy("check the trigger, or raise --time-limit")
+                .fail_if_untested(),
+        )
     }
 
     /// A search must try half of the file operations that it saw. It cannot try all: some occur only at the first
     /// start, and there is no end to the kinds of log lines.
-    fn crash_points_property(&self) -> Property {
+    fn crash_points_property(&self) -> Assessed {
         let share = |of_logs: bool| {
             let class = self.points.0.iter().filter(|(name, _)| is_log_point(name) == of_logs);
             let tried = class.clone().filter(|(_, point)| point.tried > 0);
@@ -170,7 +174,7 @@ impl TriggerRecord {
         let assessment = if !self.sees_files {
             Assessment::untested(detail)
         } else if tried == 0 || tried * 2 < decisive.count() {
-            Assessment::untested(detail + "; raise --time-limit")
+            Assessment::untested(detail).with_remedy("raise --time-limit")
         } else {
             Assessment::from_observation_count(tried, detail)
         };
@@ -201,7 +205,7 @@ mod tests {
                 points: CrashPointCounts(files.chain(logs).collect()),
                 ..TriggerRecord::default()
             };
-            record.crash_points_property().verdict
+            record.crash_points_property().verdict()
         };
         assert_eq!(
             [2, 5, 6].map(|tried| verdict(tried, true)),

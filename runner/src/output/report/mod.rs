@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::Timestamp;
 use tribunal_history::file::replace;
-use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
-use tribunal_history::{Event, FaultKind, Finding, Outcome, Property, Record as _, Report, Sequence};
+use tribunal_history::report::{RunOutcome, RunSummary};
+use tribunal_history::{Event, Finding, Outcome, Record as _, Report, Sequence};
 use tribunal_reports::TraceStates;
 
 use crate::checks::evaluate::ObservedTest;
@@ -14,92 +14,31 @@ use crate::checks::history::CheckedHistory;
 use crate::checks::run::{FinishedRun, LiveRun};
 use crate::config::settings::CoverageFlags;
 use crate::output::run_dir::RunDir;
-use crate::output::{RunError, write_report};
+use crate::output::{Course, RunError, Sources, TestResults};
 use crate::support::{STAMP, nanos};
-use crate::verdict::outcome::{ExitPolicy, outcome};
+use crate::verdict::Assessed;
+use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::untested::{CoverageGap, allow_coverage_gaps, describe_untested};
-use crate::verdict::{Assessment, BuiltInProperty, severity};
+use crate::verdict::{Assessment, BuiltInProperty, Excuse, severity};
 
 mod annotations;
 
 pub use annotations::annotate;
 
-/// A report that has no verdict yet.
-#[derive(Clone, Debug)]
-#[non_exhaustive]
-pub struct ReportDraft {
-    /// What was run.
-    pub run: RunSummary,
-    /// The properties that were checked.
-    pub properties: Vec<Property>,
-    /// The violations that were found.
-    pub findings: Vec<Finding>,
-    /// The counts of operations by function.
-    pub operations: Vec<FunctionCounts>,
-    /// The faults that were injected.
-    pub faults: Vec<FaultSummary>,
-    /// The leaders over time.
-    pub leaders: Vec<LeaderSpan>,
-    /// Requested kinds of faults that had no turn.
-    pub not_tried: Vec<FaultKind>,
-    /// The commands that repeat the run.
-    pub commands: Vec<String>,
-    /// True if the run was interrupted.
-    pub interrupted: bool,
-}
-
-impl ReportDraft {
-    /// Starts a report, with the faults and leaders in `events` until `end_ns`.
-    pub fn new(run: RunSummary, events: &[Event], end_ns: u64) -> Self {
-        Self {
-            run,
-            properties: Vec::new(),
-            findings: Vec::new(),
-            operations: Vec::new(),
-            faults: tribunal_reports::fault_summaries(events, end_ns),
-            leaders: tribunal_reports::leader_spans(events, end_ns),
-            not_tried: Vec::new(),
-            commands: Vec::new(),
-            interrupted: false,
-        }
-    }
-
-    /// Returns the worst outcome of the properties.
-    pub fn outcome(&self) -> RunOutcome {
-        outcome(&self.properties, self.interrupted)
-    }
-
-    /// Returns the usual headline: what failed, or `passed` if nothing did.
-    pub fn headline(&self, passed: impl FnOnce() -> String) -> String {
-        crate::verdict::headline::headline(self.outcome(), &self.properties, &self.findings, passed)
-    }
-
-    /// Adds the verdict.
-    pub fn finish(self, policy: &ExitPolicy, headline: String) -> Report {
-        Report {
-            verdict: policy.verdict(self.outcome(), headline),
-            run: self.run,
-            properties: self.properties,
-            findings: self.findings,
-            operations: self.operations,
-            faults: self.faults,
-            leaders: self.leaders,
-            not_tried: self.not_tried,
-            commands: self.commands,
-            files: Vec::new(),
-        }
-    }
-}
-
-/// Creates the report of a run with this name. `commands` repeat it.
-pub(crate) fn build_run_report(
+/// Evaluates a run with this name. `commands` repeat it.
+pub(crate) fn evaluate_run(
     finished: FinishedRun<'_>,
     checked: CheckedHistory<'_>,
     name: String,
     commands: Vec<String>,
-    policy: &ExitPolicy,
-) -> Report {
-    let FinishedRun { spec, seen, load, .. } = finished;
+) -> TestResults {
+    let FinishedRun {
+        spec,
+        seen,
+        load,
+        measured,
+        ..
+    } = finished;
     let end_ns = checked.events.last().map_or(0, Event::time_ns);
     let run = RunSummary {
         name,
@@ -119,16 +58,22 @@ pub(crate) fn build_run_report(
         disk: Some(spec.disk_model().description().to_owned()),
     };
 
-    let mut draft = ReportDraft::new(run, checked.events, end_ns);
+    let mut draft = TestResults::new(run, checked.events, end_ns);
     checked.fault_successes.apply_to(&mut draft.faults);
 
     let live = LiveRun::new(finished, &checked, &draft.faults, &draft.leaders);
     let mut results = ObservedTest::of_live_run(&live).evaluate();
-    results.properties.sort_by_key(|property| severity(property.verdict));
+    results.properties.sort_by_key(|property| severity(property.verdict()));
     let summary = live.summary(&results.properties);
     let not_tried = live.faults_not_tried();
 
-    let draft = ReportDraft {
+    let mut draft = TestResults {
+        course: Course {
+            is_cut_short: seen.is_cut_short,
+            has_final_restart: measured.has_final_restart,
+            exits: measured.exits.clone(),
+            exceptions: Vec::new(),
+        },
         properties: results.properties,
         findings: results.findings,
         operations: checked.counts,
@@ -142,14 +87,11 @@ pub(crate) fn build_run_report(
     let verdict = draft.outcome();
     let is_incomplete =
         verdict == RunOutcome::InsufficientCoverage || verdict == RunOutcome::HarnessError && seen.started;
-    let mut headline = draft.headline(|| summary);
+    draft.headline = draft.usual_headline(|| summary);
     if let Some(overload) = load.describe_overload().filter(|_| is_incomplete) {
-        headline += &format!(" · {overload}");
+        draft.headline += &format!(" · {overload}");
     }
-
-    let mut report = draft.finish(policy, headline);
-    super::node_names::add_node_names(&mut report, &spec.system.node_names);
-    report
+    draft
 }
 
 /// The result of a task that records no history, such as an exploration.
@@ -168,7 +110,7 @@ pub struct ReportWithoutHistory {
     pub(crate) started: Timestamp,
     pub(crate) took: Duration,
     pub(crate) headline: String,
-    pub(crate) properties: Vec<Property>,
+    pub(crate) properties: Vec<Assessed>,
     pub(crate) findings: Vec<Finding>,
     /// The steps of the model that led to each finding, and the states after them.
     pub(crate) traces: Vec<(Sequence, TraceStates)>,
@@ -178,7 +120,7 @@ pub struct ReportWithoutHistory {
 impl ReportWithoutHistory {
     /// Returns the worst outcome of the properties.
     pub fn outcome(&self) -> RunOutcome {
-        outcome(&self.properties, self.interrupted)
+        decide(&self.properties, self.interrupted)
     }
 
     /// Applies `--allow-untested`. Such a task has no fault schedule, so `exercised` covers all of its gaps.
@@ -203,15 +145,16 @@ impl ReportWithoutHistory {
             return;
         }
 
-        let first = |verdict| self.properties.iter().find(|property| property.verdict == verdict);
+        let first = |verdict| self.properties.iter().find(|property| property.verdict() == verdict);
         let gap = first(Outcome::Fail).or(first(Outcome::Vacuous));
-        let reason = gap.map_or("nothing was checked", |gap| &gap.detail);
-        let mut exercised = [BuiltInProperty::Exercised.property(Assessment::untested(reason).fail_if_untested())];
+        let gap = gap.map_or_else(|| Assessment::untested("nothing was checked"), Assessed::to_gap);
+        let mut exercised = [BuiltInProperty::Exercised.property(gap.fail_if_untested())];
         allow_coverage_gaps(&flags.allow_untested, &mut exercised);
 
         self.properties.retain(|one| !BuiltInProperty::Exercised.matches(one));
-        for gap in self.properties.iter_mut().filter(|one| one.verdict == Outcome::Fail) {
-            gap.verdict = exercised[0].verdict;
+        if exercised[0].verdict() != Outcome::Fail {
+            let gaps = self.properties.iter_mut().filter(|one| one.verdict() == Outcome::Fail);
+            gaps.for_each(|gap| gap.excuse(Excuse::Allowed));
         }
         self.properties.extend(exercised);
     }
@@ -241,14 +184,15 @@ impl ReportWithoutHistory {
             duration_ns: nanos(self.took),
             disk: None,
         };
-        let draft = ReportDraft {
+        let results = TestResults {
+            headline: self.headline,
             properties: self.properties,
             findings: self.findings,
             commands: vec![command],
             interrupted: self.interrupted,
-            ..ReportDraft::new(run, &[], 0)
+            ..TestResults::new(run, &[], 0)
         };
-        let mut report = draft.finish(policy, self.headline);
+        let mut rendered = results.render(policy, Sources::default());
 
         let mut sequences = Vec::new();
         for (number, (sequence, states)) in (1..).zip(self.traces) {
@@ -258,15 +202,15 @@ impl ReportWithoutHistory {
             replace(&path, states.to_json().as_bytes()).map_err(RunError::write(&path))?;
             sequences.push(Some(sequence));
         }
-        write_report(&mut report, &dir, &[], &sequences)?;
-        Ok((report, dir.path().to_owned()))
+        rendered.write(&dir, &[], &sequences)?;
+        Ok((rendered.report, dir.path().to_owned()))
     }
 }
 
 // Names from earlier releases.
 #[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use self::ReportDraft as Draft;
+pub use crate::compat::report::{ReportDraft, ReportDraft as Draft};
 
 #[cfg(test)]
 mod tests {
@@ -292,8 +236,7 @@ mod tests {
             ),
         ] {
             let gap = BuiltInProperty::QuorumProbes.property(Assessment::untested("no disk").fail_if_untested());
-            let mut held = BuiltInProperty::MajorityRecall.property(Assessment::untested(""));
-            held.verdict = Outcome::Pass;
+            let held = BuiltInProperty::MajorityRecall.property(Assessment::from_observation_count(1, String::new()));
             let mut report = ReportWithoutHistory {
                 name: "quorum",
                 dir: None,

@@ -52,7 +52,7 @@ pub use job::Job;
 pub use keeper::{CANNOT_EXECUTE, NOT_FOUND, keep};
 pub use listeners::{Listener, ListenerScanner, SocketOwner};
 pub use mirror::{Changes, Mirror};
-pub use process::{Process, ProcessState};
+pub use process::{Process, ProcessState, ThreadTimes};
 #[doc(hidden)]
 pub use root::ImageOptions;
 pub use sandbox::NAMESPACES_VARIABLE;

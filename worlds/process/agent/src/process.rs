@@ -7,6 +7,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use nix::errno::Errno;
+use nix::sched::{CpuSet, sched_getaffinity};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,20 @@ pub struct Process {
     pub pid: u32,
     /// The start time, in clock ticks since the machine started (field 22 of `/proc/PID/stat`).
     pub started_ticks: u64,
+}
+
+/// How the scheduler has treated a thread so far.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ThreadTimes {
+    /// The time for which it has run.
+    pub ran: Duration,
+    /// The time for which it was runnable, and waited for a CPU.
+    pub waited: Duration,
+    /// The number of CPUs on which it may run.
+    pub cpus: usize,
+    /// Its nice value, which is higher for a lower priority.
+    pub niceness: i32,
 }
 
 impl Process {
@@ -48,19 +63,35 @@ impl Process {
     /// Returns the id of each thread, with the total time for which it was runnable and waited for a CPU; see the
     /// kernel's `scheduler/sched-stats.rst`. It is empty if the process is gone, or the kernel keeps no such statistics.
     pub fn cpu_waits(&self) -> Vec<(u32, Duration)> {
+        let threads = self.thread_times().into_iter();
+        threads.map(|(thread, times)| (thread, times.waited)).collect()
+    }
+
+    /// Like [`Process::cpu_waits`], with the time that each thread has run, and where it may.
+    pub fn thread_times(&self) -> Vec<(u32, ThreadTimes)> {
         let threads = fs::read_dir(format!("/proc/{}/task", self.pid))
             .into_iter()
             .flatten()
             .flatten();
-        let waits = threads.filter_map(|thread| {
+        let times = threads.filter_map(|thread| {
+            let id: u32 = thread.file_name().to_str()?.parse().ok()?;
             let text = fs::read_to_string(thread.path().join("schedstat")).ok()?;
-            let waited_ns = text.split_ascii_whitespace().nth(1)?.parse().ok()?;
-            Some((
-                thread.file_name().to_str()?.parse().ok()?,
-                Duration::from_nanos(waited_ns),
-            ))
+            let mut durations = text
+                .split_ascii_whitespace()
+                .map_while(|ns| ns.parse().ok().map(Duration::from_nanos));
+
+            let allowed = sched_getaffinity(Pid::from_raw(id.cast_signed())).ok()?;
+            let times = ThreadTimes {
+                ran: durations.next()?,
+                waited: durations.next()?,
+                cpus: (0..CpuSet::count())
+                    .filter(|cpu| allowed.is_set(*cpu) == Ok(true))
+                    .count(),
+                niceness: ProcStat::read(thread.path().join("stat")).ok()?.niceness,
+            };
+            Some((id, times))
         });
-        waits.collect()
+        times.collect()
     }
 
     /// Returns the number of stopped threads (state T), and the number of all threads.
@@ -213,6 +244,7 @@ struct ProcStat {
     parent: u32,
     /// User and system time.
     processor_ticks: u64,
+    niceness: i32,
     started_ticks: u64,
 }
 
@@ -231,11 +263,13 @@ impl ProcStat {
         let parent = fields.next()?.parse().ok()?;
         let user: u64 = fields.nth(9)?.parse().ok()?;
         let system: u64 = fields.next()?.parse().ok()?;
-        let started_ticks = fields.nth(6)?.parse().ok()?;
+        let niceness = fields.nth(3)?.parse().ok()?;
+        let started_ticks = fields.nth(2)?.parse().ok()?;
         Some(Self {
             state,
             parent,
             processor_ticks: user + system,
+            niceness,
             started_ticks,
         })
     }
@@ -253,6 +287,7 @@ mod tests {
             state: 'T',
             parent: 4,
             processor_ticks: 14 + 15,
+            niceness: 19,
             started_ticks: 22,
         };
         assert_eq!(ProcStat::parse(&text), Some(expected));

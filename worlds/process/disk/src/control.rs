@@ -22,6 +22,7 @@ pub(crate) const REJECTED: &str = "rejected.json";
 pub(crate) const SEED: &str = "seed.json";
 const POWER_REQUEST: &str = "cut-power";
 pub(crate) const POWER_FAILURE: &str = "power-failure.json";
+pub(crate) const DISCARDED: &str = "discarded.json";
 pub(crate) const SYNC_REQUEST: &str = "sync";
 
 /// The directory with the control files of a disk.
@@ -143,6 +144,7 @@ impl Control {
     pub fn end_power_failure(&self) {
         self.remove(POWER_REQUEST);
         self.remove(POWER_FAILURE);
+        self.remove(DISCARDED);
     }
 
     pub(crate) fn is_power_failure_requested(&self) -> bool {
@@ -152,6 +154,13 @@ impl Control {
     /// Returns what a power failure has lost, once it has happened. It is empty if nothing was lost.
     pub fn power_failure(&self) -> Option<String> {
         self.read(POWER_FAILURE).ok().flatten()
+    }
+
+    /// Returns the changes that [`Control::power_failure`] describes.
+    #[doc(hidden)]
+    pub fn discarded_changes(&self) -> DiscardedChanges {
+        // They only add detail to a finding.
+        self.read(DISCARDED).unwrap_or_default()
     }
 
     /// Replaces a file atomically.
@@ -181,6 +190,16 @@ impl Control {
             Err(error) => Err(error),
         }
     }
+}
+
+/// The unsynced changes that a power failure has discarded.
+#[derive(Clone, Debug, Default, Serialize, serde::Deserialize)]
+#[non_exhaustive]
+pub struct DiscardedChanges {
+    /// A clause for each change, or for all lost writes of a file.
+    pub clauses: Vec<String>,
+    /// The files that have lost writes.
+    pub written_files: Vec<String>,
 }
 
 /// A control file that is parsed again whenever it was replaced.

@@ -41,6 +41,8 @@ mod sync_gate;
 mod traps;
 
 #[doc(hidden)]
+#[doc(hidden)]
+pub use self::control::DiscardedChanges;
 pub use cluster_names::ClusterNames;
 pub use control::Control;
 pub use faults::{Counts, Faults};

@@ -157,8 +157,11 @@ impl VolatileState {
     pub(crate) fn cut_power(&mut self, nodes: &mut InodeTable, moment: PowerFailurePoint, point: &str) -> String {
         let applied = self.write_back(nodes).and_then(|()| {
             let loss = self.draw_loss(moment, point)?;
-            self.apply_loss(nodes, &loss)
-                .map(|()| self.unsynced.describe_by_file(&loss))
+            self.apply_loss(nodes, &loss)?;
+
+            let changes = self.unsynced.describe_by_file(&loss);
+            self.control.write(crate::control::DISCARDED, &changes)?;
+            Ok(changes.clauses.join("; "))
         });
         applied.unwrap_or_else(|error| {
             crate::host::exit_on_disk_failure(format_args!("cannot simulate a power failure: {error}"));

@@ -31,7 +31,7 @@ impl<'a> FaultCommands<'a> {
     /// Returns the commands that the system file has for a fault, if any.
     pub(super) fn for_fault(layout: &'a Layout, fault: &Fault) -> Option<Self> {
         let file = layout.system_file()?;
-        let (start, stop, check) = if let Fault::Recorded { name } = fault {
+        let (start, stop, check) = if let Some(name) = fault.injected().own_name() {
             let named = layout.details.named_faults.get(name)?;
             (&named.start, named.stop.as_ref(), named.check.as_ref())
         } else {

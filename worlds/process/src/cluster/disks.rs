@@ -81,11 +81,32 @@ pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
     };
     wait_until(POWER_FAILURE_TIMEOUT, || disks.iter().all(is_done)).await;
     for (node, disk) in disks {
-        if let Some(process) = supervisor.lock().node(node).process_mut() {
+        let mut table = supervisor.lock();
+        let incarnation = table.node(node).incarnation;
+        if let Some(process) = table.node(node).process_mut() {
             process.power_loss = disk.power_failure().filter(|loss| !loss.is_empty());
+            let changes = process.power_loss.as_ref().map(|_| disk.discarded_changes());
+            table.power_losses.extend(changes.map(|changes| PowerLoss {
+                node,
+                incarnation,
+                changes,
+            }));
         }
+        drop(table);
         disk.end_power_failure();
     }
+}
+
+/// What the power failure at the end of a process has discarded.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct PowerLoss {
+    /// The node.
+    pub node: NodeId,
+    /// Its incarnation that has ended.
+    pub incarnation: tribunal_history::Incarnation,
+    /// The changes that it had not synced.
+    pub changes: tribunal_disk::DiscardedChanges,
 }
 
 /// The disk faults in effect, each with the counters of its disks before it began.

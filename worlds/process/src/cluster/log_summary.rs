@@ -3,32 +3,9 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
-use super::node::read_tail;
+use tribunal_history::log::is_problem;
 
-/// Lowercase texts that mark a line as a report of a problem.
-const MARKS: [&str; 21] = [
-    "error",
-    "fatal",
-    "panic",
-    "exception",
-    "caused by",
-    "fail",
-    "abort",
-    "denied",
-    "cannot",
-    "can't",
-    "could not",
-    "unable",
-    "invalid",
-    "unknown",
-    "unrecognized",
-    "not found",
-    "no such",
-    "already in use",
-    "hint:",
-    "\"s\":\"f\"",
-    "\"s\":\"e\"",
-];
+use super::node::read_tail;
 
 /// Number of reports of problems that are shown.
 const PROBLEMS: usize = 8;
@@ -41,14 +18,6 @@ const LINE_MAX: usize = 400;
 
 /// Number of bytes at the end of the log that are searched.
 const SEARCHED_BYTES: u64 = 1 << 20;
-
-/// Returns true if a line of a log looks like the report of a problem.
-pub(super) fn is_problem(line: &str) -> bool {
-    let line = line.to_ascii_lowercase();
-    // Stack frames name exceptions and panics too.
-    let is_frame = line.starts_with([' ', '\t']) && (line.contains('(') || line.contains(", line "));
-    !is_frame && MARKS.iter().any(|mark| line.contains(mark))
-}
 
 /// Returns the lines of a log that report a problem, each kind once, and its last lines. If no line looks like a report,
 /// it returns more of the last ones.

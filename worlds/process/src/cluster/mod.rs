@@ -25,7 +25,6 @@ mod clients;
 mod clocks;
 mod command_faults;
 mod commands;
-mod crash_cause;
 mod damage;
 mod data_files;
 mod disks;
@@ -62,6 +61,7 @@ use std::time::{Duration, Instant};
 
 use tokio::task::JoinHandle;
 use tribunal_clients::BuiltInClient;
+use tribunal_history::crash::NodeExit;
 use tribunal_history::{MemberId, NodeId};
 use tribunal_nemesis::FaultError;
 use tribunal_world::operator::Membership;
@@ -69,6 +69,8 @@ use tribunal_world::recorder::ClusterRecorder;
 
 use self::clients::ClientFactory;
 use self::commands::CommandRunner;
+#[doc(hidden)]
+pub use self::disks::PowerLoss;
 pub use self::disks::try_own_disks;
 use self::launcher::Launcher;
 use self::layout::Layout;
@@ -76,6 +78,9 @@ pub(crate) use self::layout::node_directory;
 use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
+#[doc(hidden)]
+#[doc(hidden)]
+pub use self::probes::LeaderAnswer;
 use self::probes::ProbeRunner;
 pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
@@ -84,12 +89,6 @@ pub use self::status::NodeStatus;
 pub(crate) use self::stop_windows::StopWindows;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
-#[doc(hidden)]
-#[doc(hidden)]
-pub use self::{
-    crash_cause::{exception_at, stack_trace},
-    probes::LeaderAnswer,
-};
 use crate::children::Spawner;
 use crate::client::{ClientPartitions, TonicClient};
 use crate::error::WorldError;
@@ -98,6 +97,10 @@ use crate::host;
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::network::{Dialer, NetworkMode};
 use crate::system::{DiskMode, Snapshots, System};
+#[doc(hidden)]
+pub use tribunal_agent::ThreadTimes;
+#[doc(hidden)]
+pub use tribunal_history::crash::{exception_at, stack_trace};
 
 /// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
 pub const ASSERTIONS_PREFIX: &str = "assertions-";
@@ -415,13 +418,32 @@ impl Cluster {
     /// Returns the total time that each thread of the nodes has waited for a CPU, by node and thread id. It covers the
     /// nodes that run on this machine.
     pub fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
-        self.target.supervisor.cpu_waits()
+        let threads = self.thread_times().into_iter();
+        threads.map(|(thread, times)| (thread, times.waited)).collect()
     }
 
     /// Returns the nodes that exited by themselves, in order of time. Each is a finding about the system or its
     /// machine.
     pub fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.target.unexpected_exits()
+    }
+
+    /// Like [`Cluster::unexpected_exits`], each with the cause that its output names.
+    #[doc(hidden)]
+    pub fn crashes(&self) -> Vec<NodeExit> {
+        self.target.supervisor.lock_and_reap().crashes.clone()
+    }
+
+    /// Returns what each power failure has discarded.
+    #[doc(hidden)]
+    pub fn power_losses(&self) -> Vec<PowerLoss> {
+        self.target.supervisor.lock().power_losses.clone()
+    }
+
+    /// Like [`Cluster::cpu_waits`], with the time that each thread has run, and where it may.
+    #[doc(hidden)]
+    pub fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
+        self.target.supervisor.thread_times()
     }
 
     /// Describes a path between two nodes that avoids the proxies, and its remedy. It blocks while it reads their sockets.

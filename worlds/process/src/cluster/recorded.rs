@@ -11,9 +11,9 @@ use futures_util::future::try_join_all;
 use tribunal_disk::model::FileTree;
 use tribunal_disk::{Control, Faults, RecordingSettings};
 use tribunal_history::NodeId;
+use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_world::recorder::NoRecorder;
 
-use super::crash_cause::crash_cause;
 use super::launcher::node_command;
 use super::monitor::LEADER_TIMEOUT;
 use super::node::{Lifecycle, log_size, read_tail};
@@ -163,6 +163,11 @@ impl RecordedCluster {
 
     /// Returns the exit status and the last message of a node, if it is down.
     pub fn exit(&self, node: NodeId) -> Option<String> {
+        self.crash(node).map(|(_, description)| description)
+    }
+
+    /// Like [`RecordedCluster::exit`], with the exit that it describes.
+    pub fn crash(&self, node: NodeId) -> Option<(NodeExit, String)> {
         let mut table = self.0.target.supervisor.lock_and_reap();
         let state = table.node(node);
         let Lifecycle::Down { status, .. } = state.lifecycle else {
@@ -171,10 +176,21 @@ impl RecordedCluster {
 
         let log = self.log(node);
         let since_start = log_size(&log).saturating_sub(state.log_start);
-        Some(match crash_cause(&read_tail(&log, since_start.min(256 << 10))) {
+        let cause = CrashCause::from_output(&read_tail(&log, since_start.min(256 << 10)));
+        let description = match cause.to_string() {
             message if message.is_empty() => status.to_string(),
-            message => format!("{status}: {}", String::from_iter(message.chars().take(300))),
-        })
+            message => format!("{status}: {message:.300}"),
+        };
+        Some((
+            NodeExit::new(node, state.incarnation, status.termination(), cause),
+            description,
+        ))
+    }
+
+    /// Returns a text from the nodes without the secret options of their system file.
+    pub fn hide_secrets(&self, text: &str) -> String {
+        let file = self.0.layout.system_file();
+        tribunal_clients::redact_message(&file.map_or_else(|| text.to_owned(), |file| file.hide_secrets(text)))
     }
 
     /// Kills nodes, and waits until they are gone.

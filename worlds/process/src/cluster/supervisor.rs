@@ -9,12 +9,14 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
+use tribunal_agent::ThreadTimes;
 use tribunal_disk::monotonic_ns;
+use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_history::evidence::MAGIC;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
 use tribunal_world::recorder::ClusterRecorder;
 
-use super::crash_cause::crash_cause;
+use super::disks::PowerLoss;
 use super::launcher::Launcher;
 use super::layout::{Layout, remove_directory};
 use super::links::ClusterNetwork;
@@ -61,6 +63,8 @@ pub(super) struct Supervisor {
 pub(super) struct NodeTable {
     nodes: BTreeMap<NodeId, Node>,
     exits: Vec<UnexpectedExit>,
+    pub(super) crashes: Vec<NodeExit>,
+    pub(super) power_losses: Vec<PowerLoss>,
     /// Describes the first of those exits that the simulated disk has caused.
     pub(super) exit_caused_by_disk: Option<String>,
     /// The node that was restarted last, if any.
@@ -147,7 +151,7 @@ impl Supervisor {
     pub(super) fn lock_and_reap(&self) -> MutexGuard<'_, NodeTable> {
         let mut table = self.lock();
         let is_closed = table.is_closed;
-        let exits: Vec<_> = table
+        let (exits, crashes): (Vec<_>, Vec<_>) = table
             .nodes
             .values_mut()
             .filter_map(|node| self.reap_node(node, is_closed))
@@ -156,6 +160,7 @@ impl Supervisor {
             table.exit_caused_by_disk = exits.iter().find_map(|exit| self.describe_disk_rejection(exit.node));
         }
         table.exits.extend(exits);
+        table.crashes.extend(crashes);
         table
     }
 
@@ -175,7 +180,7 @@ impl Supervisor {
     }
 
     /// Records the exit of a node whose process has ended, and returns the exit if it was a crash.
-    fn reap_node(&self, node: &mut Node, is_closed: bool) -> Option<UnexpectedExit> {
+    fn reap_node(&self, node: &mut Node, is_closed: bool) -> Option<(UnexpectedExit, NodeExit)> {
         let id = node.id;
         let incarnation = node.incarnation;
         let process = node.process()?;
@@ -218,7 +223,8 @@ impl Supervisor {
             let log = self.layout.log_path(id);
             // The lines of earlier incarnations say nothing about this exit.
             let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
-            let mut last_line = crash_cause(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
+            let cause = CrashCause::from_output(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
+            let mut last_line = cause.to_string();
             if incarnation > Incarnation(0) && is_port_in_use(&last_line, &self.layout.data_dir(id)) {
                 last_line = format!("{last_line}; {REUSE_ADDRESS}");
 
@@ -229,13 +235,14 @@ impl Supervisor {
             }
             let separator = if last_line.is_empty() { "" } else { ": " };
             record(NodeState::Exited, format!("{status}{separator}{last_line}"));
-            return Some(UnexpectedExit {
+            let exit = UnexpectedExit {
                 node: id,
                 incarnation,
                 ending: status,
                 last_line,
                 log,
-            });
+            };
+            return Some((exit, NodeExit::new(id, incarnation, status.termination(), cause)));
         }
         None
     }
@@ -286,19 +293,19 @@ impl Supervisor {
         Ok(sum)
     }
 
-    pub(super) fn cpu_waits(&self) -> BTreeMap<(NodeId, u32), Duration> {
+    pub(super) fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
         let root = |node: &Node| Some((node.id, node.process()?.program.root()?));
         let roots: Vec<_> = self.lock().nodes().filter_map(root).collect();
-        let mut waits = BTreeMap::new();
+        let mut all = BTreeMap::new();
         for (node, root) in roots {
             let threads = root
                 .descendants()
                 .into_iter()
                 .chain([root])
-                .flat_map(|process| process.cpu_waits());
-            waits.extend(threads.map(|(thread, waited)| ((node, thread), waited)));
+                .flat_map(|process| process.thread_times());
+            all.extend(threads.map(|(thread, times)| ((node, thread), times)));
         }
-        waits
+        all
     }
 
     fn record_node_state(&self, table: &mut NodeTable, id: NodeId, state: NodeState) {

@@ -401,7 +401,10 @@ mod tests {
             (&["conf:/etc/db", "run.sh:/run.sh"][..], &["1 entries", "mine"][..]),
             (&["n1:/var/lib/db", "n1:/backup:ro"], &["0 entries", "0 entries"]),
             (&["named:/data", "conf:/app:ro"], &["0 entries", "original"]),
-            (&["new:/app", "newer/../../x:/other:ro"], &["0 entries", "0 entries"]),
+            (
+                &["new:/app", "newer/../../no-such-directory:/other:ro"],
+                &["0 entries", "0 entries"],
+            ),
             (&["n1:/data", "n1/wal:/wal:ro"], &["1 entries", "mine"]),
         ] {
             assert_eq!(isolate(project.path(), mounts, &[]).expect("valid"), expected);

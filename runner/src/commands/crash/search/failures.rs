@@ -106,7 +106,7 @@ impl SearchWorker<'_> {
             return Ok(());
         }
 
-        let kind = failed.symptom.kind.clone();
+        let kind = failed.symptom.kind;
         let quorum = BTreeSet::from_iter(failed.state.order.first.iter().copied());
         let served = lock(&self.shared.results).quorums.get(&quorum).copied();
         let doubts = Doubts {
@@ -121,7 +121,7 @@ impl SearchWorker<'_> {
             Confirmation::Undecided(reason) => lock(&self.shared.results).undecided.add(&reason),
             Confirmation::Transient => {
                 self.stale_clients += u32::from(had_client);
-                lock(&self.shared.results).retried.add(&kind);
+                lock(&self.shared.results).retried.add(&kind.to_string());
             }
         }
 

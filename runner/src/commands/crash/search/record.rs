@@ -112,11 +112,14 @@ impl SearchWorker<'_> {
             return self.check_workload(execution, HistoryChecks::All);
         }
         if let Some(exit) = execution.symptom.take().filter(|symptom| symptom.kind == EXITS) {
-            lock(&self.shared.results).totals.unprovoked_exit = Some(Observations {
-                started: true,
-                unexpected_exits: vec![format!("without any fault, {}", exit.describe())],
-                ..Observations::default()
-            });
+            lock(&self.shared.results).totals.unprovoked_exit = Some((
+                Observations {
+                    started: true,
+                    unexpected_exits: vec![format!("without any fault, {}", exit.describe())],
+                    ..Observations::default()
+                },
+                Vec::from_iter(exit.exit.map(|exit| *exit)),
+            ));
             self.shared.stop.store(true, Ordering::SeqCst);
             return Ok(true);
         }
@@ -231,7 +234,11 @@ impl SearchWorker<'_> {
             .symptom
             .as_ref()
             .map_or(error.trim_end_matches('.').to_owned(), Symptom::describe);
-        if reason.starts_with(FLOODS_DISK) {
+        if execution
+            .symptom
+            .as_ref()
+            .is_some_and(|symptom| symptom.kind == FLOODS_DISK)
+        {
             reason += "; if it preallocates files, set `setup = \"true\"` to leave its first start out";
         }
 

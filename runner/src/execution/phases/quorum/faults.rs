@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use tribunal_env::AsyncRuntime as _;
+use tribunal_history::fault::{FaultRole, Injected};
 use tribunal_history::{Direction, DiskEffect, Fault, NemesisAction, NodeId, Select};
-use tribunal_nemesis::walk::INNER_STEPS;
 use tribunal_nemesis::{Effect, FaultContext, FaultError, NemesisRecorder as _, Target as _};
 use tribunal_world::World;
 use tribunal_world_process::cluster::observer::{Control, DiskProgress, SyncActivity, SyncGate};
@@ -13,7 +13,6 @@ use tribunal_world_process::{Cluster, ToolRuntime};
 
 use super::{PhaseRunner, without};
 use crate::checks::quorum::{Means, Obstacle};
-use crate::config::quorum::PROBE_FAULT;
 
 /// Short, because a leader without its followers may soon step down.
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -22,9 +21,6 @@ const CONFIRMED_WITHIN: Duration = Duration::from_secs(20);
 
 /// The wait for traffic on a cut link, or for a store to flush its own buffers.
 const ACTIVE_WITHIN: Duration = Duration::from_secs(3);
-
-/// The step before the first probe, far above those of a walk.
-const STEP_MIN: u32 = INNER_STEPS.end - 1_000_000;
 
 pub(super) struct ProbeFaults<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
@@ -78,7 +74,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
             run,
             cluster,
             voters: cluster.voters(),
-            last_step: STEP_MIN,
+            last_step: FaultRole::QuorumProbe.step(0),
             errors: Vec::new(),
         }
     }
@@ -228,9 +224,7 @@ impl<'a, W: World> ProbeFaults<'a, W> {
     }
 
     fn record(&self, fault: &ActiveFault, action: NemesisAction, detail: &str) {
-        let probe = Fault::Recorded {
-            name: PROBE_FAULT.to_owned(),
-        };
+        let probe = Injected::QuorumProbe.to_fault();
         self.run
             .recorder
             .nemesis(fault.step, action, &probe, &fault.disabled, detail);

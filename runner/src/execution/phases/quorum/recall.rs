@@ -18,7 +18,7 @@ use itertools::Itertools as _;
 use tribunal_env::{AsyncRuntime as _, Env as _};
 use tribunal_history::operation::pair;
 use tribunal_history::text::{listed, plural};
-use tribunal_history::{Direction, Ending, Fault, Finding, NodeId, Operation, Property, Select, Value};
+use tribunal_history::{Direction, Ending, Fault, Finding, NodeId, Operation, Select, Value};
 use tribunal_nemesis::{FaultContext, FaultError, Target as _};
 use tribunal_workload::Op;
 use tribunal_world::World;
@@ -32,6 +32,7 @@ use crate::config::quorum::QuorumExperiment;
 use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
+use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty};
 
 /// The pause between two writes. Each one is read many times, so only the last ones before the crash come faster.
@@ -59,7 +60,7 @@ impl<W: World> PhaseRunner<'_, W> {
     pub(in crate::execution::phases) async fn recall_majorities(
         &self,
         seen: &mut Observations,
-    ) -> Option<(Property, Option<Finding>)> {
+    ) -> Option<(Assessed, Option<Finding>)> {
         let is_wanted = self.spec.config.quorum_experiment == Some(QuorumExperiment::Recall);
         let cluster = self.cluster.filter(|_| is_wanted && !seen.has_unrecovered_node())?;
         let recalled = unless_stopped(self.stop, self.crash_and_recall(cluster)).await?;

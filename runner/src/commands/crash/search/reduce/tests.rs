@@ -13,7 +13,7 @@ use crate::commands::crash::execute::ExecutionRecord;
 use crate::commands::crash::finding::FailureCondition;
 use crate::commands::crash::recording::{CrashKind, Recording, RunStart};
 use crate::commands::crash::recover::RestartOrder;
-use crate::commands::crash::symptom::{DIVERGES, EXITS, Symptom};
+use crate::commands::crash::symptom::{self, Symptom, SymptomKind};
 
 const NODES: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 const FILES: u64 = 6;
@@ -82,8 +82,13 @@ fn total_loss() -> CrashState {
     }
 }
 
+const EXITS: &str = "the node exits";
+const DIVERGES: &str = "the replicas diverge";
+const BREAKS_PROTOCOL: &str = "the client does not follow the protocol";
+const LOSS: SymptomKind = SymptomKind::new("loss", "loss");
+
 fn symptom(name: &str) -> Option<Symptom> {
-    let timeout = Symptom::timeout("timeout", Duration::ZERO, "");
+    let timeout = Symptom::timeout(SymptomKind::new("timeout", "timeout"), Duration::ZERO, "");
     Some(match name {
         "recovers" => return None,
         "timeout" => timeout,
@@ -91,11 +96,14 @@ fn symptom(name: &str) -> Option<Symptom> {
             starvation: Some("busy".to_owned()),
             ..timeout
         },
-        EXITS | BREAKS_PROTOCOL => Symptom::new(name, "").into_outage(),
-        _ => Symptom {
-            is_timeout: name == DIVERGES,
-            ..Symptom::new(name, "")
+        EXITS => Symptom::new(symptom::EXITS, "").into_outage(),
+        BREAKS_PROTOCOL => Symptom::new(symptom::BREAKS_PROTOCOL, "").into_outage(),
+        DIVERGES => Symptom {
+            is_timeout: true,
+            ..Symptom::new(symptom::DIVERGES, "")
         },
+        "loss" => Symptom::new(LOSS, ""),
+        _ => panic!("{name}"),
     })
 }
 
@@ -108,7 +116,7 @@ fn confirmed(doubts: Doubts, [first, together, again]: [&str; 3]) -> String {
     let mut store = Scripted(|state: &CrashState| symptom(if state.order.rest.is_empty() { together } else { again }));
     let failed = failure(total_loss(), symptom(first).expect("a failure"));
     match finish(confirm(&mut store, failed, doubts)) {
-        Confirmation::Repeated(failed) => failed.symptom.kind,
+        Confirmation::Repeated(failed) => failed.symptom.kind.to_string(),
         Confirmation::Intermittent(failed) => format!("sometimes {}", failed.symptom.kind),
         Confirmation::NeedsPeers => "needs peers".to_owned(),
         Confirmation::Transient => "transient".to_owned(),
@@ -152,7 +160,7 @@ fn each_doubt_excuses_only_its_own_symptom() {
 fn reduced(time: Duration, store: impl FnMut(&CrashState) -> Option<Symptom>) -> FailedState {
     let mut store = Scripted(store);
     let mut reduction = Reduction::new(&mut store, Instant::now() + time);
-    let failed = finish(reduction.reduce_loss(failure(total_loss(), Symptom::new("loss", ""))));
+    let failed = finish(reduction.reduce_loss(failure(total_loss(), Symptom::new(LOSS, ""))));
     finish(reduction.bisect_crash_position(failed))
 }
 
@@ -178,7 +186,7 @@ fn reduction_keeps_the_failure_if_smaller_states_differ_or_time_is_over() {
     let original = total_loss();
     for (time, others) in [(AMPLE, "recovers"), (AMPLE, "timeout"), (Duration::ZERO, "loss")] {
         let FailedState { state, symptom, .. } = reduced(time, |_| symptom(others));
-        assert_eq!(symptom.kind, "loss");
+        assert_eq!(symptom.kind, LOSS);
         assert_eq!(
             (&state.loss, &state.others, state.position),
             (&original.loss, &original.others, original.position)

@@ -2,11 +2,13 @@
 
 use itertools::Itertools as _;
 use regex_lite::Regex;
-use tribunal_history::{AnomalyClass, Property, Report};
+use tribunal_history::report::FaultSummary;
+use tribunal_history::{AnomalyClass, Finding};
 use tribunal_reports::NODE_SETUP_PROPERTY;
 use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::system::file::{Route, SystemFile};
 
+use crate::verdict::Assessed;
 use crate::verdict::harness_status;
 
 /// Other files may hold nothing but a key.
@@ -15,7 +17,7 @@ const CONFIGURATIONS: [&str; 7] = [".conf", ".cfg", ".cnf", ".properties", ".tom
 const LINES_MAX: usize = 40;
 const LINE_CHARS_MAX: usize = 600;
 
-pub(super) fn note(file: &SystemFile) -> Option<Property> {
+pub(super) fn note(file: &SystemFile) -> Option<Assessed> {
     // The file has already been loaded once, and the report is still useful if it has gone since.
     let document: toml::Table = SystemFile::text(&file.path).ok()?.parse().ok()?;
     let roles = document
@@ -57,12 +59,12 @@ pub(super) fn note(file: &SystemFile) -> Option<Property> {
 }
 
 /// A wrong rule for compare-and-set, and nodes that form no cluster, look like a broken store from the start.
-pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
+pub(super) fn add_likely_mistakes(findings: &mut [Finding], faults: &[FaultSummary], file: &SystemFile) {
     // The file has already been loaded once, so it has no mistake.
     let details = file.details().unwrap_or_default();
     let is_routed = details.route == Route::Leader;
-    let fault_ns = report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
-    let early = report.findings.iter().filter(|finding| finding.time_ns < fault_ns);
+    let fault_ns = faults.first().map_or(u64::MAX, |fault| fault.start_ns);
+    let early = findings.iter().filter(|finding| finding.time_ns < fault_ns);
     let operations = early.flat_map(|finding| &finding.operations).collect_vec();
     let has_several_nodes = !operations.iter().map(|one| one.node).all_equal();
     let hints = [
@@ -85,7 +87,7 @@ pub(super) fn add_likely_mistakes(report: &mut Report, file: &SystemFile) {
         .filter(|(applies, _)| *applies)
         .map(|(_, hint)| hint.to_owned())
         .collect_vec();
-    if let Some(first) = report.findings.first_mut() {
+    if let Some(first) = findings.first_mut() {
         add_excerpt(
             first,
             "A violation needed no fault, so check the system file if it is new",

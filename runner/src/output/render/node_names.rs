@@ -2,36 +2,28 @@
 //!
 //! Histories and flags keep n1, n2 and so on, so a text gets both names.
 
-use tribunal_history::Report;
+use itertools::Itertools as _;
 
-use crate::verdict::harness_status;
+use crate::verdict::{Assessed, harness_status};
 
-/// Adds a legend, and the name of each node where a sentence first mentions it. `names` has those of n1, n2 and so on.
-pub(crate) fn add_node_names(report: &mut Report, names: &[String]) {
+/// Returns the nodes whose names differ, each with its name. `names` has those of n1, n2 and so on.
+fn renamed(names: &[String]) -> impl Iterator<Item = (String, &String)> {
     let nodes = (1..).map(|number| format!("n{number}")).zip(names);
-    let renamed: Vec<(String, &String)> = nodes.filter(|(node, name)| node != *name).collect();
-    if renamed.is_empty() {
-        return;
+    nodes.filter(|(node, name)| node != *name)
+}
+
+pub(super) fn legend(names: &[String]) -> Option<Assessed> {
+    let legend = renamed(names).map(|(node, name)| format!("{node} = {name}")).join(", ");
+    (!legend.is_empty()).then(|| harness_status("node-names", "Nodes", Ok(legend)))
+}
+
+/// Adds the name of each node where a text first mentions it.
+pub(super) fn with_names(text: &str, names: &[String]) -> String {
+    let mut text = text.to_owned();
+    for (node, name) in renamed(names) {
+        insert_node_name(&mut text, &node, name);
     }
-    let findings = report
-        .findings
-        .iter_mut()
-        .flat_map(|it| [&mut it.sentence, &mut it.context]);
-    let properties = report.properties.iter_mut().map(|property| &mut property.detail);
-    let faults = report.faults.iter_mut().map(|fault| &mut fault.detail);
-    for text in findings
-        .chain(properties)
-        .chain(faults)
-        .chain([&mut report.verdict.headline])
-    {
-        for (node, name) in &renamed {
-            insert_node_name(text, node, name);
-        }
-    }
-    let legend: Vec<String> = renamed.iter().map(|(node, name)| format!("{node} = {name}")).collect();
-    report
-        .properties
-        .push(harness_status("node-names", "Nodes", Ok(legend.join(", "))));
+    text
 }
 
 /// Inserts `name` after the first word `node`. Paths and values stay as they are, and so do later lines, which quote a

@@ -6,12 +6,12 @@ use itertools::Itertools as _;
 use tribunal_history::operation::pair;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, NodeState, Operation, Report};
+use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId, NodeState, Operation};
 use tribunal_reports::outage::{add_excerpt, is_outage};
 
-use super::FINDINGS_MAX;
-use crate::checks::quorum::is_from_probe;
+use super::RealNodes;
 use crate::verdict::BuiltInProperty;
+use crate::verdict::is_from_probe;
 
 /// Number of power failures that are shown for each node.
 const PER_NODE_MAX: usize = 3;
@@ -26,44 +26,64 @@ struct PowerFailure<'a> {
     node: NodeId,
     time_ns: u64,
     /// A clause for each loss. A plain kill has none.
-    losses: Vec<&'a str>,
+    losses: &'a [String],
+    written_files: &'a [String],
 }
 
-pub(super) fn add_to_findings(report: &mut Report, events: &[Event]) {
-    let all = power_failures(events);
-    if all.is_empty() || report.findings.is_empty() {
-        return;
+/// The kills of a run, with what each has discarded.
+pub(super) struct PowerFailures<'a> {
+    all: Vec<PowerFailure<'a>>,
+    operations: Vec<Operation>,
+    nodes: usize,
+}
+
+impl<'a> PowerFailures<'a> {
+    pub fn new(traces: RealNodes<'a>, nodes: usize) -> Self {
+        let kills = traces.events.iter().filter_map(|event| match event {
+            Event::Node(kill) if kill.state == NodeState::Killed => Some(kill),
+            _ => None,
+        });
+        let all = Vec::from_iter(kills.map(|kill| {
+            let mut losses = traces.power_losses.iter();
+            let loss = losses.find(|loss| (loss.node, loss.incarnation) == (kill.node, kill.incarnation));
+            PowerFailure {
+                node: kill.node,
+                time_ns: kill.time_ns,
+                losses: loss.map_or(&[], |loss| &loss.changes.clauses),
+                written_files: loss.map_or(&[], |loss| &loss.changes.written_files),
+            }
+        }));
+
+        // The checker has already reported a history that cannot be paired.
+        let operations = (!all.is_empty()).then(|| pair(traces.events).ok()).flatten();
+        Self {
+            all,
+            operations: operations.unwrap_or_default(),
+            nodes,
+        }
     }
 
-    // The checker has already reported a history that cannot be paired.
-    let operations = pair(events).unwrap_or_default();
-    for finding in report
-        .findings
-        .iter_mut()
-        .take(FINDINGS_MAX)
-        .filter(|finding| !is_from_probe(finding))
-    {
-        let relevant = relevant_to(finding, &all);
+    /// `crashed` is the node whose crash the finding describes.
+    pub fn add_to(&self, finding: &mut Finding, crashed: Option<NodeId>) {
+        if is_from_probe(finding) {
+            return;
+        }
+        let relevant = relevant_to(finding, crashed, &self.all);
         let with_losses = relevant
             .iter()
             .filter(|one| !one.losses.is_empty())
-            .unique_by(|one| one.node)
-            .count();
+            .unique_by(|one| one.node);
+
         // A recall has shown the loss, and its sentence says so.
         let needs_cause = finding.property != BuiltInProperty::MajorityRecall.id();
-        if needs_cause && (report.run.nodes == 1 || with_losses > report.run.nodes / 2) {
-            finding.sentence.extend(describe_lost_write(
-                finding,
-                &relevant,
-                &operations,
-                report.run.nodes == 1,
-            ));
+        if needs_cause && (self.nodes == 1 || with_losses.count() > self.nodes / 2) {
+            let cause = describe_lost_write(finding, &relevant, &self.operations, self.nodes == 1);
+            finding.sentence.extend(cause);
         }
 
         let lines = relevant.iter().flat_map(|one| {
-            one.losses
-                .iter()
-                .map(|loss| format!("{} at {}: {loss}", one.node, moment(one.time_ns)))
+            let losses = one.losses.iter();
+            losses.map(|loss| format!("{} at {}: {loss}", one.node, moment(one.time_ns)))
         });
         add_excerpt(
             finding,
@@ -73,30 +93,20 @@ pub(super) fn add_to_findings(report: &mut Report, events: &[Event]) {
     }
 }
 
-/// The event of a kill has the exit status, and then the losses.
-fn power_failures(events: &[Event]) -> Vec<PowerFailure<'_>> {
-    let kills = events.iter().filter_map(|event| match event {
-        Event::Node(kill) if kill.state == NodeState::Killed => Some(PowerFailure {
-            node: kill.node,
-            time_ns: kill.time_ns,
-            losses: kill.detail.split("; ").skip(1).collect(),
-        }),
-        _ => None,
-    });
-    kills.collect()
-}
-
 /// Returns the first and the last power failures of each node. A write is lost soon after it was made, while a node
 /// fails soon after its files were damaged.
-fn relevant_to<'a>(finding: &Finding, all: &'a [PowerFailure<'a>]) -> Vec<&'a PowerFailure<'a>> {
-    let is_crash = finding.property == BuiltInProperty::NoCrash.id();
+fn relevant_to<'a>(
+    finding: &Finding,
+    crashed: Option<NodeId>,
+    all: &'a [PowerFailure<'a>],
+) -> Vec<&'a PowerFailure<'a>> {
     let first_ns = finding
         .operations
         .iter()
         .map(|one| one.invoked_ns)
         .min()
         .filter(|_| finding.operations.len() > 1);
-    let delay_ns = if is_outage(finding) && !is_crash {
+    let delay_ns = if is_outage(finding) && crashed.is_none() {
         KILL_DELAY_NS
     } else {
         0
@@ -105,7 +115,7 @@ fn relevant_to<'a>(finding: &Finding, all: &'a [PowerFailure<'a>]) -> Vec<&'a Po
 
     let mut groups: BTreeMap<_, Vec<&PowerFailure<'_>>> = BTreeMap::new();
     for one in all.iter().filter(|one| period.contains(&one.time_ns)) {
-        if !is_crash || finding.sentence.starts_with(&format!("{} ", one.node)) {
+        if crashed.is_none_or(|node| node == one.node) {
             let group = groups.entry((one.node, one.losses.is_empty())).or_default();
             group.truncate(PER_NODE_MAX - 1);
             group.push(one);
@@ -139,11 +149,7 @@ fn describe_lost_write(
             && Some(&one.output) == write.input.get("value")
     });
 
-    let files = failure
-        .losses
-        .iter()
-        .filter_map(|loss| loss.rsplit_once(" (offset ")?.0.split_once(" to "));
-    let files = files.map(|(_, path)| path).unique().take(FILES_MAX).collect_vec();
+    let files = failure.written_files.iter().take(FILES_MAX).collect_vec();
     let is_lost = !is_read_again && (write.function == "write" || finding.class == AnomalyClass::LostWrite);
     let time = moment(failure.time_ns);
     let node = failure.node;

@@ -8,16 +8,21 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::path::Path;
 
+use tribunal_history::crash::{NodeExit, stack_trace};
 use tribunal_history::operation::pair;
+use tribunal_history::report::FaultSummary;
 use tribunal_history::{
-    AnomalyClass, Ending, Event, Finding, NodeEvent, NodeId, NodeState, Operation, Outcome, Phase, Property, Report,
-    log,
+    AnomalyClass, Ending, Event, Finding, NodeEvent, NodeId, NodeState, Operation, Phase, Property, log,
 };
 
 use crate::html::log_text::{Level, ShortLine};
 use crate::html::logs::node_log;
 use crate::log_clues::is_routine;
 use crate::words::{self, moment, plural};
+
+mod earlier;
+
+pub use self::earlier::{add_findings, cause};
 
 const NO_CRASH: &str = "no-crash";
 const RECOVERY: &str = "progress-after-heal";
@@ -28,9 +33,6 @@ pub const PROPERTIES: [&str; 3] = [NO_CRASH, RECOVERY, FOLLOWERS];
 
 const RECURRING: &str = "Log lines that are new and keep recurring";
 const CLIENT_ERROR: &str = "The most common client error since then";
-
-/// Maximum number of different crashes that get a finding.
-const CRASHES_MAX: usize = 5;
 
 /// Number of lines before an exit in which its stack trace can start. Go prints every goroutine.
 const TAIL_LINES_MAX: usize = 5_000;
@@ -45,27 +47,9 @@ const RECURRING_SHOWN: usize = 6;
 /// Maximum length of a quoted line or error, in characters.
 const QUOTE_CHARS_MAX: usize = 300;
 
-/// Returns true for a finding from [`add_findings`]. It only explains a property that has failed without it.
+/// Returns true for a finding from a [`FailedRun`]. It only explains a property that has failed without it.
 pub fn is_outage(finding: &Finding) -> bool {
     PROPERTIES.contains(&finding.property.as_str())
-}
-
-/// Returns the error that sets a failed recovery apart from others: one that keeps recurring in a log, or else the one
-/// that the clients got.
-pub fn cause(finding: &Finding) -> Option<&str> {
-    let (sentences, excerpts) = split_context(finding);
-    let recurring = excerpts.iter().find(|(heading, _)| *heading == RECURRING);
-    let logged = recurring
-        .and_then(|(_, lines)| lines.lines().next()?.split_once(": "))
-        .filter(|(_, text)| is_cause(text));
-    let returned = || {
-        sentences
-            .split_once(CLIENT_ERROR)?
-            .1
-            .split_once(": ")
-            .filter(|(_, text)| !is_routine(without_code(text)))
-    };
-    logged.or_else(returned).map(|(_, text)| without_code(text))
 }
 
 /// Removes a prefix such as `error 11 (temporarily-unavailable): `, which a client program gives to any error.
@@ -105,41 +89,6 @@ fn is_cause(text: &str) -> bool {
     names_error(text) && !is_routine(text)
 }
 
-/// Adds the findings to the report of the run in `dir`. `stack_trace` selects the lines of a log that explain an exit.
-pub fn add_findings(report: &mut Report, events: &[Event], dir: &Path, stack_trace: fn(&str) -> Vec<String>) {
-    let failed = |id| {
-        report
-            .properties
-            .iter()
-            .find(|property| property.id == id && property.verdict == Outcome::Fail)
-    };
-
-    // A crash also explains a failed recovery.
-    let Some(property) = failed(NO_CRASH).or(failed(RECOVERY)).or(failed(FOLLOWERS)) else {
-        return;
-    };
-    let run = FailedRun {
-        report,
-        events,
-        // The checker has already reported a history that cannot be paired.
-        operations: pair(events).unwrap_or_default(),
-        dir,
-    };
-    if property.id != NO_CRASH {
-        let finding = run.failed_recovery_finding(property);
-        return report.findings.push(finding);
-    }
-
-    // As in the headline, only a violated invariant comes before a crash.
-    let crashes = run.crash_findings(property, stack_trace);
-    let index = report
-        .findings
-        .iter()
-        .take_while(|finding| finding.class == AnomalyClass::BrokenPromise)
-        .count();
-    report.findings.splice(index..index, crashes);
-}
-
 /// Adds an excerpt to the context of a finding, unless it has no lines.
 pub fn add_excerpt(finding: &mut Finding, heading: &str, lines: &[String]) {
     if !lines.is_empty() {
@@ -157,8 +106,9 @@ pub(crate) fn split_context(finding: &Finding) -> (&str, Vec<(&str, &str)>) {
     )
 }
 
-struct FailedRun<'a> {
-    report: &'a Report,
+/// The evidence of a run in which a node crashed, or the cluster did not recover.
+pub struct FailedRun<'a> {
+    faults: &'a [FaultSummary],
     events: &'a [Event],
     operations: Vec<Operation>,
     dir: &'a Path,
@@ -171,7 +121,18 @@ struct RecurringLogLine {
     last: log::LogLine,
 }
 
-impl FailedRun<'_> {
+impl<'a> FailedRun<'a> {
+    /// Prepares the findings of the run in `dir`.
+    pub fn new(faults: &'a [FaultSummary], events: &'a [Event], dir: &'a Path) -> Self {
+        Self {
+            faults,
+            events,
+            // The checker has already reported a history that cannot be paired.
+            operations: pair(events).unwrap_or_default(),
+            dir,
+        }
+    }
+
     fn node_events(&self, state: NodeState) -> impl Iterator<Item = &NodeEvent> {
         self.events.iter().filter_map(move |event| match event {
             Event::Node(event) if event.state == state => Some(event),
@@ -179,31 +140,27 @@ impl FailedRun<'_> {
         })
     }
 
-    /// Returns a finding for the first exit with each message.
-    fn crash_findings(&self, property: &Property, stack_trace: fn(&str) -> Vec<String>) -> Vec<Finding> {
-        let mut kinds = BTreeSet::new();
-        let exits = self.node_events(NodeState::Exited).filter(|exit| {
-            // The property leaves out the exits that were expected.
-            let message = exit.detail.rsplit(": ").next().unwrap_or_default();
-            property.detail.contains(message) && kinds.insert(log::kind(&exit.detail))
-        });
+    /// Returns the finding for an exit, if the history has it.
+    pub fn crash_finding(&self, exit: &NodeExit) -> Option<Finding> {
+        let mut exits = self.node_events(NodeState::Exited);
+        let event = exits.find(|event| (event.node, event.incarnation) == exit.process())?;
+        Some(self.describe_exit(event, stack_trace))
+    }
 
-        let findings = exits.take(CRASHES_MAX).map(|exit| {
-            let sentence = format!(
-                "{} crashed at {} with {}.",
-                exit.node,
-                moment(exit.time_ns),
-                exit.detail.trim_end_matches('.')
-            );
-            let mut finding = self.build_finding(property, sentence, exit.time_ns, &[exit.node].into());
-            add_excerpt(
-                &mut finding,
-                &format!("The last output of {}", exit.node),
-                &stack_trace(&self.output_before(exit)),
-            );
-            finding
-        });
-        findings.collect()
+    fn describe_exit(&self, exit: &NodeEvent, stack_trace: fn(&str) -> Vec<String>) -> Finding {
+        let sentence = format!(
+            "{} crashed at {} with {}.",
+            exit.node,
+            moment(exit.time_ns),
+            exit.detail.trim_end_matches('.')
+        );
+        let (mut finding, _) = self.build_finding(NO_CRASH, sentence, exit.time_ns, &[exit.node].into());
+        add_excerpt(
+            &mut finding,
+            &format!("The last output of {}", exit.node),
+            &stack_trace(&self.output_before(exit)),
+        );
+        finding
     }
 
     /// Returns the end of the output of the process that exited. Its last lines may be stamped after the exit.
@@ -230,7 +187,9 @@ impl FailedRun<'_> {
         Vec::from(tail).join("\n")
     }
 
-    fn failed_recovery_finding(&self, property: &Property) -> Finding {
+    /// Returns the finding for a violated property of liveness, and the error that sets this outage apart from others: one
+    /// that keeps recurring in a log, or else the one that the clients got.
+    pub fn outage_finding(&self, property: &Property) -> (Finding, Option<String>) {
         let healed_ns = self.events.iter().find_map(|event| match event {
             Event::Phase(event) if event.phase == Phase::Liveness => Some(event.time_ns),
             _ => None,
@@ -280,23 +239,34 @@ impl FailedRun<'_> {
                 .completed_ns
         };
         let time_ns = began_ns.and_then(first_failure).unwrap_or(healed_ns);
-        let mut finding = self.build_finding(
-            property,
+        let (mut finding, returned) = self.build_finding(
+            &property.id,
             sentence,
             time_ns,
             &stuck.iter().map(|(_, node)| *node).collect(),
         );
 
         // One node can be damaged long before the cluster needs it, so any line counts that a healthy cluster did not log.
-        let healthy_until_ns = self.report.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
+        let healthy_until_ns = self.faults.first().map_or(u64::MAX, |fault| fault.start_ns);
         let lines = self.recurring_lines(healthy_until_ns.min(began_ns.unwrap_or(healed_ns)), healed_ns);
+        let (lines, texts): (Vec<_>, Vec<_>) = lines.into_iter().unzip();
         add_excerpt(&mut finding, RECURRING, &lines);
-        finding
+
+        let logged = texts.into_iter().next().filter(|text| is_cause(text));
+        let error = logged.or(returned.filter(|text| !is_routine(without_code(text))));
+        (finding, error.map(|text| without_code(&text).to_owned()))
     }
 
-    /// Creates a finding with the fault before it, and the errors of the clients of `nodes` after it.
-    fn build_finding(&self, property: &Property, sentence: String, time_ns: u64, nodes: &BTreeSet<NodeId>) -> Finding {
-        let before = self.report.faults.iter().filter(|fault| fault.start_ns <= time_ns);
+    /// Creates a finding with the fault before it, and the errors of the clients of `nodes` after it. Also returns the most
+    /// common of those.
+    fn build_finding(
+        &self,
+        property: &str,
+        sentence: String,
+        time_ns: u64,
+        nodes: &BTreeSet<NodeId>,
+    ) -> (Finding, Option<String>) {
+        let before = self.faults.iter().filter(|fault| fault.start_ns <= time_ns);
         let mut context = match before.max_by_key(|fault| fault.start_ns) {
             Some(fault) => {
                 let end = fault.stop_ns.map_or_else(|| "the end".to_owned(), moment);
@@ -318,24 +288,25 @@ impl FailedRun<'_> {
         for cause in later.filter_map(|operation| operation.cause.as_ref()) {
             errors.entry(log::kind(&cause.text)).or_insert((0, &cause.text)).0 += 1;
         }
-        if let Some((count, text)) = errors.into_values().max() {
-            context += &format!(
-                " {CLIENT_ERROR} ({}): {}",
-                plural(count, "time"),
-                clip_to_one_line(text)
-            );
+        let common = errors
+            .into_values()
+            .max()
+            .map(|(count, text)| (count, clip_to_one_line(text)));
+        if let Some((count, text)) = &common {
+            context += &format!(" {CLIENT_ERROR} ({}): {text}", plural(*count, "time"));
         }
 
-        Finding {
+        let finding = Finding {
             context,
             time_ns,
-            ..Finding::new(&property.id, AnomalyClass::BrokenPromise, sentence)
-        }
+            ..Finding::new(property, AnomalyClass::BrokenPromise, sentence)
+        };
+        (finding, common.map(|(_, text)| text))
     }
 
     /// Returns the kinds of line that first appeared at `from_ns` or later, and still did well after the faults. Errors
-    /// come first, and then the most frequent lines.
-    fn recurring_lines(&self, from_ns: u64, healed_ns: u64) -> Vec<String> {
+    /// come first, and then the most frequent lines. Each has its description and its text.
+    fn recurring_lines(&self, from_ns: u64, healed_ns: u64) -> Vec<(String, String)> {
         let start_ns = self
             .operations
             .iter()
@@ -391,12 +362,13 @@ impl FailedRun<'_> {
             .take(RECURRING_SHOWN);
         let described = distinct.map(|(_, RecurringLogLine { first_ns, count, last })| {
             let text = clip_to_one_line(&ShortLine::parse(&last.text).text);
-            format!(
+            let line = format!(
                 "{}, {} since {}: {text}",
                 last.node,
                 plural(*count, "time"),
                 moment(*first_ns)
-            )
+            );
+            (line, text)
         });
         described.collect()
     }

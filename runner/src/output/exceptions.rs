@@ -1,30 +1,66 @@
 //! Finds the panics and exceptions that nodes have survived. They are notes, and never change a verdict.
 
 use std::collections::BTreeMap;
+use std::fmt;
 use std::path::Path;
 
 use itertools::Itertools as _;
-use tribunal_history::log::{self, LogLine};
+use serde::{Deserialize, Serialize};
+use tribunal_history::crash::{NodeExit, exception_at};
+use tribunal_history::log::{self, LogLine, is_routine};
 use tribunal_history::time::moment;
-use tribunal_history::{Event, NodeId, NodeState, Report};
-use tribunal_reports::log_clues::{is_routine, node_log};
-use tribunal_reports::outage::add_excerpt;
-use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, plural};
-use tribunal_world_process::cluster::exception_at;
-
-use super::FINDINGS_MAX;
-use crate::verdict::harness_status;
+use tribunal_history::{Event, NodeId};
+use tribunal_reports::log_clues::node_log;
+use tribunal_reports::plural;
 
 /// Number of distinct exceptions that a run lists.
 const KINDS_MAX: usize = 10;
 
-pub(super) fn add_to_report(report: &mut Report, events: &[Event], dir: &Path) {
-    let exits = events.iter().filter_map(|event| match event {
-        Event::Node(event) if event.state == NodeState::Exited => Some(event),
-        _ => None,
-    });
-    let exits = exits.collect_vec();
+/// The exceptions of one kind.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(crate) struct SurvivedException {
+    /// How often it occurred, and where first.
+    occurrences: String,
+    message: String,
+    first_ns: u64,
+}
 
+impl SurvivedException {
+    pub fn new(occurrences: String, message: String, first_ns: u64) -> Self {
+        Self {
+            occurrences,
+            message,
+            first_ns,
+        }
+    }
+
+    /// Returns a text that is the same for this exception in any run.
+    pub fn kind(&self) -> String {
+        log::kind(&self.message)
+    }
+
+    pub(super) fn is_before(&self, time_ns: u64) -> bool {
+        self.first_ns <= time_ns
+    }
+
+    pub(super) fn hide_secrets(&mut self, hide: impl Fn(&str) -> String) {
+        self.message = hide(&self.message);
+    }
+}
+
+impl fmt::Display for SurvivedException {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.occurrences, self.message)
+    }
+}
+
+/// Returns the exceptions in the logs of so many nodes, in the order of their first occurrence.
+pub(super) fn survived_exceptions(
+    events: &[Event],
+    dir: &Path,
+    nodes: usize,
+    exits: &[NodeExit],
+) -> Vec<SurvivedException> {
     // The shutdown after the last request interrupts threads.
     let last = events
         .iter()
@@ -32,11 +68,11 @@ pub(super) fn add_to_report(report: &mut Report, events: &[Event], dir: &Path) {
     let end_ns = last.map_or(u64::MAX, Event::time_ns);
 
     let mut kinds: BTreeMap<String, (LogLine, u64)> = BTreeMap::new();
-    for node in (1..).map(NodeId).take(report.run.nodes) {
+    for node in (1..).map(NodeId).take(nodes) {
         for found in exceptions(node_log(dir, node)) {
             let is_fatal = exits
                 .iter()
-                .any(|exit| exit.node == node && exit.detail.contains(&found.text));
+                .any(|exit| exit.process().0 == node && is_same_error(exit, &found.text));
             let kind = log::kind(&found.text);
             if !is_fatal && found.time_ns <= end_ns && (kinds.len() < KINDS_MAX || kinds.contains_key(&kind)) {
                 let (first, count) = kinds.entry(kind).or_insert((found.clone(), 0));
@@ -48,32 +84,23 @@ pub(super) fn add_to_report(report: &mut Report, events: &[Event], dir: &Path) {
         }
     }
 
-    let lines_until = |time_ns: u64| {
-        let earlier = kinds
-            .values()
-            .filter(|(first, _)| first.time_ns <= time_ns)
-            .sorted_by_key(|(first, _)| first.time_ns);
-        let lines = earlier.map(|(first, count)| {
-            format!(
-                "{}, first on {} at {}: {}",
-                plural(*count, "time"),
-                first.node,
-                moment(first.time_ns),
-                first.text
-            )
-        });
-        lines.collect_vec()
-    };
-    for finding in report.findings.iter_mut().take(FINDINGS_MAX) {
-        add_excerpt(finding, EXCEPTIONS_TITLE, &lines_until(finding.time_ns));
-    }
-    if !kinds.is_empty() {
-        report.properties.push(harness_status(
-            EXCEPTIONS_PROPERTY,
-            EXCEPTIONS_TITLE,
-            Ok(lines_until(u64::MAX).join("\n")),
-        ));
-    }
+    let in_order = kinds.into_values().sorted_by_key(|(first, _)| first.time_ns);
+    let described = in_order.map(|(first, count)| {
+        let occurrences = format!(
+            "{}, first on {} at {}",
+            plural(count, "time"),
+            first.node,
+            moment(first.time_ns)
+        );
+        SurvivedException::new(occurrences, first.text, first.time_ns)
+    });
+    described.collect()
+}
+
+/// The error of an exit is stored without secrets, so only its beginning may match.
+fn is_same_error(exit: &NodeExit, message: &str) -> bool {
+    let words = |text| crate::verdict::stable_words(text, crate::verdict::WORDS_SHOWN);
+    exit.cause().error().is_some_and(|error| words(error) == words(message))
 }
 
 /// Returns the message of each exception in a log, apart from those that any fault causes.

@@ -1,24 +1,33 @@
 //! Adds the moves of a walk that led to a violation to its finding.
 
 use itertools::Itertools as _;
-use tribunal_history::report::FaultSummary;
+use tribunal_history::fault::FaultRole;
+use tribunal_history::report::{FaultSummary, LeaderSpan};
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{Direction, Fault, FaultKind, Report};
-use tribunal_nemesis::walk::{INNER_STEPS, is_walk};
+use tribunal_history::{Direction, Fault, FaultKind, Finding};
+use tribunal_nemesis::walk::is_walk;
 use tribunal_reports::outage::add_excerpt;
 
-use crate::checks::quorum::is_from_probe;
+use crate::verdict::is_from_probe;
 
 /// The number of moves that are shown from a finding's first operation on, and also before its violation.
 const SHOWN: usize = 5;
 
-pub(crate) fn add_to_findings(report: &mut Report) {
-    let moves = describe_moves(report);
-    for finding in report.findings.iter_mut().filter(|finding| !is_from_probe(finding)) {
-        let first_ns = finding.operations.iter().map(|one| one.invoked_ns).min();
-        let lines = select_moves(&moves, first_ns, finding.time_ns);
-        add_excerpt(finding, "The walk before the violation", &lines);
+/// The time and the line of each move.
+pub(super) struct WalkMoves(Vec<(u64, String)>);
+
+impl WalkMoves {
+    pub fn new(faults: &[FaultSummary], leaders: &[LeaderSpan]) -> Self {
+        Self(describe_moves(faults, leaders))
+    }
+
+    pub fn add_to(&self, finding: &mut Finding) {
+        if !is_from_probe(finding) {
+            let first_ns = finding.operations.iter().map(|one| one.invoked_ns).min();
+            let lines = select_moves(&self.0, first_ns, finding.time_ns);
+            add_excerpt(finding, "The walk before the violation", &lines);
+        }
     }
 }
 
@@ -37,11 +46,8 @@ fn select_moves(moves: &[(u64, String)], first_ns: Option<u64>, violation_ns: u6
 }
 
 /// Returns the time and the line of each change of the connected nodes.
-fn describe_moves(report: &Report) -> Vec<(u64, String)> {
-    let inner = report
-        .faults
-        .iter()
-        .filter(|fault| INNER_STEPS.contains(&fault.step) && !fault.is_quorum_probe());
+fn describe_moves(faults: &[FaultSummary], leaders: &[LeaderSpan]) -> Vec<(u64, String)> {
+    let inner = faults.iter().filter(|fault| fault.role() == FaultRole::WalkMove);
     let inner = inner.sorted_by_key(|fault| fault.step).collect_vec();
     let members = inner
         .iter()
@@ -94,9 +100,9 @@ fn describe_moves(report: &Report) -> Vec<(u64, String)> {
     }
     moves.extend(cut_until_ns.map(healed));
 
-    let walks = report.faults.iter().filter(|fault| is_walk(&fault.fault));
+    let walks = faults.iter().filter(|fault| is_walk(&fault.fault));
     let end_ns = walks.map(stop_ns).max().unwrap_or(0);
-    for leader in report.leaders.iter().filter(|leader| leader.start_ns < end_ns) {
+    for leader in leaders.iter().filter(|leader| leader.start_ns < end_ns) {
         let count = moves.partition_point(|(start_ns, _)| *start_ns <= leader.start_ns);
         if let Some((_, line)) = moves[..count].last_mut() {
             *line += &format!("; {} became leader", leader.node);

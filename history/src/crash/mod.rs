@@ -1,0 +1,286 @@
+//! The exits of nodes, and the errors in their output that explain them.
+
+mod trace;
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::{Deserialize, Serialize};
+
+pub use self::trace::{exception_at, stack_trace};
+use self::trace::{is_stack_frame, parse_exception, truncate_line};
+use crate::log::{self, is_problem, is_routine};
+use crate::{Incarnation, NodeId};
+
+/// Number of lines at the end of a log in which any error can be the cause.
+const LAST_LINES: usize = 5;
+
+/// Number of lines after an error, apart from stack frames, within which it can still be the cause. Servers on the JVM
+/// log their whole shutdown after it, and others print statistics.
+const LINES_AFTER_MAX: usize = 100;
+
+/// Lowercase texts that mark an error which a program does not expect to survive.
+const FATAL_MARKS: [&str; 6] = ["fatal", "unrecoverable", "panic", "abort", "assert", "crashed"];
+
+/// The words of a line that only announces the exit, such as `FATAL: aborting due to previous errors`.
+const ANNOUNCEMENT: &str = "a abort aborted aborting an because code core critical down due dumped error errors exit exited \
+    exiting failed failure fatal now of panic previous process server shutting status stopping terminating the to unrecoverable \
+    with";
+
+/// How a process has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+#[non_exhaustive]
+pub enum Termination {
+    /// It has exited with this code.
+    Code(i32),
+    /// This signal has ended it.
+    Signal(i32),
+    /// The node has no exit status, as in a simulation.
+    Unknown,
+}
+
+/// The exit of a node that Tribunal did not end.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct NodeExit {
+    node: NodeId,
+    incarnation: Incarnation,
+    status: Termination,
+    cause: CrashCause,
+}
+
+impl NodeExit {
+    /// Creates an exit.
+    pub fn new(node: NodeId, incarnation: Incarnation, status: Termination, cause: CrashCause) -> Self {
+        Self {
+            node,
+            incarnation,
+            status,
+            cause,
+        }
+    }
+
+    /// Returns the node, and its incarnation that has ended.
+    pub fn process(&self) -> (NodeId, Incarnation) {
+        (self.node, self.incarnation)
+    }
+
+    /// Returns the exit status.
+    pub fn status(&self) -> Termination {
+        self.status
+    }
+
+    /// Returns what the node's output says about the exit.
+    pub fn cause(&self) -> &CrashCause {
+        &self.cause
+    }
+
+    /// Passes the node's own words through `hide`, which removes secrets.
+    #[must_use]
+    pub fn redacted(mut self, hide: impl Fn(&str) -> String) -> Self {
+        for text in [&mut self.cause.error, &mut self.cause.last_line].into_iter().flatten() {
+            *text = hide(text);
+        }
+        self
+    }
+}
+
+/// What the output of a program says about its crash. All of it is the program's own text.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CrashCause {
+    error: Option<String>,
+    /// The function or source file that raised the error, without a line number, which moves with every change.
+    site: Option<String>,
+    /// The last line, unless it belongs to the error.
+    last_line: Option<String>,
+    /// The number of messages after the error.
+    lines_after: usize,
+}
+
+impl CrashCause {
+    /// Finds the last exception or panic in the output of a process, or else an error that the process did not survive.
+    pub fn from_output(output: &str) -> Self {
+        let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
+        let found = find_exception(&lines).or_else(|| find_error(&lines));
+        let is_last = found.as_ref().is_some_and(|cause| cause.lines_after == 0);
+        Self {
+            last_line: lines.last().filter(|_| !is_last).map(|line| truncate_line(line)),
+            ..found.unwrap_or_default()
+        }
+    }
+
+    /// Takes a message that is known to be the error.
+    pub fn from_error(message: &str) -> Self {
+        Self {
+            error: Some(message.to_owned()).filter(|message| !message.is_empty()),
+            site: trace::rust_source_file(message),
+            ..Self::default()
+        }
+    }
+
+    /// Returns the error, if the output has one.
+    pub fn error(&self) -> Option<&str> {
+        self.error.as_deref()
+    }
+
+    /// Returns the error without the name of its thread and its place, which differ between the crashes of one bug.
+    pub fn message(&self) -> Option<&str> {
+        self.error().map(trace::without_thread_and_place)
+    }
+
+    /// Returns the function or the source file that raised the error, if the output names it.
+    pub fn site(&self) -> Option<&str> {
+        self.site.as_deref()
+    }
+
+    /// Returns the last line of the output, unless it belongs to the error.
+    pub fn last_line(&self) -> Option<&str> {
+        self.last_line.as_deref()
+    }
+
+    /// Returns true if the error is an exception, or among the last few lines.
+    pub fn is_at_end(&self) -> bool {
+        self.error.is_some() && (self.site.is_some() || self.lines_after < LAST_LINES)
+    }
+}
+
+impl fmt::Display for CrashCause {
+    /// A server may have survived an error, so the last line is added if other messages follow it.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match (&self.error, &self.last_line) {
+            (Some(error), Some(last)) => write!(f, "{error}; its last line: {last}"),
+            (Some(error), None) => f.write_str(error),
+            (None, Some(last)) => write!(f, "its last line: {last}"),
+            (None, None) => Ok(()),
+        }
+    }
+}
+
+fn find_exception(lines: &[&str]) -> Option<CrashCause> {
+    let exceptions = (0..lines.len())
+        .rev()
+        .filter_map(|index| parse_exception(&lines[index..]));
+    let causes = exceptions.map(|exception| {
+        let rest = exception.rest;
+        CrashCause {
+            lines_after: (0..rest.len()).filter(|index| !is_stack_frame(&rest[*index..])).count(),
+            error: Some(exception.message),
+            site: exception.site,
+            last_line: None,
+        }
+    });
+    let mut recent = causes.take_while(|cause| cause.lines_after <= LINES_AFTER_MAX);
+
+    // One panic of Rust often causes others.
+    let is_secondary = |cause: &CrashCause| {
+        let marks = ["PoisonError", "JoinError", "cannot unwind", "panic in a destructor"];
+        marks
+            .iter()
+            .any(|mark| cause.error().is_some_and(|error| error.contains(mark)))
+    };
+    let last = recent.next()?;
+    match is_secondary(&last) {
+        true => recent.find(|cause| !is_secondary(cause)).or(Some(last)),
+        false => Some(last),
+    }
+}
+
+/// Prefers a fatal error to an ordinary one, and either to a line that only announces the exit.
+fn find_error(lines: &[&str]) -> Option<CrashCause> {
+    let first = lines.len().saturating_sub(LINES_AFTER_MAX + 1);
+    let earliest_recent = lines.len().saturating_sub(LAST_LINES);
+
+    // A server that goes on with its usual messages has survived whatever it logged before them.
+    let mut kinds = BTreeSet::new();
+    let usual = lines.iter().enumerate().skip(first.saturating_sub(LINES_AFTER_MAX));
+    let mut candidates = Vec::new();
+    for (index, line) in usual {
+        let kind = log::kind(line);
+        candidates.retain(|(at, before): &(usize, BTreeSet<String>)| *at >= earliest_recent || !before.contains(&kind));
+        if index >= first && is_problem(line) && (index >= earliest_recent || !is_routine(line) || is_fatal(line)) {
+            candidates.push((index, kinds.clone()));
+        }
+        kinds.insert(kind);
+    }
+
+    let indexes = candidates.into_iter().map(|(index, _)| index);
+    let index = indexes.max_by_key(|index| (!is_announcement(lines[*index]), is_fatal(lines[*index]), *index))?;
+    Some(CrashCause {
+        lines_after: lines.len() - 1 - index,
+        ..CrashCause::from_error(&truncate_line(lines[index]))
+    })
+}
+
+fn is_fatal(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
+    FATAL_MARKS.iter().any(|mark| line.contains(mark))
+}
+
+fn is_announcement(line: &str) -> bool {
+    let kind = log::kind(line).to_ascii_lowercase();
+    let mut words = kind.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 1);
+    words.all(|word| ANNOUNCEMENT.split_whitespace().any(|known| known == word))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn extracts_crash_cause_from_stack_traces_of_each_language() {
+        let go = "up\npanic: out of range\n\ngoroutine 1 [running]:\nmain.main()\n\tmain.go:7 +0x24\n";
+        let java = "ERROR Fatal\njava.lang.IllegalStateException: cannot load\n\tat a.B.c(B.java:1)\n\
+                    Caused by: java.io.IOException: bad CRC\n\tat a.B.d(B.java:2)\n\t... 3 more\nExiting JVM with code 1\n";
+        let python = "Traceback (most recent call last):\n  File \"a.py\", line 1, in load\n    load()\nValueError: torn record\n";
+        let rust = "thread 'main' (7) panicked at src/wal.rs:3:5:\nshort read\nnote: run with `RUST_BACKTRACE=1`\n";
+        for (log, expected, site) in [
+            (go, "panic: out of range", "main.main"),
+            (
+                java,
+                "java.io.IOException: bad CRC; its last line: Exiting JVM with code 1",
+                "B.d",
+            ),
+            (python, "ValueError: torn record", "a.load"),
+            (
+                rust,
+                "thread 'main' (7) panicked at src/wal.rs:3:5: short read",
+                "wal.rs",
+            ),
+        ] {
+            let cause = CrashCause::from_output(log);
+            assert_eq!((&*cause.to_string(), cause.site()), (expected, Some(site)));
+        }
+    }
+
+    #[test]
+    fn crash_is_named_by_an_error_that_it_did_not_survive() {
+        let python = "Traceback (most recent call last):\n  File \"a.py\", line 1\n    load()\nValueError: torn\n";
+        let statistics = "keys: 0\nexpired: 0\nerrors: 0\n0 failed checks\ntable 1: ok\ntable 2: ok\nbye\n";
+        for (log, expected) in [
+            (format!("{python}{}disk full\n", "served\n".repeat(200)), None),
+            ("Traceback (most recent call last):\n  File".to_owned(), None),
+            (
+                "  [ERROR] bad node id\n  [INFO] exit code 1\n".to_owned(),
+                Some("[ERROR] bad node id"),
+            ),
+            (format!("served\n[ERROR] slow peer\n{}", "served\n".repeat(5)), None),
+            (format!("error: connection refused\n{statistics}"), None),
+            (
+                format!("up\nerror: short file\n{statistics}"),
+                Some("error: short file"),
+            ),
+            (
+                "# Unrecoverable error: short file\nerror while checking it\n".to_owned(),
+                Some("# Unrecoverable error: short file"),
+            ),
+            (
+                "ERROR bad index\nFATAL: aborting due to previous errors\n".to_owned(),
+                Some("ERROR bad index"),
+            ),
+            ("up\nAborted\n".to_owned(), Some("Aborted")),
+            (String::new(), None),
+        ] {
+            assert_eq!(CrashCause::from_output(&log).error(), expected, "{log}");
+        }
+    }
+}

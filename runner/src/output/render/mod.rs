@@ -1,0 +1,251 @@
+//! Writes the sentences of a report. This is the last step, and nothing reads or edits what it returns.
+
+mod headline;
+mod node_names;
+mod node_setup;
+mod power_failures;
+mod walk_steps;
+
+use std::path::Path;
+
+use itertools::Itertools as _;
+use tribunal_history::report::RunOutcome;
+use tribunal_history::{AnomalyClass, Event, Finding, Outcome, Property, Report};
+use tribunal_reports::log_clues::{self, Warnings};
+use tribunal_reports::outage::{FailedRun, add_excerpt};
+use tribunal_reports::{EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, VERSION_PROPERTY};
+use tribunal_world_process::cluster::PowerLoss;
+use tribunal_world_process::system::file::SystemFile;
+
+pub(crate) use self::headline::{describe_finding, headline};
+use self::power_failures::PowerFailures;
+use self::walk_steps::WalkMoves;
+use super::evidence::redact;
+use super::exceptions::survived_exceptions;
+use super::results::{RenderedTest, TestResults};
+use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
+use crate::verdict::outcome::ExitPolicy;
+use crate::verdict::{Assessed, BuiltInProperty, Cause, Excuse, Note, harness_status, identify_failures};
+
+/// Number of findings that get evidence. Further ones nearly always have the same.
+const FINDINGS_MAX: usize = 20;
+
+/// Number of different crashes that get a finding.
+const CRASHES_MAX: usize = 5;
+
+/// What a report can draw on beside the results.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Sources<'a> {
+    /// The system file, whose secrets must not show.
+    pub file: Option<&'a SystemFile>,
+    /// The names that n1, n2 and so on have outside of Tribunal.
+    pub node_names: &'a [String],
+    pub real_nodes: Option<RealNodes<'a>>,
+}
+
+/// The traces that real processes have left.
+#[derive(Clone, Copy)]
+pub(crate) struct RealNodes<'a> {
+    /// The run directory, with their logs.
+    pub dir: &'a Path,
+    pub events: &'a [Event],
+    pub power_losses: &'a [PowerLoss],
+}
+
+/// Returns the row of a report.
+pub(crate) fn property(assessed: &Assessed) -> Property {
+    Property {
+        id: assessed.id().to_owned(),
+        title: assessed.title().as_text_to_render().to_owned(),
+        class: assessed.class(),
+        verdict: assessed.verdict(),
+        detail: detail_from(assessed.note(), assessed),
+    }
+}
+
+/// For the released types that hold a rendered row.
+impl From<Assessed> for Property {
+    fn from(assessed: Assessed) -> Self {
+        property(&assessed)
+    }
+}
+
+/// Returns a note on its own, for an error or a notice.
+pub(crate) fn sentence(note: &Note) -> String {
+    note.as_text_to_render().to_owned()
+}
+
+/// Completes a note with what the user can do about the gap, if the property has one.
+fn detail_from(note: &Note, assessed: &Assessed) -> String {
+    let mut detail = sentence(note);
+    let Some(gap) = assessed.gap() else { return detail };
+
+    match gap.excuse() {
+        // Whatever ended the run is the true reason, so no other remedy applies.
+        Some(Excuse::EndedEarly) if detail == ENDED_BEFORE_FINAL_READS => return detail,
+        Some(Excuse::EndedEarly) => return format!("the run ended early: {detail}"),
+        _ => {}
+    }
+    detail.extend(gap.remedy().map(|remedy| format!("; {}", remedy.as_text_to_render())));
+    if gap.can_be_allowed() {
+        detail += &format!(" (to accept this, use --allow-untested {})", assessed.id());
+    }
+    detail
+}
+
+impl TestResults {
+    /// Returns the report.
+    pub fn render(mut self, policy: &ExitPolicy, sources: Sources<'_>) -> RenderedTest {
+        self.causes.resize(self.findings.len(), None);
+        if let Some(nodes) = sources.real_nodes {
+            self.add_outage_findings(nodes, sources.file);
+            self.course.exceptions = survived_exceptions(nodes.events, nodes.dir, self.run.nodes, &self.course.exits);
+        }
+        let failures = identify_failures(&self.properties, &self.findings, &self.causes);
+
+        let reword = |text: &str| redact(&node_names::with_names(text, sources.node_names), sources.file);
+        let findings = self.explain_findings(sources).into_iter().map(|finding| Finding {
+            sentence: reword(&finding.sentence),
+            context: reword(&finding.context),
+            ..finding
+        });
+        let findings = findings.collect();
+
+        for exception in &mut self.course.exceptions {
+            exception.hide_secrets(|text| redact(text, sources.file));
+        }
+        let mut properties = [&self.properties[..], &self.notes(sources)].concat();
+        for property in &mut properties {
+            property.reword(|note| reword(note.as_text_to_render()).into());
+        }
+        properties.extend(node_names::legend(sources.node_names));
+
+        for fault in &mut self.faults {
+            fault.detail = node_names::with_names(&fault.detail, sources.node_names);
+        }
+        let report = Report {
+            verdict: policy.verdict(self.outcome(), reword(&self.headline)),
+            run: self.run,
+            properties: properties.iter().map(property).collect(),
+            findings,
+            operations: self.operations,
+            faults: self.faults,
+            leaders: self.leaders,
+            not_tried: self.not_tried,
+            commands: self.commands,
+            files: Vec::new(),
+        };
+        RenderedTest {
+            report,
+            properties,
+            failures,
+            course: self.course,
+        }
+    }
+
+    /// Adds a finding for each different crash, or else one for an outage, whose cause only the logs can name.
+    fn add_outage_findings(&mut self, nodes: RealNodes<'_>, file: Option<&SystemFile>) {
+        let violated = |wanted: BuiltInProperty| {
+            let mut all = self.properties.iter();
+            all.position(|one| wanted.matches(one) && one.verdict() == Outcome::Fail)
+        };
+        let run = || FailedRun::new(&self.faults, nodes.events, nodes.dir);
+        let has_crash = violated(BuiltInProperty::NoCrash).is_some();
+        let outages = [BuiltInProperty::Recovery, BuiltInProperty::Followers].map(violated);
+
+        if has_crash {
+            let run = run();
+            let exits = self.course.exits.iter().map(|exit| (exit, Cause::of_exit(exit)));
+            let exits = exits.unique_by(|(_, cause)| cause.parts().to_vec()).take(CRASHES_MAX);
+            let crashes = exits.filter_map(|(exit, cause)| Some((run.crash_finding(exit)?, Some(cause))));
+            let (findings, causes): (Vec<_>, Vec<_>) = crashes.unzip();
+
+            // As in the headline, only a violated invariant comes before a crash.
+            let invariants = self.findings.iter();
+            let index = invariants
+                .take_while(|one| one.class == AnomalyClass::BrokenPromise)
+                .count();
+            self.findings.splice(index..index, findings);
+            self.causes.splice(index..index, causes);
+        }
+
+        for (rank, index) in outages.into_iter().flatten().enumerate() {
+            // A crash also explains an outage.
+            let outage = (!has_crash && rank == 0).then(|| run().outage_finding(&property(&self.properties[index])));
+            let (finding, error) = outage.unzip();
+
+            let cause = Cause::of_error(error.flatten().map(|error| redact(&error, file)).as_deref());
+            let cause = self.properties[index].causes().iter().fold(cause, Cause::and);
+            self.properties[index].set_causes(vec![cause]);
+            self.causes.extend(finding.as_ref().map(|_| None));
+            self.findings.extend(finding);
+        }
+    }
+
+    /// Returns the findings, each with the evidence around it.
+    fn explain_findings(&self, sources: Sources<'_>) -> Vec<Finding> {
+        let mut findings = self.findings.clone();
+        if findings.is_empty() {
+            return findings;
+        }
+
+        if let Some(nodes) = sources.real_nodes {
+            if let Some(file) = sources.file {
+                node_setup::add_likely_mistakes(&mut findings, &self.faults, file);
+            }
+            let power_failures = PowerFailures::new(nodes, self.run.nodes);
+            let first_fault = self.faults.first().filter(|_| self.outcome() == RunOutcome::Violation);
+            let warnings = first_fault.map(|fault| Warnings::read(nodes.dir, self.run.nodes, fault.start_ns));
+
+            for (finding, cause) in findings.iter_mut().zip(&self.causes).take(FINDINGS_MAX) {
+                let mut exits = self.course.exits.iter();
+                let crashed = exits.find(|exit| cause.as_ref() == Some(&Cause::of_exit(exit)));
+                power_failures.add_to(finding, crashed.map(|exit| exit.process().0));
+
+                let exceptions = self
+                    .course
+                    .exceptions
+                    .iter()
+                    .filter(|one| one.is_before(finding.time_ns));
+                add_excerpt(
+                    finding,
+                    EXCEPTIONS_TITLE,
+                    &exceptions.map(ToString::to_string).collect_vec(),
+                );
+                warnings.iter().for_each(|warnings| warnings.add_to(finding));
+            }
+        }
+
+        let moves = WalkMoves::new(&self.faults, &self.leaders);
+        findings.iter_mut().for_each(|finding| moves.add_to(finding));
+        findings
+    }
+
+    /// Returns the rows that only inform, and that the reader of a failure needs.
+    fn notes(&self, sources: Sources<'_>) -> Vec<Assessed> {
+        let exceptions = &self.course.exceptions;
+        let mut notes = Vec::from_iter(
+            (!exceptions.is_empty())
+                .then(|| harness_status(EXCEPTIONS_PROPERTY, EXCEPTIONS_TITLE, Ok(exceptions.iter().join("\n")))),
+        );
+        if self.outcome() == RunOutcome::Violation {
+            let version = sources.real_nodes.and_then(|nodes| log_clues::version_line(nodes.dir));
+            notes.extend(version.map(|line| harness_status(VERSION_PROPERTY, "Version in the log", Ok(line))));
+            notes.extend(sources.file.and_then(node_setup::note));
+        }
+        notes
+    }
+}
+
+#[cfg(test)]
+impl Assessed {
+    /// Returns the rendered sentence.
+    pub fn detail(&self) -> String {
+        property(self).detail
+    }
+}
+
+/// Shortens an error for a summary.
+pub(crate) fn first_line(message: &str) -> String {
+    message.lines().next().unwrap_or_default().to_owned()
+}
