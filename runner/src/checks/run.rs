@@ -203,7 +203,7 @@ impl FinishedRun<'_> {
         let profile = self.spec.clients.workload.profile();
         let served = checked.activity.serving_nodes(Phase::FinalReads);
         let mut property = observations::final_reads_property(self.seen, &served, profile.needs_final_reads);
-        property.set_id(&self.spec.system.final_reads_id);
+        property.set_id(self.spec.system.final_reads_id);
         if profile.is_grow_only_set {
             let dumps = self.seen.holdings.as_ref();
             property.add_to_note(observations::describe_final_set_sizes(checked.events).unwrap_or_default());

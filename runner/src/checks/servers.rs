@@ -132,7 +132,7 @@ impl Check for PrimaryConsistencyCheck {
             self.model,
             tribunal_checker::check(&self.specification, &events, &options),
         );
-        result.with_id_and_title(self.model.name(), &format!("{}, on the primary", self.model.title()))
+        result.with_id_and_title(self.model.name(), format!("{}, on the primary", self.model.title()))
     }
 }
 

@@ -5,6 +5,7 @@ pub mod judge;
 pub mod outcome;
 #[cfg(feature = "bundled")]
 pub mod plan;
+#[cfg(not(without_aliases))]
 pub mod report;
 #[cfg(feature = "bundled")]
 mod runs;

@@ -148,7 +148,7 @@ fn worst_symptom(evaluation: &Evaluation, of_history: &[CheckResult], ended: Opt
     };
     let detail = sentence(violated.note());
     Some(match ended {
-        _ if is_of_history(&violated.id()) => Symptom::with_message(CHECK_FAILS, &detail, violated.quote()),
+        _ if is_of_history(violated.id()) => Symptom::with_message(CHECK_FAILS, &detail, violated.quote()),
         // The exit says more than the line that the node has logged about it.
         Some(exit) if exit.kind == EXITS => Symptom {
             is_outage: false,

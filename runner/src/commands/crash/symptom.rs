@@ -65,7 +65,7 @@ pub(super) struct Symptom {
     pub kind: SymptomKind,
     pub detail: String,
     /// What the store's or a check's own message names, if there is one.
-    pub cause: Option<Cause>,
+    pub cause: Option<Box<Cause>>,
     /// The exit, if a node has exited.
     pub exit: Option<Box<NodeExit>>,
     /// True if the nodes have only failed to serve. Nothing else can be excused by the absence of their peers.
@@ -98,14 +98,14 @@ impl Symptom {
     /// Creates a symptom whose message names its cause, so that different messages make different findings.
     pub fn with_message(kind: SymptomKind, detail: &str, message: Option<&str>) -> Self {
         Self {
-            cause: message.map(|message| Cause::of_error(Some(message))),
+            cause: message.map(|message| Box::new(Cause::of_error(Some(message)))),
             ..Self::new(kind, detail)
         }
     }
 
     pub fn from_exit(exit: NodeExit, detail: &str) -> Self {
         Self {
-            cause: Some(Cause::of_exit(&exit)),
+            cause: Some(Box::new(Cause::of_exit(&exit))),
             exit: Some(Box::new(exit)),
             ..Self::new(EXITS, detail)
         }
@@ -137,7 +137,7 @@ impl Symptom {
     }
 
     pub fn finding_kind(&self) -> FindingKind {
-        match (&self.finding, self.exited_node().zip(self.cause.clone())) {
+        match (&self.finding, self.exited_node().zip(self.cause.as_deref().cloned())) {
             (Some(finding), _) => FindingKind::History(finding.property.clone()),
             (None, Some((node, cause))) => FindingKind::Exit(node, cause),
             (None, None) if self.kind == DIVERGES => FindingKind::Divergence,
@@ -147,7 +147,10 @@ impl Symptom {
 
     /// Returns what sets it apart from the other failures of a crash test.
     pub fn full_cause(&self) -> Cause {
-        self.cause.iter().fold(Cause::named(self.kind.name), Cause::and)
+        self.cause
+            .as_deref()
+            .into_iter()
+            .fold(Cause::named(self.kind.name), Cause::and)
     }
 
     pub fn exited_node(&self) -> Option<NodeId> {

@@ -155,7 +155,7 @@ pub(super) fn assess(Assertions { tallies, error }: &Assertions, required: &[Str
             None if tally.is_reached => missed(format!("the assertion \"{message}\" never held")),
             None => missed(format!("no node reached the assertion \"{message}\"")),
         };
-        results.push(result.with_id_and_title(&property_id("assertion", message), &format!("{word}: {message}")));
+        results.push(result.with_id_and_title(&property_id("assertion", message), format!("{word}: {message}")));
     }
     results
 }

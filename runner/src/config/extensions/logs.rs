@@ -125,7 +125,7 @@ impl LogRules {
             };
             result.with_id_and_title(
                 &property_id(id, rule.pattern.as_str()),
-                &format!("{title} /{}/", rule.pattern),
+                format!("{title} /{}/", rule.pattern),
             )
         });
         results.collect()
