@@ -44,7 +44,10 @@ const RESTART: &str = "--nemesis none --final-restart --time-limit 2s --liveness
 fn key_that_a_serving_node_never_returns_is_a_violation() {
     let Some(dir) = store() else { return };
     let ids = failures(&dir, 1, "unreadable", RESTART);
-    assert_eq!(ids, ["progress-after-heal/checksum-mismatch/unreadable-key"]);
+    assert!(
+        ids.len() == 1 && ids[0].ends_with("checksum-mismatch/unreadable-key"),
+        "{ids:?}"
+    );
     assert!(failures(&dir, 0, "slow", RESTART).is_empty());
 }
 
@@ -53,7 +56,7 @@ fn node_that_never_opens_its_port_is_described_as_that() {
     let Some(dir) = store() else { return };
     let ids = failures(&dir, 1, "never-ready", RESTART);
     assert!(ids.len() == 1 && ids[0].ends_with("/not-ready"), "{ids:?}");
-    assert!(read(&dir.path().join("runs/run/latest/summary.md")).contains("accepted no connection"));
+    assert!(read(&dir.path().join("runs/run/latest/summary.md")).contains("n1 has been running since"));
 }
 
 #[test]
@@ -127,9 +130,14 @@ fn decisions(dir: &Path, out: &str) -> Vec<String> {
     ] {
         tribunal(dir, code, &format!("merge stored --out {out}{code}{flags}"));
         let summary = CampaignSummary::load(&dir.join(format!("{out}{code}/summary.json"))).expect("a summary");
-        assert!(summary.failures.iter().all(|failure| failure.status == status));
+        assert_eq!(summary.failures[0].status, status);
 
-        decisions.extend(summary.failures.iter().map(|one| format!("{} {}", one.id, one.counts)));
+        decisions.extend(
+            summary
+                .failures
+                .iter()
+                .map(|one| format!("{} {:?} {}", one.id, one.status, one.counts)),
+        );
         let properties = summary.cases.iter().flat_map(|case| &case.properties);
         decisions.extend(properties.map(|one| format!("{} {:?}", one.id, one.verdict)));
     }

@@ -279,10 +279,25 @@ fn restart_failure_is_headline_and_stops_fail_fast_run() {
 
 #[test]
 fn cpu_starvation_makes_failed_recovery_inconclusive() {
-    let Some(store) = Store::new("starved", 1, "", "") else {
+    let Some(store) = Store::new("spins", 1, "", "") else {
         return;
     };
+    // The node shares its CPU with four of these, so it waits most of the time. Each ends when its input is closed.
+    let program = "import os, select\n\
+                   os.setsid(); os.nice(19); os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])\n\
+                   while not select.select([0], [], [], 0)[0]: pass";
+    let start = |_| {
+        Command::new("python3")
+            .args(["-Sc", program])
+            .stdin(Stdio::piped())
+            .spawn()
+    };
+    let others = Vec::from_iter((0..4).map(start));
+
     let (code, text) = store.tribunal(&format!("{RUN} --nemesis none --time-limit 1s --liveness-bound 4s"));
+    for other in others {
+        other.expect("started").wait().expect("ended");
+    }
     let headline = store.report().verdict.headline;
     let names_load = headline.contains("n1 waited for a CPU") || headline.contains("Tribunal itself was stalled");
     assert!(code == 2 && names_load, "{text}");

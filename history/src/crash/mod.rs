@@ -27,6 +27,25 @@ const ANNOUNCEMENT: &str = "a abort aborted aborting an because code core critic
     exiting failed failure fatal now of panic previous process server shutting status stopping terminating the to unrecoverable \
     with";
 
+/// Lowercase texts that mark an error which a program has handled.
+const RECOVERY_MARKS: [&str; 3] = ["panic serving", "recovered", "recovering from"];
+
+/// Lowercase texts with which a program, or its runtime, reports the signal that ends it.
+const SIGNAL_MARKS: [&str; 7] = [
+    "signal",
+    "sigsegv",
+    "sigbus",
+    "segmentation",
+    "sanitizer",
+    "memory",
+    "crashed",
+];
+
+/// Texts with which the C library reports a damaged heap or stack before it aborts.
+const LIBC_MARKS: [&str; 4] = ["(): ", "double free", "corrupted ", "*** "];
+
+const SIGABRT: i32 = 6;
+
 /// How a process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -38,6 +57,17 @@ pub enum Termination {
     Signal(i32),
     /// The node has no exit status, as in a simulation.
     Unknown,
+}
+
+impl Termination {
+    /// A shell reports a signal as an exit code above 128.
+    fn signal(self) -> Option<i32> {
+        match self {
+            Self::Signal(signal) => Some(signal),
+            Self::Code(code @ 129..=143) => Some(code - 128),
+            _ => None,
+        }
+    }
 }
 
 /// The exit of a node that Tribunal did not end.
@@ -99,9 +129,14 @@ pub struct CrashCause {
 
 impl CrashCause {
     /// Finds the last exception or panic in the output of a process, or else an error that the process did not survive.
-    pub fn from_output(output: &str) -> Self {
+    pub fn from_output(output: &str, status: Termination) -> Self {
         let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
-        let found = find_exception(&lines).or_else(|| find_error(&lines));
+        let found = match status.signal() {
+            None => find_cause(&lines),
+            Some(SIGABRT) => find_cause_of_abort(&lines),
+            // No error sends such a signal, so whatever the process has logged before is another matter.
+            Some(_) => find_cause(&lines).filter(|cause| cause.has_mark(&SIGNAL_MARKS)),
+        };
         let is_last = found.as_ref().is_some_and(|cause| cause.lines_after == 0);
         Self {
             last_line: lines.last().filter(|_| !is_last).map(|line| truncate_line(line)),
@@ -138,6 +173,10 @@ impl CrashCause {
         self.last_line.as_deref()
     }
 
+    fn has_mark(&self, marks: &[&str]) -> bool {
+        self.error().is_some_and(|error| has_mark(error, marks))
+    }
+
     /// Returns true if the error is an exception, or among the last few lines.
     pub fn is_at_end(&self) -> bool {
         self.error.is_some() && (self.site.is_some() || self.lines_after < LAST_LINES)
@@ -152,6 +191,23 @@ impl fmt::Display for CrashCause {
             (Some(error), None) => f.write_str(error),
             (None, Some(last)) => write!(f, "its last line: {last}"),
             (None, None) => Ok(()),
+        }
+    }
+}
+
+fn find_cause(lines: &[&str]) -> Option<CrashCause> {
+    find_exception(lines).or_else(|| find_error(lines))
+}
+
+/// A program that aborts says why at once, if at all.
+fn find_cause_of_abort(lines: &[&str]) -> Option<CrashCause> {
+    let last = lines.last()?;
+    let is_explicit = |cause: &CrashCause| cause.has_mark(&FATAL_MARKS) || cause.has_mark(&SIGNAL_MARKS);
+    match find_cause(lines) {
+        Some(cause) if cause.lines_after == 0 && !cause.error().is_some_and(is_warning) => Some(cause),
+        _ if has_mark(last, &LIBC_MARKS) && !is_warning(last) => Some(CrashCause::from_error(&truncate_line(last))),
+        cause => {
+            cause.filter(|cause| is_explicit(cause) || cause.is_at_end() && !cause.error().is_some_and(is_warning))
         }
     }
 }
@@ -185,7 +241,7 @@ fn find_exception(lines: &[&str]) -> Option<CrashCause> {
     }
 }
 
-/// Prefers a fatal error to an ordinary one, and either to a line that only announces the exit.
+/// Prefers a fatal error to an ordinary one, that to a warning, and each to a line that only announces the exit.
 fn find_error(lines: &[&str]) -> Option<CrashCause> {
     let first = lines.len().saturating_sub(LINES_AFTER_MAX + 1);
     let earliest_recent = lines.len().saturating_sub(LAST_LINES);
@@ -204,16 +260,37 @@ fn find_error(lines: &[&str]) -> Option<CrashCause> {
     }
 
     let indexes = candidates.into_iter().map(|(index, _)| index);
-    let index = indexes.max_by_key(|index| (!is_announcement(lines[*index]), is_fatal(lines[*index]), *index))?;
+    let index = indexes
+        .filter(|index| !has_mark(lines[*index], &RECOVERY_MARKS))
+        .max_by_key(|&index| {
+            let line = lines[index];
+            (!is_announcement(line), is_fatal(line), !is_warning(line), index)
+        })?;
     Some(CrashCause {
         lines_after: lines.len() - 1 - index,
         ..CrashCause::from_error(&truncate_line(lines[index]))
     })
 }
 
-fn is_fatal(line: &str) -> bool {
+fn has_mark(line: &str, marks: &[&str]) -> bool {
     let line = line.to_ascii_lowercase();
-    FATAL_MARKS.iter().any(|mark| line.contains(mark))
+    marks.iter().any(|mark| line.contains(mark))
+}
+
+fn is_fatal(line: &str) -> bool {
+    has_mark(line, &FATAL_MARKS)
+}
+
+/// Returns true if the level at the beginning of a line is below that of an error.
+fn is_warning(line: &str) -> bool {
+    let line = line.to_ascii_lowercase();
+    let words = line.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 1);
+    let mut levels = words.take(4).filter_map(|word| match word {
+        "warn" | "warning" | "notice" | "info" | "debug" => Some(true),
+        "error" | "fatal" => Some(false),
+        _ => None,
+    });
+    levels.next() == Some(true)
 }
 
 fn is_announcement(line: &str) -> bool {
@@ -247,7 +324,7 @@ mod tests {
                 "wal.rs",
             ),
         ] {
-            let cause = CrashCause::from_output(log);
+            let cause = CrashCause::from_output(log, Termination::Code(1));
             assert_eq!((&*cause.to_string(), cause.site()), (expected, Some(site)));
         }
     }
@@ -277,10 +354,22 @@ mod tests {
                 "ERROR bad index\nFATAL: aborting due to previous errors\n".to_owned(),
                 Some("ERROR bad index"),
             ),
+            (
+                "http: panic serving 127.0.0.1:7: nil map\nwal: checksum error\n".to_owned(),
+                Some("wal: checksum error"),
+            ),
+            (
+                "ERROR short file\nWARN close failed\n".to_owned(),
+                Some("ERROR short file"),
+            ),
             ("up\nAborted\n".to_owned(), Some("Aborted")),
             (String::new(), None),
         ] {
-            assert_eq!(CrashCause::from_output(&log).error(), expected, "{log}");
+            assert_eq!(
+                CrashCause::from_output(&log, Termination::Code(1)).error(),
+                expected,
+                "{log}"
+            );
         }
     }
 }

@@ -142,9 +142,12 @@ fn java_method(lines: &[&str]) -> Option<String> {
     Some(method[class_at..].to_owned())
 }
 
-/// Returns the module and the function of a frame, such as `wal.append`.
+/// Returns the module and the function of a frame outside the standard library, such as `wal.append`.
 fn python_function(frame: &str) -> Option<String> {
     let (path, rest) = frame.trim_start().strip_prefix("File \"")?.split_once("\", line ")?;
+    if path.starts_with("<frozen") || path.contains("/lib/python") && !path.contains("-packages/") {
+        return None;
+    }
     let module = path.rsplit('/').next()?.trim_end_matches(".py");
     Some(format!("{module}.{}", rest.split_once(", in ")?.1))
 }

@@ -197,8 +197,13 @@ pub(super) fn final_reads_property(seen: &Observations, served: &[NodeId], is_re
     let assessment = if reads.is_empty() {
         Assessment::untested(ENDED_BEFORE_FINAL_READS).fail_if_required_and_untested(is_required && seen.is_cut_short)
     } else if !unread.is_empty() {
-        Assessment::untested(format!("{} not read in time", unread.join(", ")))
-            .with_remedy("see the errors in the report, or raise --liveness-bound")
+        let is_one_down = reads.iter().any(|node| !node.unread.is_empty() && node.read.is_empty());
+        let (reason, remedy) = match is_one_down && !seen.unexpected_exits.is_empty() {
+            true => (", after a node had crashed", "fix that crash first"),
+            false => ("", "see the errors in the report, or raise --liveness-bound"),
+        };
+        Assessment::untested(format!("{} not read in time{reason}", unread.join(", ")))
+            .with_remedy(remedy)
             .fail_if_required_and_untested(is_required)
     } else if (1..reads.len()).contains(&served.len()) {
         let detail = format!("{}, all served by {}", counted(read, "read"), listed(served));

@@ -6,6 +6,7 @@ key. It `forgets` its data, or `replays` it only after it has served some reads 
 
 import json
 import os
+import socket
 import sys
 import threading
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -26,7 +27,7 @@ log.seek(0)
 entries: dict[str, str] = {} if flaw == "forgets" else dict(json.loads(line) for line in log)
 os.fsync(os.open(directory, os.O_RDONLY))
 
-damaged_key = min(entries, default=None)
+damaged_key = max(entries, default=None)
 errors_left = {"unreadable": sys.maxsize, "slow": 3}.get(flaw, 0)
 reads_before_replay = 40 if flaw == "replays" else 0
 
@@ -70,6 +71,7 @@ class Server(ThreadingHTTPServer):
     request_queue_size = 256
 
     def server_bind(self) -> None:
+        self.socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         # The base class would look up the name of the host.
         self.socket.bind(self.server_address)
 

@@ -34,14 +34,12 @@ elif mode == "stays-joined" and name == "n2" and not is_restart:
     joined = socket.socket()
     while joined.connect_ex((host, int(port))):
         time.sleep(0.05)
-elif mode == "starved":
-    # Four processes share one CPU, so each waits for at least three quarters of the time on any machine.
+elif mode == "spins":
+    os.nice(19)
     os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
-    for _ in range(4):
-        if os.fork() == 0:
-            os.nice(19)
-            while True:
-                pass
+    if os.fork() == 0:
+        while True:
+            pass
 
-sys.argv = ["server.py", "register", "one-write" if mode == "starved" else "none", name, *sys.argv[4:], data]
+sys.argv = ["server.py", "register", "one-write" if mode == "spins" else "none", name, *sys.argv[4:], data]
 runpy.run_path("server.py")

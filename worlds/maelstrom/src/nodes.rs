@@ -236,7 +236,7 @@ impl Nodes {
                 "" => format!("stopped ({how}); no log"),
                 log => format!("stopped ({how}); the log ends with: {log}"),
             };
-            let cause = CrashCause::from_output(&log_tail(&self.log_path(node), usize::MAX));
+            let cause = CrashCause::from_output(&log_tail(&self.log_path(node), usize::MAX), Termination::Unknown);
             process.status = Status::Failed(
                 description,
                 NodeExit::new(node, incarnation, Termination::Unknown, cause),

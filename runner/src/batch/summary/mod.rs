@@ -282,7 +282,12 @@ impl<'p> Tally<'p> {
         let has_run = self.cases.iter().any(|case| case.runs > 0);
         parts.extend(match outcome {
             _ if !has_run && self.search.is_none() => Some("nothing was run".to_owned()),
-            RunOutcome::Inconclusive => first(Outcome::Unknown).map(|one| failure(&output::property(one))),
+            // What was undecided explains the gaps that follow from it.
+            RunOutcome::Inconclusive => coverage
+                .iter()
+                .find(|one| one.verdict() == Outcome::Unknown && one.class() != PropertyClass::Coverage)
+                .or(first(Outcome::Unknown))
+                .map(|one| failure(&output::property(one))),
             RunOutcome::InsufficientCoverage => first(Outcome::Fail)
                 .or(first(Outcome::Vacuous))
                 .map(|gap| format!("not enough was tested: {}", output::property(gap).detail)),

@@ -166,6 +166,12 @@ fn describe_lost_write(
                 listed(files)
             ))
         }
-        [] => is_only_node.then(|| format!(" The write was probably lost when {node} was killed at {time}.")),
+        [] if !is_only_node => None,
+        [] if finding.class == AnomalyClass::LostWrite => Some(format!(
+            " The write was probably lost when {node} was killed at {time}."
+        )),
+        [] => Some(format!(
+            " {node} was killed at {time}, and has not returned the value since."
+        )),
     }
 }

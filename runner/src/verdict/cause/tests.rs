@@ -7,7 +7,7 @@ fn cause(status: Termination, output: &str) -> Cause {
         NodeId(1),
         Incarnation(0),
         status,
-        CrashCause::from_output(output),
+        CrashCause::from_output(output, status),
     ))
 }
 
@@ -92,6 +92,12 @@ fn crashes_of_different_bugs_have_different_causes() {
     let unwrap = "called `Option::unwrap()` on a `None` value";
     let nil = "runtime error: invalid memory address or nil pointer dereference";
     let long = "ERROR org.kv.server.quorum.Peer could not load the database from its disk because the";
+    let in_json = |function| {
+        let frames = format!(
+            "\"wal.py\", line 4, in {function}\n  File \"/usr/lib/python3.11/json/decoder.py\", line 3, in decode"
+        );
+        python(&frames, "JSONDecodeError: Expecting value")
+    };
     let sanitizer = |function| format!("SUMMARY: AddressSanitizer: heap-use-after-free log.c:7 in {function}\n");
     for (one, other) in [
         (
@@ -124,6 +130,7 @@ fn crashes_of_different_bugs_have_different_causes() {
             "kv: raft.c:12: raft_apply: Assertion `idx > last' failed.".to_owned(),
             "kv: raft.c:12: raft_vote: Assertion `idx > last' failed.".to_owned(),
         ),
+        (in_json("load"), in_json("apply")),
         (sanitizer("log_free"), sanitizer("log_append")),
         (format!("{long} epoch is old"), format!("{long} snapshot is missing")),
         (
@@ -141,4 +148,30 @@ fn crash_without_an_error_is_known_by_its_status() {
     let name = |status| cause(status, "served").parts().join("/");
     assert_eq!(name(Termination::Signal(11)), "no-error/signal-11");
     assert_eq!(name(Termination::Code(3)), "no-error/exit-3");
+}
+
+#[test]
+fn signal_is_not_explained_by_an_error_that_the_process_has_survived() {
+    let caught = python("\"wal.py\", line 4, in load", "KeyError: 'k1'");
+    let warning = "WARN could not open the configuration: No such file or directory\n";
+    let double_free = format!("{warning}free(): double free detected in tcache 2\n");
+    for (status, output, name) in [
+        (Termination::Signal(11), &*caught, "no-error/signal-11"),
+        (Termination::Code(139), &caught, "no-error/exit-139"),
+        (Termination::Signal(11), warning, "no-error/signal-11"),
+        (Termination::Signal(6), warning, "no-error/signal-6"),
+        (
+            Termination::Signal(6),
+            &double_free,
+            "free-double-free-detected-in-tcache",
+        ),
+        (Termination::Signal(6), "error: short file\n", "error-short-file"),
+        (
+            Termination::Signal(11),
+            "# crashed by signal: 11\n",
+            "crashed-by-signal",
+        ),
+    ] {
+        assert_eq!(cause(status, output).parts().join("/"), name, "{output}");
+    }
 }

@@ -176,7 +176,7 @@ impl RecordedCluster {
 
         let log = self.log(node);
         let since_start = log_size(&log).saturating_sub(state.log_start);
-        let cause = CrashCause::from_output(&read_tail(&log, since_start.min(256 << 10)));
+        let cause = CrashCause::from_output(&read_tail(&log, since_start.min(256 << 10)), status.termination());
         let description = match cause.to_string() {
             message if message.is_empty() => status.to_string(),
             message => format!("{status}: {message:.300}"),

@@ -223,7 +223,7 @@ impl Supervisor {
             let log = self.layout.log_path(id);
             // The lines of earlier incarnations say nothing about this exit.
             let size = log_size(&log).checked_sub(node.log_start).unwrap_or(u64::MAX);
-            let cause = CrashCause::from_output(&read_tail(&log, size.min(CAUSE_BYTES_MAX)));
+            let cause = CrashCause::from_output(&read_tail(&log, size.min(CAUSE_BYTES_MAX)), status.termination());
             let mut last_line = cause.to_string();
             if incarnation > Incarnation(0) && is_port_in_use(&last_line, &self.layout.data_dir(id)) {
                 last_line = format!("{last_line}; {REUSE_ADDRESS}");

@@ -144,6 +144,7 @@ impl RuleKind {
 /// The reason why a response is indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum IndeterminateReason {
+    // Histories store this text before the response, so it is part of the IDs of outages and must stay.
     #[error("no rule matches")]
     NoRule,
     #[error("no rule matches (without a `status`, `{0}` applies only to 2xx)")]
