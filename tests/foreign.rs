@@ -203,8 +203,12 @@ fn streamed_history_counts_successes_during_faults() {
     assert_eq!(code, 0, "{}", String::from_utf8_lossy(&output.stderr));
 
     let json = String::from_utf8_lossy(&output.stdout);
-    assert!(json.contains("checked as a stream"), "{json}");
     let report = Report::from_json(&json).expect("a report");
+    let page = std::fs::read_to_string(folder.path().join("runs/check/latest/report.html"));
+    assert!(
+        page.expect("a page").contains("the first 0 of"),
+        "the operations were loaded"
+    );
     assert_eq!(report.faults[0].ok_meanwhile, 50_001);
 }
 

@@ -107,7 +107,7 @@ pub use self::{
     engines::{linearizability, online},
     etcd::{leases, locks, requests, revisions, watches},
     explanations::{explain, minimise},
-    guarantees::{convergence, durability, transactions},
+    guarantees::{convergence, durability, long_registers, transactions},
     support::budget,
     synthetic::{generate, sensitivity},
 };

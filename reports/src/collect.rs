@@ -27,9 +27,11 @@ pub fn function_counts(operations: &[Operation]) -> Vec<FunctionCounts> {
 /// Counts the operations of a history while it is read, with the same result as [`function_counts`].
 #[derive(Default)]
 pub struct Counting {
-    tallies: BTreeMap<String, FunctionTally>,
-    /// The function and the time of each process's open operation.
-    open: BTreeMap<ProcessId, (String, u64)>,
+    /// The index of each function's tally.
+    functions: BTreeMap<String, usize>,
+    tallies: Vec<FunctionTally>,
+    /// The tally and the time of each process's open operation.
+    open: BTreeMap<ProcessId, (usize, u64)>,
     processes: BTreeSet<ProcessId>,
     /// Number of processes whose operation was indeterminate.
     given_up: usize,
@@ -42,8 +44,12 @@ impl Counting {
     pub fn event(&mut self, event: &Event) {
         let (process, ending, time_ns) = match event {
             Event::Invoke(invocation) => {
-                self.open
-                    .insert(invocation.process, (invocation.function.clone(), invocation.time_ns));
+                let tally = self.functions.get(&invocation.function).copied().unwrap_or_else(|| {
+                    self.functions.insert(invocation.function.clone(), self.tallies.len());
+                    self.tallies.push(FunctionTally::default());
+                    self.tallies.len() - 1
+                });
+                self.open.insert(invocation.process, (tally, invocation.time_ns));
                 self.nodes = self.nodes.max(usize::from(invocation.node.0));
                 if self.processes.insert(invocation.process) {
                     self.clients = self.clients.max(self.processes.len().saturating_sub(self.given_up));
@@ -58,11 +64,8 @@ impl Counting {
             }
             Event::Nemesis(_) | Event::Node(_) | Event::Leader(_) | Event::Phase(_) => return,
         };
-        if let Some((function, invoked_ns)) = self.open.remove(&process) {
-            self.tallies
-                .entry(function)
-                .or_default()
-                .add(ending, invoked_ns, Some(time_ns));
+        if let Some((tally, invoked_ns)) = self.open.remove(&process) {
+            self.tallies[tally].add(ending, invoked_ns, Some(time_ns));
         }
     }
 
@@ -79,27 +82,25 @@ impl Counting {
 
     /// Returns the counts; open operations are indeterminate.
     pub fn finish(mut self) -> Vec<FunctionCounts> {
-        for (function, invoked_ns) in self.open.into_values() {
-            self.tallies
-                .entry(function)
-                .or_default()
-                .add(Ending::Info, invoked_ns, None);
+        for (tally, invoked_ns) in self.open.into_values() {
+            self.tallies[tally].add(Ending::Info, invoked_ns, None);
         }
-        let tallies = self.tallies.into_iter();
-        tallies.map(|(function, tally)| tally.finish(&function)).collect()
+        let finish = |(function, tally): (String, usize)| std::mem::take(&mut self.tallies[tally]).finish(&function);
+        self.functions.into_iter().map(finish).collect()
     }
 }
 
 /// The operations of one function so far.
 #[derive(Default)]
 struct FunctionTally {
-    endings: BTreeMap<Ending, u64>,
+    /// By ending.
+    endings: [u64; 3],
     latencies_us: Vec<u64>,
 }
 
 impl FunctionTally {
     fn add(&mut self, ending: Ending, invoked_ns: u64, completed_ns: Option<u64>) {
-        *self.endings.entry(ending).or_default() += 1;
+        self.endings[ending as usize] += 1;
         if let (Ending::Ok, Some(completed_ns)) = (ending, completed_ns.filter(|_| is_time(invoked_ns))) {
             // The clock of an imported history may go backwards.
             self.latencies_us.push(completed_ns.saturating_sub(invoked_ns) / 1_000);
@@ -107,7 +108,7 @@ impl FunctionTally {
     }
 
     fn finish(self, function: &str) -> FunctionCounts {
-        let of = |ending| self.endings.get(&ending).copied().unwrap_or(0);
+        let of = |ending: Ending| self.endings[ending as usize];
         FunctionCounts {
             function: function.to_owned(),
             ok: of(Ending::Ok),

@@ -1,9 +1,9 @@
 //! Writes events into blocks.
 
-use std::collections::BTreeMap;
 use std::io::{self, Write};
 
 use flate2::write::DeflateEncoder;
+use foldhash::HashMap;
 
 use super::bytes::{put_two_bytes, put_varint, put_zigzag};
 use super::{
@@ -12,9 +12,11 @@ use super::{
 };
 use crate::check_settings::CheckSettings;
 use crate::event::{Completion, Event, Invocation};
+use crate::id::{NodeId, ProcessId, Seq};
 use crate::jsonl::{Header, LINE_BYTES_MAX};
 use crate::record::Record as _;
 use crate::value::Value;
+use crate::view::{InvocationView, ValueView};
 
 /// Size at which a block is written, in bytes: large enough to compress well, small enough to be read in the cache.
 const BLOCK_BYTES: usize = 1 << 16;
@@ -35,7 +37,7 @@ pub struct Writer<W: Write> {
     pub(super) out: W,
     compression: Compression,
     block: Vec<u8>,
-    texts: BTreeMap<String, u64>,
+    texts: HashMap<String, u64>,
     members: Vec<u64>,
     seq: u64,
     time_ns: u64,
@@ -82,7 +84,7 @@ impl<W: Write> Writer<W> {
             out,
             compression,
             block: Vec::with_capacity(2 * BLOCK_BYTES),
-            texts: BTreeMap::new(),
+            texts: HashMap::default(),
             members: Vec::new(),
             seq: 0,
             time_ns: 0,
@@ -189,11 +191,21 @@ impl<W: Write> Writer<W> {
     }
 
     fn put_invocation_head(&mut self, invocation: &Invocation) -> io::Result<()> {
+        let moment = (invocation.seq, invocation.time_ns);
+        self.put_call(moment, (invocation.process, invocation.node), &invocation.function)
+    }
+
+    fn put_call(
+        &mut self,
+        (seq, time_ns): (Seq, u64),
+        (process, node): (ProcessId, NodeId),
+        function: &str,
+    ) -> io::Result<()> {
         self.block.push(kind::INVOKE);
-        self.put_seq_and_time(invocation.seq.0, invocation.time_ns);
-        put_varint(&mut self.block, u64::from(invocation.process.0));
-        put_varint(&mut self.block, u64::from(invocation.node.0));
-        self.put_text(&invocation.function)
+        self.put_seq_and_time(seq.0, time_ns);
+        put_varint(&mut self.block, u64::from(process.0));
+        put_varint(&mut self.block, u64::from(node.0));
+        self.put_text(function)
     }
 
     fn put_completion(&mut self, kind: u8, completion: &Completion) -> io::Result<()> {
@@ -338,6 +350,36 @@ impl Writer<Vec<u8>> {
         }
         self.events += 1;
         put_value(&mut ValueWriter(self))
+    }
+}
+
+impl Writer<Vec<u8>> {
+    /// Appends an invocation without a node, whose input is a map with these sorted fields, or null if there are none.
+    /// The caller must keep the values far below the limits of the reader.
+    pub(crate) fn write_invocation(
+        &mut self,
+        call: InvocationView<'_>,
+        fields: &[(&str, ValueView<'_>)],
+    ) -> io::Result<()> {
+        if self.block.len() >= BLOCK_BYTES {
+            self.end_block()?;
+        }
+        self.left = RemainingCapacity::ALL;
+        self.events += 1;
+        self.put_call((call.seq, call.time_ns), (call.process, NodeId::UNKNOWN), call.function)?;
+        match fields.len() {
+            0 => self.block.push(tag::NULL),
+            count => put_two_bytes(&mut self.block, [tag::MAP, count as u8]),
+        }
+        for (name, value) in fields {
+            self.put_text(name)?;
+            match *value {
+                ValueView::Text(text) => ValueWriter(self).write_string(text, false)?,
+                ValueView::Int(number) => ValueWriter(self).write_int(number),
+                other => self.put_value(&other.to_value(), 1)?,
+            }
+        }
+        Ok(())
     }
 }
 

@@ -12,6 +12,7 @@ use crate::binary::bytes::{self, put_varint, put_zigzag};
 use crate::binary::{BinaryError, Compression, Reader, Writer};
 use crate::event::Event;
 use crate::id::Seq;
+use crate::view::{InvocationView, ValueView};
 
 /// Events in memory that can be read repeatedly.
 #[derive(Clone)]
@@ -141,6 +142,18 @@ impl EventSink for Encoder {
     fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
         self.add_position(at);
         self.add(&event)
+    }
+
+    fn put_plain_invocation(
+        &mut self,
+        call: InvocationView<'_>,
+        fields: &[(&str, ValueView<'_>)],
+        at: Position,
+    ) -> io::Result<()> {
+        self.add_position(at);
+        self.count += 1;
+        self.outcomes.all += 1;
+        self.writer.write_invocation(call, fields)
     }
 
     fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {

@@ -53,7 +53,7 @@ pub(super) fn read_into(
 ) -> Result<(), RowsError> {
     let mut value = Vec::new();
     while let Some((at, row)) = reader.next_row()? {
-        rows.extend(parser.parse(at, row)?);
+        rows.extend(&parser.parse(at, row)?);
         if parser.allows_scanned_rows() {
             let offered = reader.scan_buffered_rows(|at, text, is_json| {
                 let (row, length) = row_scanner::scan_row(text, is_json, &mut value)?;

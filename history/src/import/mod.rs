@@ -314,7 +314,7 @@ fn read_rows(
     rows: &mut Rows,
 ) -> Result<(), RowsError> {
     match format {
-        Format::Table => table::for_each_row(source, parser, |row| rows.extend(row)),
+        Format::Table => table::read_into(source, parser, rows),
         Format::Json => jepsen::read_into(rows, edn::Reader::json(source), parser),
         _ => jepsen::read_into(rows, edn::Reader::new(source), parser),
     }

@@ -51,8 +51,17 @@ pub fn write_report(
     events: &[Event],
     traces: &[Option<Sequence>],
 ) -> Result<(), RunError> {
+    write_annotated_report(report, dir, (events, report::annotate), traces)
+}
+
+fn write_annotated_report(
+    report: &mut Report,
+    dir: &RunDir,
+    (events, annotate): (&[Event], tribunal_reports::Annotate),
+    traces: &[Option<Sequence>],
+) -> Result<(), RunError> {
     report.files = dir.files();
-    let own = tribunal_reports::write_annotated(dir.path(), report, events, traces, report::annotate)
+    let own = tribunal_reports::write_annotated(dir.path(), report, events, traces, annotate)
         .map_err(RunError::write(dir.path()))?;
     report.files.extend(own);
     Ok(())

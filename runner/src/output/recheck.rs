@@ -115,6 +115,16 @@ pub struct ReportExtras<'a> {
     pub(crate) coverage: Option<&'a CoverageFlags>,
     /// Empty unless the events of the report lack operations.
     pub(crate) fault_successes: FaultSuccesses,
+    /// The events on the page, if they are not those of the report.
+    pub(crate) timeline: Option<&'a TimelinePart>,
+}
+
+/// The part of a long history that its page shows.
+#[derive(Clone, Debug)]
+pub(crate) struct TimelinePart {
+    pub events: Vec<Event>,
+    /// True if no earlier operation is missing, so that the states of the objects are known.
+    pub is_beginning: bool,
 }
 
 impl<'a> ReportExtras<'a> {
@@ -231,9 +241,14 @@ pub fn write_with(
         let keys = counted(partitions, "key");
         format!("{operations} {} on {keys}{unseen}{gap}{caveat}", model.adjective())
     });
+    let annotate = match extras.timeline {
+        Some(part) if !part.is_beginning => super::report::annotate_without_states,
+        _ => super::report::annotate,
+    };
+    let shown = extras.timeline.map_or(events, |part| &part.events);
     let mut rendered = draft.render(policy, Sources::default());
     rendered
-        .write(&dir, events, &[])
+        .write_annotated(&dir, (shown, annotate), &[])
         .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;
     Ok((rendered.report, dir.path().to_owned()))
 }

@@ -8,10 +8,11 @@ use tribunal_history::crash::NodeExit;
 use tribunal_history::reason::{Reasons, StoredReasons};
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
 use tribunal_history::{Event, FaultKind, Finding, Record, Report, Sequence};
+use tribunal_reports::Annotate;
 
 use super::exceptions::SurvivedException;
 use super::run_dir::RunDir;
-use super::{RunError, write_report};
+use super::{RunError, write_annotated_report};
 use crate::verdict::outcome::decide;
 use crate::verdict::{Assessed, Cause, StoredAssessment, TestFailure};
 
@@ -115,6 +116,15 @@ impl RenderedTest {
 
     /// Writes the results and every file of the report. `traces` has the steps that led to each finding, if they are known.
     pub fn write(&mut self, dir: &RunDir, events: &[Event], traces: &[Option<Sequence>]) -> Result<(), RunError> {
+        self.write_annotated(dir, (events, super::report::annotate), traces)
+    }
+
+    pub(super) fn write_annotated(
+        &mut self,
+        dir: &RunDir,
+        timeline: (&[Event], Annotate),
+        traces: &[Option<Sequence>],
+    ) -> Result<(), RunError> {
         let file = ResultsFile {
             properties: self.properties.iter().map(Assessed::to_stored).collect(),
             failures: self.failures.clone(),
@@ -123,6 +133,6 @@ impl RenderedTest {
         };
         let path = dir.path().join(StoredReasons::FILE);
         file.save(&path).map_err(RunError::write(path))?;
-        write_report(&mut self.report, dir, events, traces)
+        write_annotated_report(&mut self.report, dir, timeline, traces)
     }
 }

@@ -54,7 +54,7 @@ mod key;
 mod order;
 mod prefetch;
 mod set;
-mod value_id;
+pub(crate) mod value_id;
 mod zones;
 
 use configurations::Configurations;

@@ -56,6 +56,9 @@ const LATE_LEAST: usize = 4;
 /// Up to this many operations are shown as they are, without replacing some of them by a state.
 const READABLE: usize = 8;
 
+/// Number of operations from which it is worth looking for a short illegal part first.
+const LONG: usize = 4_000;
+
 /// Maximum number of configurations in the search that verifies a result.
 const PROOF_CONFIGURATIONS_MAX: usize = 1 << 18;
 
@@ -113,6 +116,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
     let fewer = drop_failed_comparisons(&mut prover, whole);
     let all = fewer.as_deref().unwrap_or(whole);
     let part = illegal_suffix(&mut prover, all);
+    let part = part.or_else(|| late_part_with_makers(&mut prover, all));
     let all = part.as_deref().unwrap_or(all);
     let mut entries =
         shortest_illegal_prefix_end(&mut prover, all).map_or_else(|| all.to_vec(), |end| history_prefix(all, end));
@@ -346,6 +350,43 @@ fn illegal_suffix(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Ve
     prover.steps += steps;
     prover.begins_with = part.as_ref().and_then(|part| part.first()).map(|write| write.id);
     part
+}
+
+/// Returns an illegal part of a long history whose values are known, so that the further steps need not search all of it.
+///
+/// The part begins with a write, and is preceded by the last earlier write of each value that it observes. Those writes are
+/// overwritten, so they change no verdict. But with them the part is a history of its own, whose values have their origin.
+fn late_part_with_makers(prover: &mut IllegalityProver, entries: &[Entry]) -> Option<Vec<Entry>> {
+    if entries.len() < LONG || !values_are_known(entries) {
+        return None;
+    }
+    let entries = &Partition::new(None, entries).entries;
+    let (order, steps) = greedy::walk(entries);
+    prover.steps += steps;
+    let left = prover.steps_max.saturating_sub(prover.steps) / 4;
+    let (part, steps) = window::refutes(entries, order.err()?.blocked?, window::WRITES_MAX, left);
+    prover.steps += steps;
+
+    let mut part = part?;
+    let write = part.first()?.clone();
+    let observed: BTreeSet<Value> = part
+        .iter()
+        .filter_map(|entry| entry.class().observed().cloned())
+        .collect();
+    let mut makers: BTreeMap<&Value, &Entry> = BTreeMap::new();
+    for entry in entries.iter().filter(|entry| entry.precedes(&write)) {
+        if let Some(value) = entry.class().made().and_then(|value| observed.get(value)) {
+            let last = makers.entry(value).or_insert(entry);
+            *last = if entry.end > last.end { entry } else { last };
+        }
+    }
+    part.extend(
+        makers
+            .into_values()
+            .map(|maker| weakened_entry(maker).unwrap_or_else(|| maker.clone())),
+    );
+    part.sort_by_key(|entry| entry.call);
+    prover.proves_illegal(&part).then_some(part)
 }
 
 /// Returns the weaker form of an entry, if it has one.

@@ -221,9 +221,15 @@ pub(super) fn is_not_found(said: &Edn) -> bool {
 }
 
 /// Like [`is_not_found`], for a text that could also be a value.
-pub(super) fn is_not_found_phrase(text: &str) -> bool {
+fn is_not_found_phrase(text: &str) -> bool {
     let text = normalize_name(text);
     is_one_of("notfound errnotfound", &text) || is_one_of(NOT_FOUND_PHRASES, &text)
+}
+
+/// Like [`is_not_found_phrase`], but quick for most values. Shorter words, such as "missing" and "404", are likely enough
+/// to be stored values.
+pub(super) fn may_be_not_found_phrase(text: &str) -> bool {
+    (5..32).contains(&text.len()) && text.contains(['N', 'n']) && is_not_found_phrase(text)
 }
 
 fn may_be_not_found(said: &Edn) -> bool {
@@ -360,9 +366,20 @@ pub(super) struct OutcomeTable {
     overflow: Vec<Ambiguity>,
     /// The entries of the mapping that matched a signal.
     matched: BTreeSet<String>,
+    last_case: Option<usize>,
 }
 
 impl OutcomeTable {
+    /// Returns the index of the case that was resolved last.
+    pub fn last_case(&self) -> Option<usize> {
+        self.last_case
+    }
+
+    /// Counts another operation of a case. Returns `None` if the table is full, since cases then change their indexes.
+    pub fn repeat_case(&mut self, index: usize) -> Option<()> {
+        (self.cases.len() < CASES_MAX).then(|| self.cases[index].count += 1)
+    }
+
     /// Returns the outcome of an operation with these signals.
     pub fn resolve(
         &mut self,
@@ -405,6 +422,7 @@ impl OutcomeTable {
             self.cases.push(case);
             self.cases.len() - 1
         });
+        self.last_case = Some(index);
         let case = &mut self.cases[index];
         case.count += 1;
         case.has_empty_output |= has_empty_output;

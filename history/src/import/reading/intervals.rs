@@ -14,6 +14,9 @@ use super::rows::{ProcessKey, RowHeader, Rows};
 use super::{RowError, row_error};
 use crate::event::Ending;
 
+/// Bits for the index of a row. More rows would not fit into memory.
+const ROW_BITS: u32 = 31;
+
 /// The times of an operation.
 #[derive(Clone, Copy)]
 struct Interval {
@@ -85,9 +88,17 @@ pub(super) fn sort_and_assign_processes(rows: &mut Rows, clients: &mut ClientNum
         }
     }
 
-    let mut order: Vec<usize> = (0..rows.heads.len()).collect();
-    order.sort_by_key(|row| (rows.heads[*row].time_ns(), places[*row]));
-    rows.heads = order.into_iter().map(|row| rows.heads[row]).collect();
+    // One number for each row sorts several times as fast as looking its parts up: 64 bits of time, then the place.
+    let sort_key = |(row, (part, rank)): (usize, (OrderWithinTick, usize))| {
+        let time = rows.heads[row].time_ns().unwrap_or(i64::MIN);
+        i128::from(time) << 64 | (part as i128) << (2 * ROW_BITS) | (rank as i128) << ROW_BITS | row as i128
+    };
+    let mut order: Vec<i128> = places.into_iter().enumerate().map(sort_key).collect();
+    order.sort_unstable();
+    rows.heads = order
+        .iter()
+        .map(|key| rows.heads[(key & ((1 << ROW_BITS) - 1)) as usize])
+        .collect();
     Ok(())
 }
 

@@ -105,6 +105,11 @@ impl KeyExtractor {
         self.is_keyed
     }
 
+    /// Returns true if [`extract_key`](Self::extract_key) changes no row.
+    pub fn is_idle(&self) -> bool {
+        !self.is_keyed && !self.lacks_members
+    }
+
     /// Returns a note about operations that are left out.
     pub fn skipped_operations_note(&self) -> Option<String> {
         (self.left_out > 0).then(|| {

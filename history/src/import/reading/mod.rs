@@ -19,9 +19,10 @@ use std::io;
 use super::edn::{Edn, Position};
 use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
-use crate::event::{Ending, Event};
+use crate::event::{Ending, Event, Invocation};
 use crate::id::{NodeId, Seq};
 use crate::value::Value;
+use crate::view::{InvocationView, ValueView};
 use packed::PackedTransaction;
 
 mod beginning;
@@ -33,6 +34,7 @@ mod keys;
 mod operations;
 mod order;
 pub(super) mod packed;
+mod plain;
 mod request_ids;
 mod rows;
 mod signatures;
@@ -128,6 +130,29 @@ pub(super) trait EventSink {
     /// Receives an invocation or a successful completion that still lacks its `value`.
     fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
         self.put(with_transaction(event, value), at)
+    }
+
+    /// Receives an invocation whose input has these fields, sorted by name. An earlier one had the same function.
+    fn put_plain_invocation(
+        &mut self,
+        call: InvocationView<'_>,
+        fields: &[(&str, ValueView<'_>)],
+        at: Position,
+    ) -> io::Result<()> {
+        let input = fields.iter().map(|(name, value)| (*name, value.to_value()));
+        let invocation = Invocation {
+            seq: call.seq,
+            time_ns: call.time_ns,
+            process: call.process,
+            node: NodeId::UNKNOWN,
+            function: call.function.to_owned(),
+            input: if fields.is_empty() {
+                Value::Null
+            } else {
+                Value::Map(input.collect())
+            },
+        };
+        self.put(Event::Invoke(invocation), at)
     }
 }
 

@@ -14,8 +14,10 @@
 use std::collections::BTreeMap;
 
 use super::super::clock::TimeNotation;
+use super::super::edn::Position;
 use super::clients::ClientNumbering;
 use super::keys::KeyExtractor;
+use super::plain::PlainEvents;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::FunctionSignatures;
 use super::values::{OpenOperation, empty_as_nil, invocation_value, is_transaction, operation_input, operation_output};
@@ -155,7 +157,12 @@ pub(super) fn pair_rows(
     let keeps_packed = form.signatures.is_none() && !keys.values_contain_keys();
     let mut is_final = false;
     let mut events = Vec::new();
+    let keeps_plain = keeps_packed && keys.is_idle();
+    let plain = PlainEvents::default();
     for (index, head) in rows.heads.iter().enumerate() {
+        if keeps_plain && head.is_plain && pairing.put_plain_row(rows, head, &plain, each)? {
+            continue;
+        }
         let (row, transaction) = rows.unpack_transaction(head).filter(|_| keeps_packed).unzip();
         let Some(mut row) = keys.extract_key(index, row.unwrap_or_else(|| rows.unpack_row(head)))? else {
             continue;
@@ -228,14 +235,53 @@ struct PairingState<'a> {
 impl PairingState<'_> {
     /// Returns the time of the next event, or the label in its place.
     fn time_of(&mut self, row: &Row) -> u64 {
-        let time_ns = self.times.row_time_ns(row.time_ns, self.seq);
+        self.time_at(row.at, row.time_ns)
+    }
+
+    fn time_at(&mut self, at: Position, time_ns: Option<i64>) -> u64 {
+        let time_ns = self.times.row_time_ns(time_ns, self.seq);
         match self.form.label {
             None => time_ns,
             Some(label @ Label::Time) => label.at(time_ns),
-            Some(label @ Label::Line) => label.at(row.at.line as u64),
+            Some(label @ Label::Line) => label.at(at.line as u64),
             Some(label @ Label::Transaction) => label.at(self.seq.0 / 2 + 1),
             Some(label @ Label::Event) => label.at(self.seq.0),
         }
+    }
+
+    /// Passes on the event of a [plain](RowHeader::is_plain) row. Returns false if it needs the general rules after all.
+    fn put_plain_row(
+        &mut self,
+        rows: &Rows,
+        head: &RowHeader,
+        plain: &PlainEvents,
+        each: &mut dyn EventSink,
+    ) -> Result<bool, RowError> {
+        let ProcessKey::Number(client) = head.who else {
+            return Ok(false);
+        };
+        // Both rows of an operation must take the same path.
+        let needs_session = || self.clients.sessions.contains_key(&client) || self.processes.has_moved_on(client);
+        if self.open.contains_key(&client) || head.ending.is_none() && needs_session() {
+            return Ok(false);
+        }
+
+        let row = rows.unpack_plain(head);
+        let moment = (self.seq, self.time_at(row.at, head.time_ns()));
+        self.seq.0 += 1;
+        if head.ending == Some(Ending::Info) {
+            self.processes.end_operation(client, Ending::Info);
+        }
+        let put = plain.put(
+            (rows.function(head), head.ending),
+            &row,
+            (moment, ProcessId(client)),
+            each,
+        );
+        put.map(|()| true).map_err(|error| RowError {
+            at: row.at,
+            what: error.to_string(),
+        })
     }
 
     /// Appends the events of a row: one, unless it belongs to the nemesis.
@@ -317,6 +363,11 @@ impl ClientProcesses {
             *process = clients.allocate_session_successor(client);
         }
         ProcessId(*process)
+    }
+
+    /// Returns true if the client's next operation belongs to another process than the client's own.
+    fn has_moved_on(&self, client: u32) -> bool {
+        self.now.get(&client).is_some_and(|now| *now != (client, false))
     }
 
     /// Returns the process of the operation that the client ends.

@@ -7,6 +7,7 @@ use super::value_of;
 use crate::binary::ValueWriter;
 use crate::binary::bytes::{Cursor, put_two_bytes, put_varint, put_zigzag};
 use crate::value::Value;
+use crate::view::ValueView;
 
 const TAG_BITS: u32 = 4;
 
@@ -200,6 +201,20 @@ pub(in super::super) fn unpack_value(cursor: &mut Cursor<'_>) -> Edn {
         (tag::SMALL, number) => Edn::Int(number as i64),
         (tag, rest) => unpack_other_value(cursor, tag, rest),
     }
+}
+
+/// Reads a number, a string or nil as the second of two values, or a list of two such values.
+#[inline]
+pub(super) fn view_simple_values<'a>(cursor: &mut Cursor<'a>) -> [ValueView<'a>; 2] {
+    let head = cursor.read_varint();
+    let value = match (head & ((1 << TAG_BITS) - 1), head >> TAG_BITS) {
+        (tag::LIST, _) => return [(); 2].map(|()| view_simple_values(cursor)[1]),
+        (tag::SMALL, number) => ValueView::Int(number as i64),
+        (tag::INT, _) => ValueView::Int(cursor.read_zigzag()),
+        (tag::TEXT, length) => ValueView::Text(str::from_utf8(cursor.read_bytes(length)).expect("it was a string")),
+        _ => ValueView::Null,
+    };
+    [ValueView::Null, value]
 }
 
 fn unpack_other_value(cursor: &mut Cursor<'_>, tag: u64, rest: u64) -> Edn {

@@ -16,6 +16,7 @@ use super::{Row, Who, packed};
 use crate::binary::bytes::{Cursor, put_two_bytes, put_varint};
 use crate::event::Ending;
 use crate::id::NodeId;
+use crate::view::ValueView;
 
 /// The rows in order.
 #[derive(Debug, Default)]
@@ -56,8 +57,20 @@ pub(super) struct RowHeader {
     pub is_final: bool,
     /// See [`ParsedRow::has_one_value`].
     pub has_one_value: bool,
+    /// True if it is a half of a whole operation on a register, whose key and values are numbers, strings or nil, and
+    /// which has the form of an earlier operation.
+    pub is_plain: bool,
     /// The names of its steps, if its value is a [`PackedTransaction`].
     steps: StepNames,
+}
+
+/// The content of a [plain](RowHeader::is_plain) row.
+pub(super) struct PlainRow<'a> {
+    pub at: Position,
+    /// The expected value if the function has one, and the value.
+    pub values: [ValueView<'a>; 2],
+    pub key: Option<ValueView<'a>>,
+    pub error: Option<&'a str>,
 }
 
 /// A [`Who`] with a number in place of the name.
@@ -96,8 +109,10 @@ struct Interner {
 
 impl Interner {
     fn intern(&mut self, text: &str) -> u32 {
-        if self.texts.first().is_some_and(|first| **first == *text) {
-            return 0;
+        // Most histories have a few functions, which differ in their length or their first letter.
+        let is_it = |known: &str| known.bytes().next() == text.bytes().next() && known == text;
+        if let Some(number) = self.texts.iter().take(4).position(|known| is_it(known)) {
+            return number as u32;
         }
         if let Some(number) = self.numbers.get(text) {
             return *number;
@@ -117,11 +132,11 @@ impl Rows {
     }
 
     /// Appends the rows that a row of a file stands for.
-    pub fn extend(&mut self, parsed: ParsedRow) {
+    pub fn extend(&mut self, parsed: &ParsedRow) {
         self.is_whole |= parsed.is_whole;
-        for (row, clock) in parsed.rows {
-            let mut head = self.pack(&row);
-            head.clock = clock;
+        for (row, clock) in &parsed.rows {
+            let mut head = self.pack(row);
+            head.clock = *clock;
             if let (ProcessKey::Number(process), Some(session)) = (head.who, parsed.session)
                 && self.file_starts.is_empty()
             {
@@ -133,6 +148,27 @@ impl Rows {
             head.has_one_value = parsed.has_one_value;
             self.has_decimals |= matches!(clock, TimeNotation::Decimal(_));
             self.heads.push(head);
+        }
+    }
+
+    /// Like [`extend`](Self::extend), for the two rows of an operation that is [plain](RowHeader::is_plain).
+    pub fn extend_plain(&mut self, parsed: &ParsedRow) {
+        let first = self.heads.len();
+        self.extend(parsed);
+        self.heads[first..].iter_mut().for_each(|head| head.is_plain = true);
+    }
+
+    /// Returns the content of a [plain](RowHeader::is_plain) row, without copying it.
+    pub(super) fn unpack_plain(&self, head: &RowHeader) -> PlainRow<'_> {
+        let mut cursor = Cursor::new(&self.rest[head.rest..]);
+        let [line, column, _, has_error] = [(); 4].map(|()| cursor.read_varint() as usize);
+        let values = packed::view_simple_values(&mut cursor);
+        let mut next = |is_there: bool| is_there.then(|| packed::view_simple_values(&mut cursor)[1]);
+        PlainRow {
+            at: Position { line, column },
+            values,
+            key: next(head.has_key),
+            error: next(has_error == 1).and_then(ValueView::as_text),
         }
     }
 
@@ -160,6 +196,7 @@ impl Rows {
             has_key: false,
             is_final: false,
             has_one_value: false,
+            is_plain: false,
             steps: if value.len() <= PackedTransaction::BYTES_MAX {
                 row.steps
             } else {
@@ -239,6 +276,7 @@ impl Rows {
             has_key: row.key.is_some(),
             is_final: false,
             has_one_value: false,
+            is_plain: false,
             steps: StepNames::default(),
         }
     }
@@ -324,6 +362,7 @@ impl Rows {
     }
 
     /// Returns the function of a row.
+    #[inline]
     pub(super) fn function(&self, head: &RowHeader) -> &str {
         &self.functions.texts[head.function as usize]
     }

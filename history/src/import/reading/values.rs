@@ -280,7 +280,7 @@ fn convert_element(element: &Edn) -> Value {
 
 /// Returns the name of an object or of a part of one: a string as it is, unless it would read as another value, and
 /// anything else as written. [`name_to_value`] is the inverse.
-fn value_to_name(value: &Edn) -> String {
+pub(super) fn value_to_name(value: &Edn) -> String {
     match value {
         Edn::Text(text) if !reads_as_another(text) => text.clone(),
         Edn::Other(text) if !reads_as_another(text) => format!("'{text}"),

@@ -1,4 +1,5 @@
-//! Support for rows that the [scanner](crate::import::row_scanner) reads without the general parser.
+//! Support for rows that are read without the general parser: by the [scanner](crate::import::row_scanner), or from the
+//! templates of a table.
 
 use super::RowParser;
 use crate::import::reading::LOG_FUNCTIONS;
@@ -10,6 +11,23 @@ impl RowParser<'_> {
             && self.pairs.has_others
             && self.options.mapping.is_empty()
             && self.options.merged_files.is_empty()
+    }
+
+    /// Returns true if the names of a table's columns alone decide how its rows are read.
+    pub fn allows_plain_rows(&self) -> bool {
+        self.options.mapping.is_empty() && self.options.merged_files.is_empty() && !self.options.is_for_model
+    }
+
+    /// Returns the case of the last row's outcome, if more rows like it would add only to counts.
+    pub fn repeatable_case(&self) -> Option<usize> {
+        self.outcomes.last_case()
+    }
+
+    /// Records another row of this case. Returns `None` if the row needs the general parser after all.
+    pub fn repeat_case(&mut self, case: usize) -> Option<()> {
+        self.outcomes.repeat_case(case)?;
+        self.operations += 1;
+        Some(())
     }
 
     /// Returns a function that occurred before under this name.

@@ -31,7 +31,7 @@ const FACTS_MIN: usize = 2;
 const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average", "mean", "count"];
 
 /// The content of a file's row.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct ParsedRow {
     /// The invocation or the completion of an operation, or both, or an action of the nemesis; empty if it is no
     /// operation.

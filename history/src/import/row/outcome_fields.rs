@@ -6,7 +6,7 @@ use crate::import::edn::{Edn, Position};
 use crate::import::fields::{RowCells, is_go_zero_value};
 use crate::import::functions::Function;
 use crate::import::outcome::{
-    OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, is_not_found_phrase,
+    OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, may_be_not_found_phrase,
 };
 use crate::import::reading::{MISMATCH, Row, abbreviate, is_transaction, is_write};
 use crate::import::vocabulary::FieldRole;
@@ -141,15 +141,13 @@ impl RowParser<'_> {
             let (Some(field), Some(word @ Edn::Text(text))) = (cells.field(role), cells.get(role)) else {
                 continue;
             };
-            // Shorter words, such as "missing" and "404", are likely enough to be stored values.
-            let is_phrase = || text.len() < 32 && text.contains(['N', 'n']) && is_not_found_phrase(text);
             let is_stated = || {
                 self.options
                     .mapping
                     .outcome_of(&function.name, &self.fields[field].path, word)
                     .is_some()
             };
-            if is_phrase() || is_stated() {
+            if may_be_not_found_phrase(text) || is_stated() {
                 let source = SignalSource::Error;
                 let word = word.clone();
                 cells.signals.push(OutcomeSignal { field, source, word });

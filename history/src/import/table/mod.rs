@@ -11,18 +11,20 @@
 //! header ([`super::row`]).
 
 mod padding;
+mod plain_rows;
 
 use std::borrow::Cow;
 use std::io::{self, BufRead, Read as _};
 
 use csv::{ByteRecord, ReaderBuilder};
 
-use self::padding::WithoutPadding;
-use super::edn::{Edn, EdnError, Position, Reader};
+use self::padding::{ROW_BYTES_MAX, WithoutPadding};
+use self::plain_rows::PlainRows;
+use super::edn::{Edn, EdnError, Position, Reader, TOKEN_BYTES_MAX};
 use super::jepsen::RowsError;
 use super::mapping::Mapping;
-use super::reading::RowError;
-use super::row::{ParsedRow, RowParser};
+use super::reading::{RowError, Rows};
+use super::row::RowParser;
 use super::text::invalid_utf8_message;
 use super::vocabulary::{FieldRole, meaning_of};
 use super::{HEAD_BYTES, is_comment};
@@ -80,11 +82,11 @@ fn may_be_name(cell: &str, role: Option<FieldRole>) -> bool {
     !is_client_number && !rest.starts_with(char::is_whitespace)
 }
 
-/// Passes on each row.
-pub(super) fn for_each_row(
+/// Appends all rows of a table to `rows`.
+pub(super) fn read_into(
     mut source: impl BufRead,
     parser: &mut RowParser<'_>,
-    mut each: impl FnMut(ParsedRow),
+    rows: &mut Rows,
 ) -> Result<(), RowsError> {
     let options = parser.options;
     let Some(Header { names, divider, line }) = Header::read(&mut source, &options.mapping).map_err(EdnError::from)?
@@ -114,6 +116,7 @@ pub(super) fn for_each_row(
     };
     let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
     let mut logged: Option<(usize, Position)> = None;
+    let mut plain = PlainRows::for_header(&names).filter(|_| parser.allows_plain_rows() && divider != b';');
     let mut record = ByteRecord::new();
     while reader
         .read_byte_record(&mut record)
@@ -124,6 +127,13 @@ pub(super) fn for_each_row(
             line: line + in_body,
             column: 1,
         };
+        if reader.get_ref().is_cut() || record.as_slice().len() > TOKEN_BYTES_MAX {
+            require_bounded_row(at, &record, reader.get_ref().is_cut())?;
+        } else if let Some(plain) = &mut plain
+            && plain.push(at, &record, parser, rows).is_some()
+        {
+            continue;
+        }
         if let Some(cell) = record.iter().find(|cell| std::str::from_utf8(cell).is_err()) {
             let what = invalid_utf8_message(cell);
             return Err(RowError { at, what }.into());
@@ -172,10 +182,25 @@ pub(super) fn for_each_row(
                 .map(|((of, has_comma), text)| (name(of), parse_cell(text, *has_comma)))
                 .collect(),
         );
-        each(parser.parse(at, row)?);
+        let parsed = parser.parse(at, row)?;
+        plain
+            .iter_mut()
+            .for_each(|plain| plain.learn(at, &record, parser, &parsed));
+        rows.extend(&parsed);
     }
     parser.record_skipped_lines(logged);
     Ok(())
+}
+
+/// Returns an error if a cell is longer than a string in any other format, or if the row was too long to be read.
+fn require_bounded_row(at: Position, record: &ByteRecord, is_cut: bool) -> Result<(), RowError> {
+    let remedy = "if a quote is not closed, close it; otherwise record a hash in place of long values";
+    let what = match record.iter().position(|cell| cell.len() > TOKEN_BYTES_MAX) {
+        Some(index) => format!("cell {} is longer than {TOKEN_BYTES_MAX} bytes: {remedy}", index + 1),
+        None if is_cut => format!("the row is longer than {ROW_BYTES_MAX} bytes: {remedy}"),
+        None => return Ok(()),
+    };
+    Err(RowError { at, what })
 }
 
 /// The header of a table.

@@ -14,6 +14,7 @@ use super::streaming::ReadHistory;
 use super::{CheckEvent, HistoryCheck};
 use crate::checks::streamed::{HistoryCounts, supersedes_stream};
 use crate::config::ModelResult;
+use crate::output::recheck::TimelinePart;
 use crate::support::grouped;
 
 /// Largest initial revision of a store: each revision costs an operation.
@@ -33,6 +34,8 @@ pub struct Decision {
     pub(super) fault_successes: FaultSuccesses,
     /// The events that errors are injected into, if not `events`.
     pub(super) sample: Option<Vec<Event>>,
+    /// The operations on the page, if not those in `events`.
+    pub(super) timeline: Option<TimelinePart>,
     /// True if the sessions of the history could not have violated its model.
     pub(super) lacks_sessions: bool,
     /// The time that checking the loaded events took.
@@ -51,6 +54,7 @@ impl Decision {
             is_whole: true,
             fault_successes: FaultSuccesses::default(),
             sample: None,
+            timeline: None,
             lacks_sessions: false,
             check_time: Duration::ZERO,
         }
@@ -93,6 +97,7 @@ impl HistoryCheck<'_> {
                 .push(self.check_events(&history, Some(*model), &decision.events)?);
         }
         self.monitor.notify(CheckEvent::SelfTimed);
+        decision.timeline = self.choose_timeline(&history, &decision)?;
         Ok(decision)
     }
 

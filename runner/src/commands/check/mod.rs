@@ -7,7 +7,7 @@
 //!   way to read the file, and asks if the verdicts differ.
 //! - `follow` checks events as they arrive, and `export` stores them with the settings. Both reject a history whose
 //!   verdict they could change.
-//! - `report` passes the results to the evaluator.
+//! - `report` passes the results to the evaluator, and `timeline` chooses the operations for the page.
 
 mod decide;
 mod export;
@@ -18,10 +18,12 @@ pub mod mapping;
 mod model;
 mod readings;
 mod recorded;
+mod registers;
 mod report;
 mod resolve;
 mod source;
 mod streaming;
+mod timeline;
 mod transactions;
 
 use std::convert::Infallible;

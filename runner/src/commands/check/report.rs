@@ -91,6 +91,7 @@ impl HistoryCheck<'_> {
             must_be_exercised: decision.lacks_sessions,
             coverage: request.coverage.as_ref(),
             fault_successes: decision.fault_successes.clone(),
+            timeline: decision.timeline.as_ref(),
         };
         (source, extras)
     }

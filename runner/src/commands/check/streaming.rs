@@ -3,6 +3,7 @@
 
 use tribunal_checker::transactions::LongHistory;
 use tribunal_history::Event;
+use tribunal_history::import::Stream;
 use tribunal_history::import::guess::guess_own;
 use tribunal_reports::FaultSuccesses;
 
@@ -12,8 +13,8 @@ use super::source::has_single_client;
 use super::{CheckEvent, HistoryCheck, transactions};
 use crate::checks::streamed::{self, OnlineCheck, StreamedHistory, StreamingResult};
 
-/// Number of events at the beginning of a long history that errors are injected into.
-const SAMPLE_EVENTS: u64 = 10_000;
+/// Number of events at the beginning of a long history that errors are injected into. A shorter one is always loaded.
+pub(super) const SAMPLE_EVENTS: u64 = 10_000;
 
 /// A history that was read to its end.
 pub(super) enum ReadHistory {
@@ -35,19 +36,34 @@ impl HistoryCheck<'_> {
             return Ok(ReadHistory::Loaded(self.input.read_watches()?));
         }
 
-        // A history that is known to be long is not loaded beyond the sample.
         let held_max = self.request.thresholds.events_held_max;
         let is_long = history.stream.length() > Some(held_max);
+        if is_long {
+            self.monitor.notify(CheckEvent::Long);
+        }
+        if history.stream.length() > Some(SAMPLE_EVENTS.min(held_max))
+            && let Some(specification) = &history.settings.specification
+            && let Some(decision) = self.confirm_registers(history, specification, || self.reopen(history))?
+        {
+            return Ok(ReadHistory::Decided(decision));
+        }
+
+        // A history that is known to be long is not loaded beyond the sample.
         let first_max = if is_long { SAMPLE_EVENTS.min(held_max) } else { held_max } as usize;
         let mut events: Vec<Event> = history.stream.by_ref().take(first_max + 1).collect::<Result<_, _>>()?;
 
         if events.len() > first_max {
-            self.monitor.notify(CheckEvent::Long);
+            if !is_long {
+                self.monitor.notify(CheckEvent::Long);
+            }
             if let Some((specification, engine)) = self.select_engine(history, &events) {
-                return match self.stream(history, specification, engine, events)? {
-                    Some(read) => Ok(read),
-                    None => self.load_again(history, None).map(ReadHistory::Loaded),
-                };
+                let mut read = self.stream(history, specification.clone(), engine, events)?;
+                // Tribunal's own formats try the stream first, whose memory does not grow with the history.
+                if read.is_none() && history.stream.format().is_own() {
+                    let confirmed = self.confirm_registers(history, &specification, || self.reopen(history))?;
+                    read = confirmed.map(ReadHistory::Decided);
+                }
+                return read.map_or_else(|| self.load_again(history, None).map(ReadHistory::Loaded), Ok);
             }
             while let Some(event) = history.stream.next_event()? {
                 events.push(event);
@@ -59,16 +75,19 @@ impl HistoryCheck<'_> {
         Ok(ReadHistory::Loaded(events))
     }
 
+    /// Opens the history at its beginning. That of another tool is not parsed again.
+    pub(super) fn reopen(&self, history: &ResolvedHistory<'_>) -> anyhow::Result<Stream> {
+        let again = history.stream.again();
+        again.map_or_else(|| self.input.open(&self.request.read_options()), Ok)
+    }
+
     /// Loads the history from its beginning, with the operations on one key or on all.
     pub(super) fn load_again(
         &self,
         history: &mut ResolvedHistory<'_>,
         key: Option<&str>,
     ) -> anyhow::Result<Vec<Event>> {
-        history.stream = history
-            .stream
-            .again()
-            .map_or_else(|| self.input.open(&self.request.read_options()), Ok)?;
+        history.stream = self.reopen(history)?;
         Ok(match key {
             Some(key) => streamed::on_key(&mut history.stream, key)?.0,
             None => history.stream.read_all()?,

@@ -30,6 +30,23 @@ const ELEMENTS_MAX: usize = 5_000_000;
 
 /// Annotates the operations of a run whose workload or specification is built in; see [`tribunal_reports::Annotate`].
 pub fn annotate(report: &Report, operations: &[Operation]) -> Vec<Annotation> {
+    annotate_with(report, operations, annotate_objects)
+}
+
+/// Like [`annotate`], for operations from the middle of a history, whose states depend on earlier ones.
+pub(crate) fn annotate_without_states(report: &Report, operations: &[Operation]) -> Vec<Annotation> {
+    annotate_with(report, operations, |reader, operations, annotations| {
+        for (annotation, operation) in annotations.iter_mut().zip(operations) {
+            annotation.label = reader.parse(operation).is_ok().then(|| reader.label(operation));
+        }
+    })
+}
+
+fn annotate_with(
+    report: &Report,
+    operations: &[Operation],
+    annotate_objects: fn(&dyn Reader, &[Operation], &mut [Annotation]),
+) -> Vec<Annotation> {
     let workload = Registry::default().workloads().get(&report.run.workload).ok();
     let specification = workload.as_ref().and_then(|workload| workload.specification());
     let specification = specification.unwrap_or(&report.run.workload);

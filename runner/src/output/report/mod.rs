@@ -24,6 +24,7 @@ use crate::verdict::{Assessment, BuiltInProperty, Excuse, severity};
 mod annotations;
 
 pub use annotations::annotate;
+pub(super) use annotations::annotate_without_states;
 
 /// Evaluates a run with this name. `commands` repeat it.
 pub(crate) fn evaluate_run(
