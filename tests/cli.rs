@@ -177,6 +177,7 @@ fn list_output_starts_each_line_with_name() {
                 "total-queue",
                 "unique-ids",
                 "unordered-queue",
+                "versioned-kv",
                 "watch",
             ],
         ),

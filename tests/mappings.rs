@@ -4,7 +4,7 @@ use std::fs;
 use std::process::Command;
 
 /// Runs `tribunal check` in a directory with these files. Returns its exit code and all of its output.
-fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
+pub fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
     let directory = tempfile::tempdir().expect("a directory");
     for (name, content) in files {
         fs::write(directory.path().join(name), content).expect("written");
@@ -21,7 +21,7 @@ fn check(files: &[(&str, &str)], arguments: &str) -> (i32, String) {
 }
 
 #[track_caller]
-fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &str) {
+pub fn assert_result(files: &[(&str, &str)], arguments: &str, code: i32, phrase: &str) {
     let (actual, text) = check(files, arguments);
     let text = text.split_whitespace().collect::<Vec<_>>().join(" ");
     assert!(actual == code && text.contains(phrase), "exit code {actual}: {text}");

@@ -19,6 +19,7 @@ use crate::guarantees::transactions::{self, ObjectKind};
 use crate::guarantees::{counters, sets};
 use crate::spec::erased::reader;
 use crate::spec::named_mutex::NamedMutex;
+use crate::spec::versioned_kv::VersionedKv;
 use crate::spec::{
     CasRegister, Counter, EtcdKv, FifoQueue, Kv, MultiRegister, Mutex, Recorded, ReentrantMutex, Register, Set,
     UniqueIds, UnorderedQueue,
@@ -205,6 +206,10 @@ static ALL: &[Specification] = &[
         ..linearizable_specification::<UniqueIds>()
     },
     linearizable_specification::<UnorderedQueue>(),
+    Specification {
+        sensitivity: |_, _, _| Ok(None),
+        ..linearizable_specification::<VersionedKv>()
+    },
     Specification {
         sensitivity: watches::measure_sensitivity,
         ..offline_specification(watches::SPECIFICATION, watches::SUMMARY, Invariant, watches::check)

@@ -16,6 +16,9 @@ use crate::check_settings::CheckSettings;
 use crate::event::Event;
 use crate::record::{Record, RecordError};
 
+/// Most nodes that get a number for their name. Any further ones are unknown.
+const NODE_NAMES_MAX: usize = 64;
+
 /// Longest line accepted, in bytes: a request at etcd's limit (1.5 MiB) fits even with the worst escaping.
 pub const LINE_BYTES_MAX: usize = 16 << 20;
 
@@ -157,6 +160,8 @@ pub struct Reader {
     line: usize,
     text: Vec<u8>,
     truncated: bool,
+    /// The names of the nodes that are not of the form `n1`.
+    node_names: Vec<String>,
     pub(crate) settings: CheckSettings,
 }
 
@@ -188,6 +193,7 @@ impl Reader {
             line: 0,
             text: Vec::new(),
             truncated: false,
+            node_names: Vec::new(),
             settings: CheckSettings::default(),
         };
         while reader.next_line()? && is_comment(&reader.text) {}
@@ -226,9 +232,31 @@ impl Reader {
                     self.truncated = true;
                     Ok(None)
                 }
-                Err(error) => Err(self.invalid_event_error(&error)),
+                Err(error) => self
+                    .with_numbered_node()
+                    .map(Some)
+                    .ok_or_else(|| self.invalid_event_error(&error)),
             };
         }
+    }
+
+    /// Reads an invocation whose node has a name of its own, such as `db-1`. Nodes are numbered as they occur.
+    fn with_numbered_node(&mut self) -> Option<Event> {
+        let mut event: serde_json::Value = serde_json::from_slice(&self.text).ok()?;
+        event.get("type").filter(|kind| *kind == "invoke")?;
+        let node = event.get_mut("node")?;
+        let name = node.to_string();
+        let known = self.node_names.iter().position(|known| *known == name);
+        let number = match known {
+            Some(index) => index + 1,
+            None if node.is_null() || self.node_names.len() == NODE_NAMES_MAX => 0,
+            None => {
+                self.node_names.push(name);
+                self.node_names.len()
+            }
+        };
+        *node = format!("n{number}").into();
+        serde_json::from_slice(&serde_json::to_vec(&event).ok()?).ok()
     }
 
     /// Returns the error for the line in `text`. The parser gives no column for a member that it interprets late; the

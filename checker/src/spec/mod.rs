@@ -31,6 +31,7 @@ pub mod set;
 mod text;
 pub mod unique_ids;
 pub mod unordered_queue;
+pub(crate) mod versioned_kv;
 pub mod words;
 
 pub use cas_register::CasRegister;

@@ -1,11 +1,12 @@
 //! Times of rows, in the notations of many clocks.
 
+use crate::import::place::Place;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 use jiff::tz::TimeZone;
 
-use super::edn::{Edn, Position};
-use super::reading::{RowError, row_error};
+use super::edn::Edn;
+use super::reading::{PlacedError, row_error};
 
 /// An end time from this one on means that the operation never returned, as with Go's `math.MaxInt64`.
 const NEVER: i64 = 1 << 62;
@@ -94,11 +95,11 @@ impl RecordedTime {
 /// Reads the time of the member `name`. Text that is not a time is an error, since the order of the rows may depend on
 /// it.
 pub(super) fn parse_time_field(
-    at: Position,
+    at: Place,
     name: &str,
     value: &Edn,
     unit_ns: Option<i64>,
-) -> Result<Option<RecordedTime>, RowError> {
+) -> Result<Option<RecordedTime>, PlacedError> {
     match (RecordedTime::parse(value, unit_ns), value) {
         (None, Edn::Text(text)) => row_error(
             at,
@@ -106,6 +107,35 @@ pub(super) fn parse_time_field(
         ),
         (moment, _) => Ok(moment),
     }
+}
+
+/// Returns the amount of a duration, and its unit in nanoseconds if it has one, as in `12.5ms`.
+pub(super) fn parse_duration(value: &Edn) -> Option<(f64, Option<i64>)> {
+    const UNITS: [(&str, i64); 5] = [
+        ("ns", 1),
+        ("us", 1_000),
+        ("µs", 1_000),
+        ("ms", 1_000_000),
+        ("s", 1_000_000_000),
+    ];
+    let text = match value {
+        Edn::Int(number) => return Some((*number as f64, None)),
+        Edn::Text(text) | Edn::Other(text) => text.trim(),
+        _ => return None,
+    };
+    let with_unit = UNITS
+        .iter()
+        .find_map(|(unit, ns)| Some((text.strip_suffix(unit)?, Some(*ns))));
+    let (number, unit_ns) = with_unit.unwrap_or((text, None));
+    let amount: f64 = number.trim().parse().ok()?;
+    amount.is_finite().then_some((amount, unit_ns))
+}
+
+/// Returns the unit in nanoseconds in which a number is a Unix time between 2001 and 2065, if there is one.
+pub(super) fn date_unit_ns(number: i64) -> Option<i64> {
+    let is_date = |per_second: &i64| (1_000_000_000 * per_second..3_000_000_000 * per_second).contains(&number);
+    let per_second = [1, 1_000, 1_000_000, 1_000_000_000].into_iter().find(is_date)?;
+    Some(1_000_000_000 / per_second)
 }
 
 /// Returns true for the date that Go and .NET write for a time that was never set, in any time zone.

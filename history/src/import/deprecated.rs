@@ -41,7 +41,10 @@ pub fn process_of(at: Position, process: &Edn) -> Result<Option<ProcessId>, RowE
     match Who::of(process) {
         Some(Who::Number(number)) => Ok(Some(ProcessId(number))),
         Some(Who::Nemesis) => Ok(None),
-        _ => reading::row_error(at, format!("expected a number as :process, found {process}")),
+        _ => Err(RowError {
+            at,
+            what: format!("expected a number as :process, found {process}"),
+        }),
     }
 }
 

@@ -1,10 +1,11 @@
 //! Events in memory in the binary format, which takes a tenth of the memory of [`Event`]s.
 
+use super::edn::Position;
+use super::place::Place;
 use std::io::{self, Cursor};
 use std::path::Path;
 use std::sync::Arc;
 
-use super::edn::Position;
 use super::guess::HistoryShape;
 use super::reading::packed::{PackedTransaction, StepNames};
 use super::reading::{EventSink, with_transaction};
@@ -32,20 +33,27 @@ pub(super) struct OutcomeCounts {
     pub failed: u64,
 }
 
-/// The position of each event's row in a history from another tool, in about two bytes each.
+/// The position of each event's row in a history from another tool, in about three bytes each.
 #[derive(Clone, Debug, Default)]
 pub struct EventPositions(Arc<Vec<u8>>);
 
 impl EventPositions {
     /// Returns the sequence number and the position of each event, in order. It is empty if events have no rows.
     pub fn iter(&self) -> impl Iterator<Item = (Seq, Position)> {
+        self.places().map(|(seq, at)| (seq, at.position()))
+    }
+
+    /// Like [`iter`](Self::iter), with the file of each row.
+    #[doc(hidden)]
+    pub fn places(&self) -> impl Iterator<Item = (Seq, Place)> {
         let mut cursor = bytes::Cursor::new(&self.0);
         let mut line = 0_usize;
         (0..).map_while(move |seq| {
             (cursor.remaining() > 0).then(|| {
                 line = line.wrapping_add_signed(cursor.read_zigzag() as isize);
                 let column = cursor.read_varint() as usize;
-                (Seq(seq), Position { line, column })
+                let file = cursor.read_varint() as usize;
+                (Seq(seq), Place { file, line, column })
             })
         })
     }
@@ -108,7 +116,7 @@ impl Encoder {
     }
 
     /// Counts a transaction whose events are generated elsewhere.
-    pub fn count_transaction(&mut self, at: Position, is_committed: bool) {
+    pub fn count_transaction(&mut self, at: Place, is_committed: bool) {
         self.count += 2;
         self.outcomes.all += 1;
         self.outcomes.ok += u64::from(is_committed);
@@ -117,9 +125,10 @@ impl Encoder {
         self.add_position(at);
     }
 
-    fn add_position(&mut self, at: Position) {
+    fn add_position(&mut self, at: Place) {
         put_zigzag(&mut self.positions, at.line as i64 - self.last_line as i64);
         put_varint(&mut self.positions, at.column as u64);
+        put_varint(&mut self.positions, at.file as u64);
         self.last_line = at.line;
     }
 
@@ -139,7 +148,7 @@ impl Encoder {
 }
 
 impl EventSink for Encoder {
-    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
+    fn put(&mut self, event: Event, at: Place) -> io::Result<()> {
         self.add_position(at);
         self.add(&event)
     }
@@ -148,7 +157,7 @@ impl EventSink for Encoder {
         &mut self,
         call: InvocationView<'_>,
         fields: &[(&str, ValueView<'_>)],
-        at: Position,
+        at: Place,
     ) -> io::Result<()> {
         self.add_position(at);
         self.count += 1;
@@ -156,7 +165,7 @@ impl EventSink for Encoder {
         self.writer.write_invocation(call, fields)
     }
 
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Place) -> io::Result<()> {
         // A transaction changes the guessed specification only if it has a new kind of step.
         let seen = &mut self.seen_steps[usize::from(matches!(event, Event::Invoke(_)))];
         if seen.union(value.steps) != *seen {

@@ -1,9 +1,10 @@
 //! The functions of a file: the names that recorded words and numbers stand for.
 
-use super::edn::{Edn, Position};
+use super::edn::Edn;
 use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
 use super::reading::{WRITES, mapping_entry_name};
+use crate::import::place::Place;
 
 /// Most functions that are recorded.
 const FUNCTIONS_MAX: usize = 64;
@@ -12,12 +13,22 @@ const FUNCTIONS_MAX: usize = 64;
 const PORCUPINE_NUMBERS: [&str; 3] = ["get", "put", "append"];
 
 /// The function of an operation.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Function {
     /// The name in the history.
     pub name: String,
     /// The name in the built-in specifications; empty if they have no such function.
     pub usual: &'static str,
+}
+
+impl Function {
+    /// Returns its name in events, which for a conditional put is `cas`.
+    pub fn name_in_events(&self, is_for_model: bool) -> String {
+        match self.usual {
+            "cas" if !is_for_model => self.usual.to_owned(),
+            _ => self.name.clone(),
+        }
+    }
 }
 
 /// Returns the name in the built-in specifications for any spelling of it.
@@ -29,6 +40,7 @@ pub(super) fn canonical_name(function: &str) -> Option<&'static str> {
     match plain.as_str() {
         "compare-and-set" | "compare-and-swap" | "compareandset" | "compareandswap" => Some("cas"),
         "set" => Some("put"),
+        "incr" | "incrby" | "increment" => Some("add"),
         "del" => Some("delete"),
         _ => WRITES.into_iter().chain(others).find(|known| *known == plain),
     }
@@ -42,7 +54,7 @@ pub(super) fn is_builtin_function(value: &Edn) -> bool {
 #[derive(Debug)]
 struct FunctionEntry {
     recorded: Edn,
-    first: Position,
+    first: Place,
     /// `None` for a number whose meaning is unknown.
     function: Option<Function>,
     /// True if the function is taken from Porcupine's numbers.
@@ -59,7 +71,7 @@ impl FunctionTable {
     /// value in an input that has the form of Porcupine's key-value model.
     pub fn resolve(
         &mut self,
-        at: Position,
+        at: Place,
         recorded: Edn,
         porcupine_value: Option<&str>,
         options: &ReadOptions,
@@ -86,6 +98,11 @@ impl FunctionTable {
         let is_it = |record: &&FunctionEntry| matches!(&record.recorded, Edn::Keyword(name) | Edn::Text(name) if name.as_bytes() == recorded);
         let name = &self.0.iter().find(is_it)?.function.as_ref()?.name;
         (name.as_bytes() == recorded).then_some(name)
+    }
+
+    /// Returns true if a number occurred whose function is unknown.
+    pub fn has_unnamed(&self) -> bool {
+        self.0.iter().any(|record| record.function.is_none())
     }
 
     /// Returns true if a function occurred under this name, in the file or in the history.
@@ -146,7 +163,7 @@ impl FunctionTable {
 }
 
 impl FunctionEntry {
-    fn new(first: Position, recorded: Edn, options: &ReadOptions) -> Self {
+    fn new(first: Place, recorded: Edn, options: &ReadOptions) -> Self {
         let stated = options.mapping.get(Section::Functions, &mapping_entry_name(&recorded));
         let name = stated.or_else(|| match &recorded {
             Edn::Keyword(name) | Edn::Other(name) => Some(name),

@@ -142,7 +142,7 @@ impl HistoryShape {
         self.has_others = true;
         let value = input.get("value");
         let is_list = matches!(value, Some(Value::List(_) | Value::Set(_) | Value::Map(_)));
-        self.writes_lists |= is_list;
+        self.writes_lists |= is_list || function == "put" && matches!(value, Some(Value::Bool(_)));
         self.adds_names |= function == "add" && !matches!(value, Some(Value::Int(_)));
         self.subtracts |= function == "add" && matches!(value, Some(Value::Int(..0)));
         self.has_lock_values |= function == "acquire" && value.is_some();
@@ -204,8 +204,13 @@ impl HistoryShape {
         if self.uses_only_functions(&["get", "put", "append", "delete"]) {
             return match self.reads_lists || self.reads_maps || self.writes_lists {
                 false => Certain("kv"),
+                // Documents are values that nothing is appended to.
+                true if self.writes_lists && !self.functions.contains("append") => Certain("cas-register"),
                 true => Ask(Vec::new()),
             };
+        }
+        if self.uses_only_functions(&["get", "put", "append", "delete", "cas"]) && self.functions.contains("append") {
+            return Certain("versioned-kv");
         }
         if self.uses_only_functions(&["read", "get", "write", "put", "cas", "delete"]) && self.has_key_value_names() {
             return match (self.reads_lists || self.reads_maps) && !self.writes_lists {
@@ -236,6 +241,11 @@ impl HistoryShape {
                 (false, _) if self.adds_names => Ask(vec!["set"]),
                 (false, _) => Certain("counter"),
             };
+        }
+        let adds_numbers = self.functions.contains("add") && !self.adds_names && !self.reads_lists && !self.reads_maps;
+        if adds_numbers && self.functions.contains("get") && self.uses_only_functions(&["get", "put", "add", "delete"])
+        {
+            return Certain("versioned-kv");
         }
         if self.uses_only_functions(&["insert", "read"]) && !self.reads_single && !self.reads_maps {
             return Ask(vec!["causal-reverse", "set"]);
@@ -277,13 +287,30 @@ impl HistoryShape {
 /// Guesses the specification of a history in Tribunal's own formats that does not name it. Registers have a key there.
 pub fn guess_own(events: &[Event]) -> Guess {
     match guess(events) {
-        Guess::Certain("cas-register") if has_keys(events) => Guess::Certain("register"),
+        Guess::Certain("cas-register") if fits_register(events) => Guess::Certain("register"),
         Guess::Ask(names) if names.is_empty() => guess_register_or_etcd(events),
         other => other,
     }
 }
 
-fn has_keys(events: &[Event]) -> bool {
+/// Returns true if all operations have a key and plain values, and all results that `register` requires.
+fn fits_register(events: &[Event]) -> bool {
+    let mut deleting = BTreeSet::new();
+    for event in events {
+        match event {
+            Event::Invoke(call) if call.function == "delete" => _ = deleting.insert(call.process),
+            Event::Invoke(call) => _ = deleting.remove(&call.process),
+            Event::Ok(end) => {
+                let is_rejected = end.output.get("swapped") == Some(&Value::Bool(false));
+                if deleting.contains(&end.process) && end.output.is_null()
+                    || is_rejected && end.output.get("actual").is_none()
+                {
+                    return false;
+                }
+            }
+            _ => {}
+        }
+    }
     invocations(events).all(|invocation| {
         let is_plain = !matches!(
             invocation.input.get("value"),
@@ -297,7 +324,11 @@ fn has_keys(events: &[Event]) -> bool {
 fn guess_register_or_etcd(events: &[Event]) -> Guess {
     let is_of = |known: &[&str]| invocations(events).all(|invocation| known.contains(&invocation.function.as_str()));
     if is_of(&["read", "write", "cas", "delete"]) {
-        Guess::Certain("register")
+        Guess::Certain(if fits_register(events) {
+            "register"
+        } else {
+            "cas-register"
+        })
     } else if is_of(&[
         "range",
         "put",

@@ -1,9 +1,12 @@
 //! The record of how a file was read: the mapping that was applied, and the guesses that a verdict may depend on.
 
-use super::edn::{Position, quote_string};
+use super::edn::Position;
+use super::edn::quote_string;
 use super::mapping::{Mapping, OTHER_ERRORS, Section, UNDECIDED};
-use super::reading::RowError;
+use super::place::Place;
+use super::reading::PlacedError;
 use super::suspect_fields::PossibleOutcomeField;
+use super::trial::Trial;
 use crate::text::grouped;
 
 /// One entry of the mapping that was applied, stated or inferred.
@@ -20,7 +23,7 @@ pub(super) struct MappingEntry {
 #[derive(Clone, Debug)]
 pub struct Ambiguity {
     /// The first row that it affects.
-    pub(super) at: Position,
+    pub(super) at: Place,
     pub(super) section: Section,
     pub(super) name: String,
     /// The meaning that was applied; `None` if the file cannot be read without a response.
@@ -33,6 +36,12 @@ pub struct Ambiguity {
 impl Ambiguity {
     /// Returns the position of the first row that it affects.
     pub fn position(&self) -> Position {
+        self.at.position()
+    }
+
+    /// Like [`position`](Self::position), with the file.
+    #[doc(hidden)]
+    pub fn place(&self) -> Place {
         self.at
     }
 
@@ -86,6 +95,11 @@ pub struct Interpretation {
     /// The user's mapping.
     pub(super) stated: Mapping,
     pub(super) suspects: Vec<PossibleOutcomeField>,
+    pub(super) trials: Vec<Trial>,
+    pub(super) unchecked: Vec<String>,
+    pub(super) correction: Option<Mapping>,
+    /// True if the operations have versions or results, which only `versioned-kv` reads.
+    pub(super) has_details: bool,
 }
 
 impl Interpretation {
@@ -98,12 +112,40 @@ impl Interpretation {
     /// Returns true if a verdict may depend on a guess about the file.
     #[doc(hidden)]
     pub fn has_guesses(&self) -> bool {
-        !self.ambiguities.is_empty() || !self.suspects.is_empty()
+        !self.ambiguities.is_empty() || !self.suspects.is_empty() || !self.trials.is_empty()
+    }
+
+    /// Returns the readings in which ignored data has a meaning.
+    #[doc(hidden)]
+    pub fn trials(&self) -> &[Trial] {
+        &self.trials
+    }
+
+    /// Returns a phrase for each ignored field that varies, and for each unknown outcome.
+    #[doc(hidden)]
+    pub fn unchecked(&self) -> &[String] {
+        &self.unchecked
+    }
+
+    /// Returns the mapping with which the file should be read again, if its later rows have refuted a guess.
+    #[doc(hidden)]
+    pub fn correction(&self) -> Option<&Mapping> {
+        self.correction.as_ref()
+    }
+
+    /// Returns a copy whose [template](Self::template) has one more question.
+    #[doc(hidden)]
+    pub fn with_question(&self, question: &Ambiguity) -> Self {
+        let mut copy = self.clone();
+        copy.ambiguities
+            .retain(|other| (other.section, &other.name) != (question.section, &question.name));
+        copy.ambiguities.push(question.clone());
+        copy
     }
 
     /// Returns the question about an ignored field that may be the outcome in one of these rows.
     #[doc(hidden)]
-    pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {
+    pub fn ignored_outcome(&self, rows: &[Place]) -> Option<Ambiguity> {
         self.suspects.iter().find_map(|suspect| {
             let at = *suspect.rows.iter().find(|at| rows.contains(at))?;
             Some(Ambiguity {
@@ -223,10 +265,10 @@ impl Interpretation {
     }
 
     /// Returns an error for the first ambiguity that has no guess.
-    pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), RowError> {
+    pub(super) fn reject_unresolved_ambiguities(&self) -> Result<(), PlacedError> {
         let unanswered = self.ambiguities.iter().filter(|one| one.guess.is_none());
-        match unanswered.min_by_key(|one| (one.at.line, one.at.column)) {
-            Some(first) => Err(RowError {
+        match unanswered.min_by_key(|one| one.at) {
+            Some(first) => Err(PlacedError {
                 at: first.at,
                 what: format!("{}\n{}", first.problem, self.template()),
             }),
@@ -236,7 +278,7 @@ impl Interpretation {
 }
 
 /// Formats a name as a key of TOML.
-fn format_toml_key(name: &str) -> String {
+pub(super) fn format_toml_key(name: &str) -> String {
     let is_bare = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'-');
     match !name.is_empty() && name.bytes().all(is_bare) {
         true => name.to_owned(),

@@ -12,7 +12,7 @@ use std::io::BufRead;
 
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::mapping::ReadOptions;
-use super::reading::{Rows, row_error};
+use super::reading::Rows;
 use super::row::RowParser;
 use super::row_scanner;
 use crate::event::Ending;
@@ -38,7 +38,7 @@ pub fn rows(mut reader: Reader<impl BufRead>) -> Result<Vec<Row>, RowsError> {
     let mut rows = Vec::new();
     let mut parser = RowParser::new(&options);
     while let Some((at, row)) = reader.next_row()? {
-        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| row));
+        rows.extend(parser.parse(at, row)?.rows.into_iter().map(|(row, _)| Row::from(row)));
     }
     parser.record_skipped_lines(reader.logged());
     parser.finish()?;
@@ -57,7 +57,7 @@ pub(super) fn read_into(
         if parser.allows_scanned_rows() {
             let offered = reader.scan_buffered_rows(|at, text, is_json| {
                 let (row, length) = row_scanner::scan_row(text, is_json, &mut value)?;
-                let names_object = rows.push_scanned_row(at, parser.known_function(row.function)?, &row, &value);
+                let names_object = rows.push_scanned_row(at.into(), parser.known_function(row.function)?, &row, &value);
                 parser.record_scanned_row(names_object && row.ending.is_none());
                 Some(length)
             });
@@ -74,11 +74,15 @@ pub fn row(at: Position, row: Edn) -> Result<Row, RowError> {
     let mut parser = RowParser::new(&options);
     let mut rows = parser.parse(at, row)?.rows;
     parser.reject_unresolved_ambiguities()?;
-    match (rows.pop(), rows.is_empty()) {
-        (Some((row, _)), true) => Ok(row),
-        (Some(_), false) => row_error(at, "expected an invocation or a completion, found both in one row"),
-        (None, _) => row_error(at, "expected an operation, found none"),
-    }
+    let what = match (rows.pop(), rows.is_empty()) {
+        (Some((row, _)), true) => return Ok(row.into()),
+        (Some(_), false) => "expected an invocation or a completion, found both in one row",
+        (None, _) => "expected an operation, found none",
+    };
+    Err(RowError {
+        at,
+        what: what.to_owned(),
+    })
 }
 
 /// Returns the ending that a `:type` stands for, or `Some(None)` for an invocation; `None` if the type is unknown.

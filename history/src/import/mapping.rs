@@ -20,7 +20,8 @@
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
-use super::edn::Edn;
+use super::edn::{Edn, quote_string};
+use super::interpretation::format_toml_key;
 use super::outcome::OutcomeMeaning;
 use super::reading::{ValueUse, mapping_entry_name};
 use super::vocabulary::FieldRole;
@@ -42,7 +43,7 @@ pub(super) enum Section {
     Functions,
     /// The meaning of status and error words.
     Outcomes,
-    /// For a user's model: whether the value of a function is its input, its output or both.
+    /// The meaning of a change's result. For a user's model: whether a function has an input, an output or both.
     Values,
 }
 
@@ -147,6 +148,26 @@ impl Mapping {
         self.tables.iter().all(BTreeMap::is_empty)
     }
 
+    /// Returns the entries as an argument of `--mapping`.
+    #[doc(hidden)]
+    pub fn to_inline(&self) -> String {
+        let entries = Section::ALL.into_iter().flat_map(|section| {
+            let entries = self.tables[section as usize].iter();
+            entries.map(move |(name, meaning)| {
+                format!("{}.{}={}", section.name(), format_toml_key(name), quote_string(meaning))
+            })
+        });
+        entries.collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns true if it gives a meaning to versions, or to the results of changes.
+    pub(super) fn has_details(&self) -> bool {
+        let is_version = |name| matches!(self.role(name), Some(FieldRole::Version | FieldRole::ExpectedVersion));
+        let uses = self.tables[Section::Values as usize].values();
+        self.names(Section::Fields).any(is_version)
+            || uses.filter_map(|name| ValueUse::named(name)).any(ValueUse::is_detail)
+    }
+
     pub(super) fn insert(&mut self, section: Section, name: &str, meaning: &str) {
         self.tables[section as usize].insert(name.to_owned(), meaning.to_owned());
     }
@@ -209,12 +230,14 @@ pub struct ReadOptions {
     /// [`Label`](crate::time::Label).
     pub has_labels: bool,
     /// More files that belong to the same history. All need times from one clock, and each has its own clients. Pass
-    /// positions in such a history to [`locate`](Self::locate).
+    /// places in such a history to [`locate`](Self::locate).
     pub(super) merged_files: Vec<PathBuf>,
     /// True if the caller has chosen a specification, so that notes do not mention the inferred one.
     pub(super) has_specification: bool,
     /// True if the beginning of the history is missing; `None` to infer that.
     pub(super) is_excerpt: Option<bool>,
+    /// True to convert what client libraries return, in Tribunal's JSON Lines.
+    pub(super) converts_client_results: bool,
 }
 
 impl ReadOptions {
@@ -222,5 +245,11 @@ impl ReadOptions {
     #[doc(hidden)]
     pub fn set_excerpt(&mut self, is_excerpt: Option<bool>) {
         self.is_excerpt = is_excerpt;
+    }
+
+    /// Accepts results such as `true` for a write in Tribunal's JSON Lines, as recorders store them.
+    #[doc(hidden)]
+    pub fn convert_client_results(&mut self) {
+        self.converts_client_results = true;
     }
 }

@@ -6,24 +6,11 @@ use std::path::Path;
 
 use super::edn::Position;
 use super::jepsen::RowsError;
+use super::place::{Place, PlacedError};
 use super::reading::{self, EventSink, ImportMetadata, RowError, Rows};
 use super::row::RowParser;
 use super::stream::open_decompressed;
 use super::{Format, HEAD_BYTES, ImportError, ReadOptions, read_rows, text};
-
-/// Number of bits of [`Position::column`] that hold the column. The released struct cannot gain a field, so the higher
-/// bits hold the index of the file, which is 0 unless files are merged.
-const COLUMN_BITS: u32 = usize::BITS / 8 * 5;
-
-impl Position {
-    /// Returns this position in the file with this index.
-    pub(super) fn in_file(self, file: usize) -> Self {
-        Self {
-            column: self.column | file << COLUMN_BITS,
-            ..self
-        }
-    }
-}
 
 impl ReadOptions {
     /// Sets more files that belong to the same history, and whether the caller has chosen a specification.
@@ -39,20 +26,11 @@ impl ReadOptions {
         &self.merged_files
     }
 
-    /// Returns the file that a position refers to, and the position within it. `first` is the file that was opened.
+    /// Returns the file of a place, and the position within it. `first` is the file that was opened.
     #[doc(hidden)]
-    pub fn locate<'a>(&'a self, first: &'a Path, at: Position) -> (&'a Path, Position) {
-        let index = (at.column >> COLUMN_BITS).checked_sub(1);
-        match index.and_then(|index| self.merged_files.get(index)) {
-            Some(path) => (
-                path,
-                Position {
-                    column: at.column % (1 << COLUMN_BITS),
-                    ..at
-                },
-            ),
-            None => (first, at),
-        }
+    pub fn locate<'a>(&'a self, first: &'a Path, at: Place) -> (&'a Path, Position) {
+        let merged = at.file.checked_sub(1).and_then(|index| self.merged_files.get(index));
+        (merged.map_or(first, |path| path), at.position())
     }
 }
 
@@ -67,7 +45,7 @@ pub(super) fn for_each_event(
         let file = File::open(path).map_err(|source| ImportError::io(path, source))?;
         Ok::<_, ImportError>((path.as_path(), open_decompressed(path, file, &options.mapping)?))
     });
-    let located = |first, RowError { at, what }| {
+    let located = |PlacedError { at, what }| {
         let (path, at) = options.locate(first, at);
         RowsError::from(RowError { at, what }).with_path(path)
     };
@@ -87,19 +65,16 @@ pub(super) fn for_each_event(
         parser.start_file(index);
         rows.start_file();
         let source = BufReader::with_capacity(HEAD_BYTES, source);
-        read_rows(format, source, &mut parser, &mut rows).map_err(|error| match error {
-            RowsError::Row(error) => located(path, error),
-            other => other.with_path(path),
-        })?;
+        read_rows(format, source, &mut parser, &mut rows).map_err(|error| error.with_path(path))?;
         rows.end_file(&path.display().to_string());
     }
 
-    let (interpretation, notes) = parser.finish().map_err(|error| located(first, error))?;
+    let (interpretation, notes) = parser.finish().map_err(located)?;
     let mut metadata = ImportMetadata {
         notes,
         interpretation: Some(interpretation),
         ..ImportMetadata::default()
     };
-    reading::for_each_event(rows, options, &mut metadata, each).map_err(|error| located(first, error))?;
+    reading::for_each_event(rows, options, &mut metadata, each).map_err(located)?;
     Ok(metadata)
 }

@@ -19,6 +19,7 @@ use crate::event::Event;
 use crate::id::Seq;
 use crate::{binary, jsonl};
 
+mod client_results;
 mod clock;
 mod deprecated;
 pub mod edn;
@@ -27,6 +28,7 @@ pub mod etcd;
 mod fields;
 mod functions;
 pub mod guess;
+mod ignored;
 pub mod initial;
 mod interpretation;
 pub mod jepsen;
@@ -34,6 +36,7 @@ pub mod log;
 mod mapping;
 mod merge;
 mod outcome;
+mod place;
 pub mod reading;
 mod row;
 mod row_scanner;
@@ -42,13 +45,18 @@ mod stream;
 mod suspect_fields;
 mod table;
 mod text;
+mod trial;
 mod vocabulary;
 
 pub use encoded::EventPositions;
 pub use guess::Guess;
 pub use interpretation::{Ambiguity, Interpretation};
 pub use mapping::{Mapping, MappingError, ReadOptions};
+#[doc(hidden)]
+pub use place::{Place, PlacedError};
 pub use stream::Stream;
+#[doc(hidden)]
+pub use trial::{Trial, TrialKind};
 
 use edn::{EdnError, Position};
 use jepsen::RowsError;
@@ -239,7 +247,7 @@ fn detect_json_format(object: &str) -> Option<Format> {
     let first = object.split('"').nth(1)?;
     let has = |name: &str| object.contains(&format!("\"{name}\""));
     // A long value may push the rest of the first operation out of the part that is examined.
-    let is_porcupine = has("Call") || has("Output") || object.len() > HEAD_BYTES / 2;
+    let is_porcupine = has("Call") || has("Output") || has("Kind") || object.len() > HEAD_BYTES / 2;
     Some(match first {
         // etcd's reports are operations of Porcupine too, with requests of their own.
         "ClientId" | "Input" if is_porcupine && !ETCD_MEMBERS.into_iter().any(has) => Format::Json,
@@ -291,7 +299,7 @@ fn for_each_event(
             Some(parser.finish()?)
         }
         Format::JepsenLog => {
-            log::for_each_row(source, |row| rows.push(&row))?;
+            log::for_each_row(source, |row| rows.push(&row.into()))?;
             None
         }
         Format::JsonLines | Format::Binary | Format::Etcd => None,

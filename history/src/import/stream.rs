@@ -5,8 +5,9 @@ use std::fs::File;
 use std::io::{self, BufRead as _, BufReader, Read};
 use std::path::{Path, PathBuf};
 
+use super::client_results::ClientResults;
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
-use super::reading::{ImportMetadata, RowError};
+use super::reading::{ImportMetadata, PlacedError};
 use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
@@ -28,6 +29,7 @@ pub struct Stream {
     events: EventSource,
     /// Path and events of a foreign history.
     encoded: Option<(PathBuf, EncodedEvents)>,
+    client_results: Option<ClientResults>,
 }
 
 enum EventSource {
@@ -88,7 +90,11 @@ impl Stream {
                 });
             }
         };
+        // An export already has the forms of its specification.
+        let is_recorded =
+            matches!(&events, EventSource::JsonLines(reader, _) if reader.settings.specification.is_none());
         Ok(Self {
+            client_results: (is_recorded && options.converts_client_results).then(ClientResults::default),
             format,
             guess: Guess::Ask(Vec::new()),
             metadata: ImportMetadata::default(),
@@ -117,7 +123,7 @@ impl Stream {
         let events = SessionEvents::new(sessions, options.has_labels);
         let counted = Self::from_encoded_events(path, format, options, |encoder| {
             for (at, is_committed) in events.transaction_outcomes() {
-                encoder.count_transaction(at, is_committed);
+                encoder.count_transaction(at.into(), is_committed);
             }
             Ok(ImportMetadata {
                 is_sessions: true,
@@ -154,12 +160,16 @@ impl Stream {
             format,
             guess: match format {
                 Format::Etcd => Guess::Certain("etcd-kv"),
+                _ if metadata.interpretation.as_ref().is_some_and(|read| read.has_details) => {
+                    Guess::Certain("versioned-kv")
+                }
                 _ if metadata.is_sessions => Guess::Certain("rw-register"),
                 _ => eventual.map_or_else(|| shape.guess_specification(), |(name, _)| Guess::Certain(name)),
             },
             metadata,
             events: EventSource::Binary(Box::new(encoded.reader(path)?)),
             encoded: Some((path.to_owned(), encoded)),
+            client_results: None,
         })
     }
 
@@ -176,6 +186,7 @@ impl Stream {
                 _ => EventSource::Binary(Box::new(encoded.reader(path).ok()?)),
             },
             encoded: self.encoded.clone(),
+            client_results: None,
         })
     }
 
@@ -207,6 +218,14 @@ impl Stream {
     /// Returns how the fields and words of the file were read; `None` if they have a fixed meaning in its format.
     pub fn interpretation(&self) -> Option<&Interpretation> {
         self.metadata.interpretation.as_ref()
+    }
+
+    /// Returns a phrase for each part of the file that the events so far lack.
+    #[doc(hidden)]
+    pub fn unchecked(&self) -> Vec<String> {
+        let ignored = self.interpretation().map(Interpretation::unchecked).unwrap_or_default();
+        let results = self.client_results.iter().flat_map(ClientResults::unchecked);
+        ignored.iter().cloned().chain(results).collect()
     }
 
     /// Returns a few lines that say how the file was read. Tribunal's and Jepsen's formats usually need none.
@@ -267,7 +286,7 @@ impl Stream {
 
     /// Returns the row that leaves open whether the beginning of the history is missing, with the reason.
     #[doc(hidden)]
-    pub fn doubt_about_beginning(&self) -> Option<&RowError> {
+    pub fn doubt_about_beginning(&self) -> Option<&PlacedError> {
         self.metadata.doubt_about_beginning.as_ref()
     }
 
@@ -329,7 +348,7 @@ impl Stream {
     /// Returns the next event; `None` at the end.
     pub fn next_event(&mut self) -> Result<Option<Event>, ImportError> {
         match &mut self.events {
-            EventSource::JsonLines(reader, _) => Ok(reader.next_event()?),
+            EventSource::JsonLines(reader, _) => next_line_event(reader, &mut self.client_results),
             EventSource::Binary(reader) => Ok(reader.next_event()?),
             EventSource::Sessions(events, _) => Ok(events.next_event()),
         }
@@ -345,7 +364,9 @@ impl Stream {
         let mut batch = binary::Batch::default();
         loop {
             let is_accepted = match &mut self.events {
-                EventSource::JsonLines(reader, _) => reader.next_event()?.map(|event| accept(&event, None)),
+                EventSource::JsonLines(reader, _) => {
+                    next_line_event(reader, &mut self.client_results)?.map(|event| accept(&event, None))
+                }
                 EventSource::Sessions(events, _) => events
                     .next_with_steps()
                     .map(|(event, steps)| accept(&event, Some(steps))),
@@ -376,7 +397,7 @@ impl Stream {
     pub fn next_view(&mut self) -> Result<Option<EventView<'_>>, ImportError> {
         match &mut self.events {
             EventSource::JsonLines(reader, event) => {
-                *event = reader.next_event()?;
+                *event = next_line_event(reader, &mut self.client_results)?;
                 Ok(event.as_ref().map(EventView::from))
             }
             EventSource::Binary(reader) => Ok(reader.next_view()?),
@@ -386,6 +407,16 @@ impl Stream {
             }
         }
     }
+}
+
+fn next_line_event(
+    reader: &mut jsonl::Reader,
+    results: &mut Option<ClientResults>,
+) -> Result<Option<Event>, ImportError> {
+    Ok(match (reader.next_event()?, results) {
+        (Some(event), Some(results)) => Some(results.convert(event)),
+        (event, _) => event,
+    })
 }
 
 impl Iterator for Stream {

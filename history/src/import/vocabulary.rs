@@ -19,6 +19,10 @@ pub(super) enum FieldRole {
     Expected,
     /// The offset that a `send` returned, or that a `poll` requested.
     Offset,
+    /// The version that an operation returned.
+    Version,
+    /// The version that a write requires, or that a read returned.
+    ExpectedVersion,
     Index,
     Node,
     /// A key and a value together, as in Jepsen's independent tests.
@@ -33,6 +37,10 @@ pub(super) enum FieldRole {
     Time,
     Start,
     End,
+    /// The time between the start and the end.
+    Duration,
+    /// One of the arguments, in their order: the value, or the expected and the new value.
+    Argument,
     /// The mark of a final read.
     Final,
     /// Data on which no verdict depends.
@@ -40,7 +48,7 @@ pub(super) enum FieldRole {
 }
 
 impl FieldRole {
-    pub const ALL: [Self; 21] = [
+    pub const ALL: [Self; 25] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -50,6 +58,8 @@ impl FieldRole {
         Self::Result,
         Self::Expected,
         Self::Offset,
+        Self::Version,
+        Self::ExpectedVersion,
         Self::Index,
         Self::Node,
         Self::Pair,
@@ -60,6 +70,8 @@ impl FieldRole {
         Self::Time,
         Self::Start,
         Self::End,
+        Self::Duration,
+        Self::Argument,
         Self::Final,
         Self::Ignore,
     ];
@@ -76,6 +88,8 @@ impl FieldRole {
             Self::Result => "result",
             Self::Expected => "expected",
             Self::Offset => "offset",
+            Self::Version => "version",
+            Self::ExpectedVersion => "expected-version",
             Self::Index => "index",
             Self::Node => "node",
             Self::Pair => "pair",
@@ -86,6 +100,8 @@ impl FieldRole {
             Self::Time => "time",
             Self::Start => "start",
             Self::End => "end",
+            Self::Duration => "duration",
+            Self::Argument => "argument",
             Self::Final => "final",
             Self::Ignore => "ignore",
         }
@@ -110,7 +126,7 @@ impl FieldRole {
 }
 
 /// The names of each role, the most common first.
-const NAMES: [(FieldRole, &str); 15] = [
+const NAMES: [(FieldRole, &str); 16] = [
     (
         FieldRole::Client,
         "process client clientid clientname processid proc p worker workerid thread threadid session sessionid actor user \
@@ -134,12 +150,13 @@ const NAMES: [(FieldRole, &str); 15] = [
     (FieldRole::Result, "result res"),
     (
         FieldRole::Expected,
-        "expected expect old oldvalue compare previous prev",
+        "expected expect old oldvalue compare previous prev expectedvalue prevvalue previousvalue ifvalue",
     ),
     (
         FieldRole::Key,
         "key k keyname register reg object obj item resource variable var lock queue",
     ),
+    (FieldRole::Argument, "arg1 arg2"),
     (FieldRole::Index, "index idx"),
     (FieldRole::Time, "time t ts timestamp datetime date at when"),
     (
@@ -152,7 +169,7 @@ const NAMES: [(FieldRole, &str); 15] = [
     ),
     (
         FieldRole::Ignore,
-        "duration elapsed latency took rtt attempt attempts retry retries bytes size id opid uuid requestid seq revision \
+        "attempt attempts retry retries bytes size id opid uuid requestid seq revision \
          version term leader comment note final isfinal debug level logger link metadata \
          cached retried created existed replaced forwarded redirected replayed",
     ),
@@ -218,7 +235,9 @@ fn meaning_of_time(plain: &str) -> Option<NameMeaning> {
         };
         let role = match rest {
             "time" | "ts" | "timestamp" | "t" => FieldRole::Time,
-            "duration" | "elapsed" | "latency" | "took" | "rtt" => FieldRole::Ignore,
+            "duration" | "dur" | "elapsed" | "elapsedtime" | "latency" | "lat" | "took" | "timetaken" | "rtt" => {
+                FieldRole::Duration
+            }
             _ if is(STARTS) => FieldRole::Start,
             _ if is(ENDS) => FieldRole::End,
             _ => return None,
@@ -248,7 +267,7 @@ mod tests {
             ("startedAt", FieldRole::Start, None),
             ("return_ts", FieldRole::End, None),
             ("end (s)", FieldRole::End, Some(1_000_000_000)),
-            ("latency_ms", FieldRole::Ignore, Some(1_000_000)),
+            ("latency_ms", FieldRole::Duration, Some(1_000_000)),
         ] {
             let found = meaning_of(name).map(|meaning| (meaning.role, meaning.unit_ns));
             assert_eq!(found, Some((role, unit_ns)), "{name}");

@@ -25,7 +25,7 @@ use crate::verdict::untested::CoverageGap;
 use crate::verdict::{caveat_property, enough_operations_property, sensitivity, unseen};
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
-const SHORT_HISTORY: u64 = 20;
+pub(crate) const SHORT_HISTORY: u64 = 20;
 
 /// Returns true if an imported history with this many operations passes only if one of them has observed a value.
 pub fn needs_observation(operations: u64, flags: &CoverageFlags) -> bool {

@@ -10,16 +10,17 @@
 
 mod logs;
 
+use crate::import::place::Place;
 use std::collections::BTreeSet;
 use std::hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher};
 
 use super::clock::{RecordedTime, is_zero_date, parse_time_field};
-use super::edn::{Edn, Position};
+use super::edn::Edn;
 use super::functions::is_builtin_function;
 use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
-use super::outcome::{OutcomeSignal, SignalSource, known_word_meaning};
-use super::reading::{RowError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
+use super::outcome::{OutcomeSignal, SignalSource, known_flag_meaning, known_word_meaning};
+use super::reading::{PlacedError, abbreviate, mapping_entry_name, normalize_json_numbers, row_error};
 use super::vocabulary::{FieldRole, meaning_of, normalize_name};
 use crate::names::UnknownName;
 
@@ -63,7 +64,8 @@ pub(super) struct Field {
     role: Option<FieldRole>,
     /// Of two fields with the same role, the one with the lower rank counts.
     rank: usize,
-    unit_ns: Option<i64>,
+    /// The unit in the name of a time or a duration.
+    pub unit_ns: Option<i64>,
     /// True if the mapping names a field inside it.
     has_stated_children: bool,
     /// The role in which it was used, which for a few names depends on the value.
@@ -74,7 +76,7 @@ pub(super) struct Field {
 /// The values that an unknown field has in invocations.
 #[derive(Debug)]
 struct IgnoredValues {
-    first: Position,
+    first: Place,
     distinct: BTreeSet<String>,
     has_repeats: bool,
 }
@@ -88,12 +90,26 @@ pub(super) struct RowCells {
     pub time: Option<RecordedTime>,
     pub start: Option<RecordedTime>,
     pub end: Option<RecordedTime>,
+    /// The field of the last time in the row.
+    pub time_field: Option<FieldId>,
+    /// True if that time is written with a fraction.
+    pub has_fraction: bool,
+    /// The duration; nil if its cell is empty.
+    pub duration: Option<(FieldId, Edn)>,
+    /// The numbered arguments, in order.
+    pub arguments: Vec<(FieldId, Edn)>,
+    /// True if the row has a field for the expected value that is null.
+    pub expects_nil: bool,
+    /// Whether a delete found a value, with the field that says so, unless the outcome does.
+    pub found: Option<(Option<FieldId>, bool)>,
     pub is_final: bool,
     /// A hash of the ID of the request, which may pair its two rows.
     pub request_id: Option<u64>,
+    /// The flags among the signals, once those have decided the outcome.
+    pub flags: Vec<(FieldId, Edn)>,
     /// The fields that have no role.
     pub unknown: Vec<(FieldId, Edn)>,
-    /// The texts in fields that are usually irrelevant, such as `note`.
+    /// The values of fields that are usually irrelevant, such as `note`.
     pub remarks: Vec<(FieldId, Edn)>,
     /// True if the row is an operation on a log, with its messages and offsets in fields.
     pub is_log: bool,
@@ -120,11 +136,11 @@ impl RowCells {
 }
 
 /// Reads a cell that marks its row.
-fn parse_marker_cell(at: Position, field: &str, value: &Edn) -> Result<bool, RowError> {
+fn parse_marker_cell(at: Place, field: &str, value: &Edn) -> Result<bool, PlacedError> {
     match mapping_entry_name(value).to_lowercase().as_str() {
         "true" | "t" | "yes" | "y" | "1" | "final" => Ok(true),
         "false" | "f" | "no" | "n" | "0" | "" => Ok(false),
-        _ => Err(RowError {
+        _ => Err(PlacedError {
             at,
             what: format!("the field {field:?} marks final reads, so it must be true, false or empty"),
         }),
@@ -164,10 +180,10 @@ impl FieldTable {
     /// Sorts the fields of a row by their roles.
     pub fn cells_by_role(
         &mut self,
-        at: Position,
+        at: Place,
         pairs: Vec<(Edn, Edn)>,
         options: &ReadOptions,
-    ) -> Result<RowCells, RowError> {
+    ) -> Result<RowCells, PlacedError> {
         let is_json = pairs.iter().any(|(name, _)| matches!(name, Edn::Text(_)));
         self.newly_used.clear();
         let mut row = std::mem::take(&mut self.row);
@@ -192,10 +208,12 @@ impl FieldTable {
         for (id, mut value) in row.drain(..) {
             let role = if cells.is_log {
                 self[id].role_in_log(has_value)
+            } else if self.is_response_time(id) {
+                Some(FieldRole::Duration)
             } else {
                 self[id].role
             };
-            if is_json && role.is_some_and(|role| (FieldRole::Key..=FieldRole::Offset).contains(&role)) {
+            if is_json && role.is_some_and(|role| (FieldRole::Key..=FieldRole::ExpectedVersion).contains(&role)) {
                 value = normalize_json_numbers(value);
             }
             self.assign_to_role(at, &mut cells, (id, role), value)?;
@@ -210,6 +228,17 @@ impl FieldTable {
             cells.start = cells.time.take();
         }
         Ok(cells)
+    }
+
+    /// Returns true for a field such as `response_time_ms`, if its unit shows that it is no reading of the row's clock.
+    fn is_response_time(&self, id: FieldId) -> bool {
+        let field = &self[id];
+        let is_other_clock = |other: &Field| other.role == Some(FieldRole::Time) && other.unit_ns != field.unit_ns;
+        field.unit_ns.is_some()
+            && !field.is_stated
+            && field.normalized.starts_with("responsetime")
+            && self.fields.iter().any(is_other_clock)
+            && self.fields.iter().all(|other| other.role != Some(FieldRole::Start))
     }
 
     /// Joins the fields to which the mapping gives the same role, such as a table and a row that make up a key.
@@ -342,6 +371,7 @@ impl FieldTable {
         let has = |role| row.iter().any(|(id, _)| self[*id].role == Some(role));
         let is_inside = |role| inner_roles.contains(&role) && !has(role);
         let is_nested = !has(FieldRole::Function) && (!has(FieldRole::Type) || inner_roles.contains(&FieldRole::Type))
+            || !has(FieldRole::Function) && row.iter().any(|(id, _)| self[*id].name == "Output")
             || is_inside(FieldRole::Function)
             || is_inside(FieldRole::Key) && !options.is_for_model;
         let mut index = 0;
@@ -363,11 +393,11 @@ impl FieldTable {
     /// Puts the value of a field into the cell of its role.
     fn assign_to_role(
         &mut self,
-        at: Position,
+        at: Place,
         cells: &mut RowCells,
         (id, role): (FieldId, Option<FieldRole>),
         value: Edn,
-    ) -> Result<(), RowError> {
+    ) -> Result<(), PlacedError> {
         let field = &self[id];
         let may_be_list = !cells.is_log
             && !field.is_jepsen
@@ -377,10 +407,7 @@ impl FieldTable {
             cells.list = Some(id);
             return Ok(());
         }
-        if matches!(role, None | Some(FieldRole::Ignore))
-            && field.scope == FieldScope::Row
-            && REQUEST_IDS.contains(&field.normalized.as_str())
-        {
+        if matches!(role, None | Some(FieldRole::Ignore)) && field.is_request_id() {
             cells.request_id = Some(BuildHasherDefault::<DefaultHasher>::new().hash_one(mapping_entry_name(&value)));
         }
         let signal = |source, word| OutcomeSignal {
@@ -388,6 +415,20 @@ impl FieldTable {
             source,
             word,
         };
+        // Rust's `Result` is a map with one member.
+        if let (Some(FieldRole::Result | FieldRole::Output | FieldRole::Outcome), Edn::Map(pairs)) = (role, &value)
+            && let [(Edn::Text(variant), content)] = &pairs[..]
+            && matches!(variant.as_str(), "Ok" | "Err")
+        {
+            match (variant.as_str(), content.clone()) {
+                ("Err", Edn::Nil) => cells.signals.push(signal(SignalSource::Error, Edn::Bool(true))),
+                ("Err", error) => cells.signals.push(signal(SignalSource::Error, error)),
+                (_, content) => return self.assign_slot(cells, (id, FieldRole::Output), content),
+            }
+            self.record_role(id, role.unwrap_or(FieldRole::Result));
+            return Ok(());
+        }
+        cells.expects_nil |= role == Some(FieldRole::Expected) && value == Edn::Nil;
         let role = match role {
             // Null is a value, or a missing outcome. In any other field it says nothing.
             Some(
@@ -395,7 +436,9 @@ impl FieldTable {
                 | FieldRole::Input
                 | FieldRole::Output
                 | FieldRole::Result
-                | FieldRole::Outcome),
+                | FieldRole::Outcome
+                | FieldRole::Duration
+                | FieldRole::Argument),
             ) => role,
             _ if value == Edn::Nil => return Ok(()),
             Some(role) => role,
@@ -425,10 +468,25 @@ impl FieldTable {
                 other => cells.set(FieldRole::Value, id, other),
             },
             FieldRole::Final => cells.is_final = parse_marker_cell(at, &field.path, &value)?,
-            FieldRole::Ignore if field.scope == FieldScope::Row && matches!(value, Edn::Text(_)) => {
-                cells.remarks.push((id, value))
+            // Their use depends on the rest of the row.
+            FieldRole::Duration => {
+                cells.remarks.extend(
+                    cells
+                        .duration
+                        .replace((id, value))
+                        .filter(|(_, other)| *other != Edn::Nil),
+                );
+                return Ok(());
             }
-            FieldRole::Ignore => {}
+            FieldRole::Argument => {
+                let index = cells
+                    .arguments
+                    .partition_point(|(other, _)| self[*other].path < field.path);
+                cells.arguments.insert(index, (id, value));
+            }
+            // A response may repeat the key of its request.
+            FieldRole::Ignore if field.scope == FieldScope::Output && field.normalized == "key" => {}
+            FieldRole::Ignore => cells.remarks.push((id, value)),
             _ => return self.assign_slot(cells, (id, role), value),
         }
         self.record_role(id, role);
@@ -440,7 +498,7 @@ impl FieldTable {
         cells: &mut RowCells,
         (id, role): (FieldId, FieldRole),
         value: Edn,
-    ) -> Result<(), RowError> {
+    ) -> Result<(), PlacedError> {
         let slot = &mut cells.slots[role as usize];
         let Some(other) = slot.take() else {
             *slot = Some((id, value));
@@ -448,8 +506,12 @@ impl FieldTable {
             return Ok(());
         };
         // A struct may have one input for each function, such as `Value` and `New`, of which only one is set.
-        let order =
-            |(id, value): &(FieldId, Edn)| (role == FieldRole::Input && is_go_zero_value(value), self[*id].rank);
+        let order = |(id, value): &(FieldId, Edn)| {
+            (
+                matches!(role, FieldRole::Input | FieldRole::Version) && is_go_zero_value(value),
+                self[*id].rank,
+            )
+        };
         let mut both = [other, (id, value)];
         both.sort_by_key(order);
         let [winner, loser] = both;
@@ -465,11 +527,11 @@ impl FieldTable {
     /// Assigns a field with the name of a time, which need not be one: `call` may be a function, and `return` an output.
     fn assign_time(
         &mut self,
-        at: Position,
+        at: Place,
         cells: &mut RowCells,
         (id, role): (FieldId, FieldRole),
         value: Edn,
-    ) -> Result<(), RowError> {
+    ) -> Result<(), PlacedError> {
         let field = &self[id];
         let looks_like_date =
             matches!(&value, Edn::Text(text) if text.trim_start().starts_with(|char: char| char.is_ascii_digit()));
@@ -485,6 +547,8 @@ impl FieldTable {
         match (role, moment) {
             (_, Some(_)) if cell.is_none() || field.is_jepsen || field.is_stated => {
                 *cell = moment;
+                cells.time_field = Some(id);
+                cells.has_fraction = matches!(&value, Edn::Text(text) | Edn::Other(text) if text.contains('.'));
                 self.record_role(id, role);
             }
             (_, Some(_)) => {}
@@ -523,7 +587,7 @@ impl FieldTable {
     }
 
     /// Records the value of an unknown field in a client's row.
-    pub fn record_ignored_value(&mut self, at: Position, id: FieldId, value: &Edn, is_invocation: bool) {
+    pub fn record_ignored_value(&mut self, at: Place, id: FieldId, value: &Edn, is_invocation: bool) {
         let values = self.fields[id].ignored.get_or_insert_with(|| IgnoredValues {
             first: at,
             distinct: BTreeSet::new(),
@@ -567,10 +631,7 @@ impl FieldTable {
                 let is_ignored =
                     field.used_as == Some(FieldRole::Ignore) || field.used_as.is_none() && field.ignored.is_some();
                 is_ignored.then(|| Ambiguity {
-                    at: field
-                        .ignored
-                        .as_ref()
-                        .map_or(Position { line: 1, column: 1 }, |values| values.first),
+                    at: field.ignored.as_ref().map_or(Place::FIRST, |values| values.first),
                     section: Section::Fields,
                     name: field.path.clone(),
                     guess: Some(FieldRole::Ignore.name()),
@@ -585,6 +646,11 @@ impl FieldTable {
         let has_values = |field: &&Field| matches!(field.used_as, Some(FieldRole::Value | FieldRole::Input));
         let field = self.fields.iter().find(has_values)?;
         (!field.is_stated).then_some(&field.path)
+    }
+
+    /// Returns the first field that was used in a role.
+    pub fn field_used_as(&self, role: FieldRole) -> Option<&Field> {
+        self.fields.iter().find(|field| field.used_as == Some(role))
     }
 
     /// Returns true if the operations were read from Jepsen's fields alone.
@@ -627,7 +693,7 @@ impl FieldTable {
 
     /// Returns an error if the mapping seems to misspell a field. It may name others that this file does not have, such
     /// as an error field in a run without errors.
-    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), RowError> {
+    pub fn check_spelling(&self, mapping: &Mapping) -> Result<(), PlacedError> {
         let is_missing = |name: &&str| !self.has_field(name);
         for name in mapping.names(Section::Fields).filter(is_missing) {
             let unstated = self
@@ -636,10 +702,7 @@ impl FieldTable {
                 .filter(|field| !field.is_stated && !field.has_stated_children);
             let unknown = UnknownName::new("field", name, unstated.map(|field| &field.path));
             if unknown.suggestion().is_some() {
-                return row_error(
-                    Position { line: 1, column: 1 },
-                    format!("the mapping has the {unknown}"),
-                );
+                return row_error(Place::FIRST, format!("the mapping has the {unknown}"));
             }
         }
         Ok(())
@@ -647,6 +710,32 @@ impl FieldTable {
 }
 
 impl Field {
+    /// Returns true if its name is that of a request's ID.
+    pub fn is_request_id(&self) -> bool {
+        self.scope == FieldScope::Row && REQUEST_IDS.contains(&self.normalized.as_str())
+    }
+
+    /// Returns true if its name says that it is no key and no value.
+    pub fn is_irrelevant(&self) -> bool {
+        matches!(
+            self.role,
+            Some(FieldRole::Ignore | FieldRole::Duration | FieldRole::Type | FieldRole::Output | FieldRole::Result)
+        )
+    }
+
+    /// Returns true if the mapping says that no verdict depends on it.
+    pub fn is_ignored_on_request(&self) -> bool {
+        self.is_stated && self.role == Some(FieldRole::Ignore)
+    }
+
+    pub fn has_results(&self) -> bool {
+        matches!(self.role, Some(FieldRole::Output | FieldRole::Result))
+    }
+
+    pub fn is_known_flag(&self) -> bool {
+        known_flag_meaning(self).is_some()
+    }
+
     /// Returns the scope of the fields inside this one.
     fn inner_scope(&self) -> FieldScope {
         match self.role {

@@ -6,16 +6,24 @@
 //! signal that could mean something else is recorded as an [`Ambiguity`].
 
 mod combined;
+mod words;
 
+use crate::import::place::Place;
 use std::collections::BTreeSet;
 
 use self::combined::CombinedOutcome;
-use super::edn::{Edn, Position};
-use super::fields::{Field, FieldId, FieldScope, FieldTable};
+use self::words::{NO_ERRORS, is_error_status, is_success, may_be_mismatch, may_be_not_found, names_known_cause};
+pub(super) use self::words::{
+    contains_any, find_indeterminate_phrase, indicates_no_error, is_error, is_mismatch, is_not_found, is_one_of,
+    known_flag_meaning, known_word_meaning, may_be_not_found_phrase,
+};
+use super::edn::Edn;
+use super::fields::{FieldId, FieldScope, FieldTable};
 use super::functions::Function;
 use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, OTHER_ERRORS, Section, outcome_entry_names};
-use super::reading::{is_write, mapping_entry_name};
+use super::reading::{ValueUse, abbreviate, is_write, mapping_entry_name};
+use super::trial::{Trial, TrialKind};
 use super::vocabulary::normalize_name;
 
 /// The meaning of a word for an operation.
@@ -97,155 +105,8 @@ enum Precedence {
     NotFound,
 }
 
-/// Returns the meaning of a word that is recognized in any field.
-pub(super) fn known_word_meaning(said: &Edn) -> Option<OutcomeMeaning> {
-    let meaning = |word: &str| {
-        Some(match word {
-            "invoke" | "invocation" | "call" | "begin" | "start" | "request" => OutcomeMeaning::Invoke,
-            "return" | "complete" | "completed" | "end" | "finish" | "response" => OutcomeMeaning::Return,
-            "ok" | "success" | "succeeded" | "true" => OutcomeMeaning::Ok,
-            "fail" | "refused" | "rejected" | "aborted" => OutcomeMeaning::Fail,
-            "info" | "unknown" | "indeterminate" | "maybe" | "timeout" | "timed-out" | "timed_out" | "failed"
-            | "failure" | "error" | "exception" | "lost" | "false" => OutcomeMeaning::Info,
-            _ => return None,
-        })
-    };
-    match said {
-        Edn::Keyword(word) | Edn::Text(word) => meaning(word).or_else(|| meaning(&trim_word(word))),
-        Edn::Bool(true) => Some(OutcomeMeaning::Ok),
-        Edn::Bool(false) => Some(OutcomeMeaning::Info),
-        _ => None,
-    }
-}
-
-fn trim_word(word: &str) -> String {
-    word.trim_matches(|char: char| !char.is_alphanumeric())
-        .to_ascii_lowercase()
-}
-
-/// Words for success that could also be values, so they count only where an outcome is expected.
-const SUCCESSES: &str =
-    "done finished complete completed successful ack acked acknowledged committed applied stored written found";
-
-/// The content of an error field if there was no error, besides the empty string.
-const NO_ERRORS: &str = "nil null none false 0 ok success noerror noerr errnone";
-
-/// Parts of the usual error messages.
-const ERRORS: &str = "err fail exception timeout timed deadline exceeded unavailable unreachable refuse reset closed \
-                      broken abort cancel denied conflict busy overload leader quorum conn";
-
-/// More parts of error messages, which are too common in other words to tell an error from a value.
-const ERRORS_IN_MESSAGES: &str =
-    "eof retry network partition crash kill stop down internal throttl interrupt unknown indeterminate maybe";
-
-/// The words for a key that does not exist, after any of [`NOT_FOUND_PREFIXES`].
-const NOT_FOUND: &str = "notfound nokey missing absent doesnotexist notexist notexists enoent redisnil";
-const NOT_FOUND_PREFIXES: [&str; 6] = ["error", "err", "status", "the", "key", "value"];
-
-/// Phrases for a key that does not exist, anywhere in a message.
-const NOT_FOUND_PHRASES: &str = "keynotfound nosuchkey keydoesnotexist keynotexist errnokey codenotfound";
-
-/// Parts of messages that may say that the key does not exist, unless they name one of [`INFRASTRUCTURE`].
-const MAYBE_NOT_FOUND: &str = "notfound exist missing nosuch nokey novalue empty absent gone deleted unknownkey";
-const INFRASTRUCTURE: &str = "leader host node route member peer server session shard region conn";
-
-/// HTTP status codes of errors.
-const HTTP_ERRORS: [i64; 13] = [400, 401, 403, 404, 408, 409, 412, 429, 499, 500, 502, 503, 504];
-
-fn is_one_of(words: &str, text: &str) -> bool {
-    words.split(' ').any(|word| word == text)
-}
-
-pub(super) fn contains_any(parts: &str, text: &str) -> bool {
-    parts.split(' ').any(|part| text.contains(part))
-}
-
-/// Returns a number, or the code in a status line such as `HTTP 503` or `200 OK`.
-fn status_code(said: &Edn) -> Option<i64> {
-    match said {
-        Edn::Int(code) => Some(*code),
-        Edn::Keyword(text) | Edn::Text(text) | Edn::Other(text) => {
-            // A data frame writes the codes in a column with gaps as 404.0.
-            let text = trim_word(text.strip_suffix(".0").unwrap_or(text));
-            text.split([' ', ':'])
-                .find(|word| !word.starts_with("http"))?
-                .parse()
-                .ok()
-        }
-        _ => None,
-    }
-}
-
-fn is_success(said: &Edn) -> bool {
-    status_code(said).is_some_and(|code| (200..=204).contains(&code))
-        || is_one_of(SUCCESSES, &trim_word(&mapping_entry_name(said)))
-}
-
-/// Returns true if a value looks like an error message or an error code.
-pub(super) fn is_error(said: &Edn) -> bool {
-    status_code(said).is_some_and(|code| code < 0 || HTTP_ERRORS.contains(&code))
-        || contains_any(ERRORS, &mapping_entry_name(said).to_ascii_lowercase())
-}
-
-/// Returns the part of a message that says that the request may still have taken effect.
-pub(super) fn find_indeterminate_phrase(message: &str) -> Option<&'static str> {
-    const DOUBTS: &str = "timeout timedout deadline indeterminate ambiguous uncertain doubt maybe connectionreset connectionlost brokenpipe";
-    const WHOLE_WORDS: [&str; 3] = ["unknown", "info", "eof"];
-
-    let text = normalize_name(message);
-    let part = DOUBTS.split(' ').find(|part| text.contains(part));
-    part.or_else(|| WHOLE_WORDS.into_iter().find(|word| *word == text))
-}
-
-/// Returns true if a value says that an operation succeeded, or that there was no error.
-pub(super) fn indicates_no_error(said: &Edn) -> bool {
-    is_success(said)
-        || known_word_meaning(said) == Some(OutcomeMeaning::Ok)
-        || is_one_of(NO_ERRORS, &normalize_name(&mapping_entry_name(said)))
-}
-
-/// Like [`is_error`], for a value that is known to be a status or an error.
-fn is_error_status(said: &Edn) -> bool {
-    is_error(said)
-        || status_code(said).is_some_and(|code| (500..600).contains(&code))
-        || contains_any(ERRORS_IN_MESSAGES, &mapping_entry_name(said).to_ascii_lowercase())
-}
-
-/// Returns true if a value says that the key does not exist.
-pub(super) fn is_not_found(said: &Edn) -> bool {
-    let text = normalize_name(&mapping_entry_name(said));
-    let rest = NOT_FOUND_PREFIXES
-        .iter()
-        .fold(text.as_str(), |rest, prefix| rest.strip_prefix(prefix).unwrap_or(rest));
-    status_code(said) == Some(404) || is_one_of(NOT_FOUND, rest) || contains_any(NOT_FOUND_PHRASES, &text)
-}
-
-/// Like [`is_not_found`], for a text that could also be a value.
-fn is_not_found_phrase(text: &str) -> bool {
-    let text = normalize_name(text);
-    is_one_of("notfound errnotfound", &text) || is_one_of(NOT_FOUND_PHRASES, &text)
-}
-
-/// Like [`is_not_found_phrase`], but quick for most values. Shorter words, such as "missing" and "404", are likely enough
-/// to be stored values.
-pub(super) fn may_be_not_found_phrase(text: &str) -> bool {
-    (5..32).contains(&text.len()) && text.contains(['N', 'n']) && is_not_found_phrase(text)
-}
-
-fn may_be_not_found(said: &Edn) -> bool {
-    let text = normalize_name(&mapping_entry_name(said));
-    contains_any(MAYBE_NOT_FOUND, &text) && !contains_any(INFRASTRUCTURE, &text)
-}
-
-/// Returns the meaning of a flag with a known name: the value that says something, and what it says.
-fn known_flag_meaning(field: &Field) -> Option<(bool, OutcomeMeaning)> {
-    Some(match field.normalized.as_str() {
-        "found" | "exists" | "exist" | "present" | "hasvalue" => (false, OutcomeMeaning::Absent),
-        "notfound" | "missing" | "absent" | "empty" | "isnil" => (true, OutcomeMeaning::Absent),
-        "unknown" | "timeout" | "timedout" | "failed" | "indeterminate" | "ambiguous" => (true, OutcomeMeaning::Info),
-        "swapped" => (false, OutcomeMeaning::Info),
-        _ => return None,
-    })
+fn may_have_condition(function: &Function) -> bool {
+    matches!(function.usual, "put" | "write" | "delete" | "cas")
 }
 
 /// A signal's meaning for one function.
@@ -291,6 +152,9 @@ impl OutcomeSignal {
             },
             (None, _) if is_not_found(&self.word) => (OutcomeMeaning::Absent, Precedence::NotFound),
             (None, SignalSource::Type) => return None,
+            (None, _) if may_have_condition(function) && is_mismatch(&self.word) => {
+                (OutcomeMeaning::Fail, Precedence::Failure)
+            }
             (None, SignalSource::Outcome) if is_success(&self.word) => (OutcomeMeaning::Ok, Precedence::NoError),
             (None, SignalSource::Error) if self.is_no_error() => (OutcomeMeaning::Ok, Precedence::NoError),
             (None, _) => (OutcomeMeaning::Info, Precedence::Message),
@@ -341,7 +205,7 @@ struct OutcomeCase {
     decisive: Option<usize>,
     /// The meaning of the signals together, which overrides the decisive one.
     combined: Option<CombinedOutcome>,
-    first: Position,
+    first: Place,
     count: usize,
     /// True if such an operation returned nothing, or a zero value.
     has_empty_output: bool,
@@ -383,13 +247,13 @@ impl OutcomeTable {
     /// Returns the outcome of an operation with these signals.
     pub fn resolve(
         &mut self,
-        at: Position,
+        at: Place,
         (function, has_empty_output): (&Function, bool),
         signals: Vec<OutcomeSignal>,
         fields: &FieldTable,
         mapping: &Mapping,
     ) -> ResolvedOutcome {
-        let is_it = |case: &OutcomeCase| case.signals == signals && case.function.name == function.name;
+        let is_it = |case: &OutcomeCase| case.signals == signals && case.function == *function;
         let index = self.cases.iter().position(is_it).unwrap_or_else(|| {
             let case = OutcomeCase::new(at, function, signals, fields, mapping);
             self.record_matches(&function.name, &case.signals, fields, mapping);
@@ -537,8 +401,58 @@ impl OutcomeTable {
         entries
     }
 
+    /// Returns a phrase for each error that leaves its operations indeterminate only because its meaning is unknown.
+    pub fn unknown_errors(&self, fields: &FieldTable) -> Vec<String> {
+        let unknown = self.cases.iter().filter_map(|case| {
+            let index = case.decisive.filter(|_| case.combined.is_none())?;
+            let (signal, weighted) = (&case.signals[index], case.meanings[index]?);
+            let is_unknown = weighted.weight == Precedence::Message
+                && !weighted.is_stated
+                && !matches!(signal.word, Edn::Nil | Edn::Bool(_))
+                && !names_known_cause(&signal.word)
+                && !is_not_found(&signal.word);
+            is_unknown.then(|| {
+                format!(
+                    "operations with the outcome {}",
+                    abbreviate(&Edn::Text(signal.entry_name(fields)))
+                )
+            })
+        });
+        Vec::from_iter(unknown.collect::<BTreeSet<_>>())
+    }
+
+    /// Returns the readings in which a delete that returned false has found nothing, and has not failed.
+    pub fn delete_trials(&self, fields: &FieldTable) -> impl Iterator<Item = Trial> {
+        let deletes = self.cases.iter().filter(|case| case.function.usual == "delete");
+        deletes.filter_map(|case| {
+            let index = case.decisive?;
+            let (signal, weighted) = (&case.signals[index], case.meanings[index]?);
+            (weighted.weight == Precedence::False && !weighted.is_stated && fields[signal.field].has_results())
+                .then_some(())?;
+            let word = signal.entry_name(fields);
+            let name = format!("{}: {word}", case.function.name);
+            let absent = OutcomeMeaning::Absent.name();
+            let mut mapping = Mapping::default();
+            mapping.insert(Section::Outcomes, &name, absent);
+            mapping.insert(Section::Values, &case.function.name, ValueUse::Found.name());
+            Some(Trial {
+                kind: TrialKind::Detail,
+                question: Ambiguity {
+                    at: case.first,
+                    section: Section::Outcomes,
+                    name,
+                    guess: Some(weighted.meaning.name()),
+                    alternatives: vec![absent],
+                    problem: format!("it is unclear what {word:?} means for {}", case.function.name),
+                },
+                readings: vec![(absent, mapping)],
+                covers: Vec::new(),
+            })
+        })
+    }
+
     /// Returns the flags that occurred, each with its position and true if it may affect an outcome.
-    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Position, bool)> {
+    pub fn seen_flag_fields(&self, fields: &FieldTable) -> Vec<(FieldId, Place, bool)> {
         let mut flags = Vec::new();
         for case in &self.cases {
             for (signal, weighted) in case.signals.iter().zip(&case.meanings) {
@@ -636,7 +550,7 @@ impl OutcomeTable {
 
 impl OutcomeCase {
     fn new(
-        first: Position,
+        first: Place,
         function: &Function,
         signals: Vec<OutcomeSignal>,
         fields: &FieldTable,
@@ -704,17 +618,22 @@ impl OutcomeCase {
         if is_read && let Some((signal, _)) = guessed.find(|(signal, _)| may_be_not_found(&signal.word)) {
             return vec![(signal, vec![OutcomeMeaning::Absent])];
         }
+        let is_cas = self.function.usual == "cas";
+        // A store must not reject a compare-and-set whose condition holds, but a client that retries can make it seem so.
+        if is_cas && !weighted.is_stated && is_mismatch(&signal.word) {
+            return vec![(signal, vec![OutcomeMeaning::Mismatch])];
+        }
         let field = &fields[signal.field];
         let (may_be_ok, may_be_absent, may_be_fail) = match (weighted.weight, &signal.word) {
             _ if weighted.is_stated => (false, false, false),
             (Precedence::False, _) => {
                 // Go's `ok` has many meanings, and is false wherever it was not set.
                 let is_go = field.scope == FieldScope::Output
-                    || ["ok", "swapped", "output"].contains(&field.normalized.as_str());
+                    || ["ok", "swapped", "output"].contains(&field.normalized.as_str())
+                    || is_cas && field.has_results();
                 let mut weights = others.filter_map(|(_, weighted)| weighted.map(|weighted| weighted.weight));
                 let is_unexplained = is_go && !weights.clone().any(|weight| weight == Precedence::Message);
                 let has_absent_flag = weights.any(|weight| weight == Precedence::AbsentFlag);
-                let is_cas = self.function.usual == "cas";
                 let may_be_absent = has_empty_output && !(has_absent_flag && has_succeeded);
                 (
                     is_unexplained && !is_cas && !has_succeeded,
@@ -724,6 +643,7 @@ impl OutcomeCase {
             }
             (Precedence::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
             (Precedence::Message, Edn::Nil) => (!has_succeeded, false, false),
+            (Precedence::Message, word) if is_cas && may_be_mismatch(word) => (false, false, true),
             (Precedence::Message, word) if !is_error_status(word) && !is_not_found(word) => match signal.source {
                 SignalSource::Error => (
                     matches!(word, Edn::Int(_)) && !has_succeeded,

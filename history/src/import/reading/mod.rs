@@ -19,6 +19,8 @@ use std::io;
 use super::edn::{Edn, Position};
 use super::interpretation::Interpretation;
 use super::mapping::ReadOptions;
+use super::place::Place;
+pub(super) use super::place::{PlacedError, PlacedRow};
 use crate::event::{Ending, Event, Invocation};
 use crate::id::{NodeId, Seq};
 use crate::value::Value;
@@ -92,8 +94,8 @@ pub struct RowError {
     pub what: String,
 }
 
-pub(super) fn row_error<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
-    Err(RowError { at, what: what.into() })
+pub(super) fn row_error<T>(at: Place, what: impl Into<String>) -> Result<T, PlacedError> {
+    Err(PlacedError { at, what: what.into() })
 }
 
 /// A history read from rows.
@@ -110,25 +112,29 @@ pub struct Reading {
 /// Reads the rows of a history by the rules above.
 pub fn read(rows: Vec<Row>) -> Result<Reading, RowError> {
     let mut packed = Rows::default();
-    rows.iter().for_each(|row| packed.push(row));
-    drop(rows);
+    rows.into_iter().for_each(|row| packed.push(&row.into()));
     let mut reading = Reading::default();
     let mut metadata = ImportMetadata::default();
-    for_each_event(packed, &ReadOptions::default(), &mut metadata, &mut |event, at| {
-        reading.events.push(event);
-        reading.positions.push(at);
-        Ok(())
-    })?;
+    for_each_event(
+        packed,
+        &ReadOptions::default(),
+        &mut metadata,
+        &mut |event, at: Place| {
+            reading.events.push(event);
+            reading.positions.push(at.position());
+            Ok(())
+        },
+    )?;
     reading.notes = metadata.notes;
     Ok(reading)
 }
 
 /// Receives each event with the position of its row, and may reject it with a reason.
 pub(super) trait EventSink {
-    fn put(&mut self, event: Event, at: Position) -> io::Result<()>;
+    fn put(&mut self, event: Event, at: Place) -> io::Result<()>;
 
     /// Receives an invocation or a successful completion that still lacks its `value`.
-    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Position) -> io::Result<()> {
+    fn put_transaction(&mut self, event: Event, value: PackedTransaction<'_>, at: Place) -> io::Result<()> {
         self.put(with_transaction(event, value), at)
     }
 
@@ -137,7 +143,7 @@ pub(super) trait EventSink {
         &mut self,
         call: InvocationView<'_>,
         fields: &[(&str, ValueView<'_>)],
-        at: Position,
+        at: Place,
     ) -> io::Result<()> {
         let input = fields.iter().map(|(name, value)| (*name, value.to_value()));
         let invocation = Invocation {
@@ -156,8 +162,8 @@ pub(super) trait EventSink {
     }
 }
 
-impl<F: FnMut(Event, Position) -> io::Result<()>> EventSink for F {
-    fn put(&mut self, event: Event, at: Position) -> io::Result<()> {
+impl<F: FnMut(Event, Place) -> io::Result<()>> EventSink for F {
+    fn put(&mut self, event: Event, at: Place) -> io::Result<()> {
         self(event, at)
     }
 }
@@ -192,7 +198,7 @@ pub(super) struct ImportMetadata {
     /// True if an excerpt was requested, but no row is missing: only the initial state is unknown.
     pub lacks_only_initial_state: bool,
     /// The row that makes `is_excerpt` a guess, with the reason.
-    pub doubt_about_beginning: Option<RowError>,
+    pub doubt_about_beginning: Option<PlacedError>,
     /// True for a report of etcd's robustness tests that may have watches.
     pub has_watches: bool,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
@@ -205,7 +211,7 @@ pub(super) fn for_each_event(
     options: &ReadOptions,
     metadata: &mut ImportMetadata,
     each: &mut dyn EventSink,
-) -> Result<(), RowError> {
+) -> Result<(), PlacedError> {
     let mut clients = clients::assign_client_numbers(&mut rows);
     metadata.lacks_clients = rows.heads.iter().any(|head| head.who == rows::ProcessKey::Anonymous);
     order::sort_rows(&mut rows, &mut clients)?;
@@ -243,7 +249,7 @@ pub(super) fn for_each_event(
             &mut look,
         )?;
         for (event, at) in earlier.prior_write_events(metadata.lacks_only_initial_state, &mut clients)? {
-            each.put(event, at).map_err(|error| RowError {
+            each.put(event, at).map_err(|error| PlacedError {
                 at,
                 what: error.to_string(),
             })?;

@@ -11,17 +11,18 @@
 //!
 //! An indeterminate operation may still be running, so its client continues its session as another process.
 
+use crate::import::place::Place;
 use std::collections::BTreeMap;
 
 use super::super::clock::TimeNotation;
-use super::super::edn::Position;
+use super::super::edn::Edn;
 use super::clients::ClientNumbering;
 use super::keys::KeyExtractor;
 use super::plain::PlainEvents;
 use super::rows::{ProcessKey, RowHeader, Rows};
 use super::signatures::FunctionSignatures;
 use super::values::{OpenOperation, empty_as_nil, invocation_value, is_transaction, operation_input, operation_output};
-use super::{EventSink, ImportMetadata, Row, RowError, Who, faults, row_error, with_transaction};
+use super::{EventSink, ImportMetadata, PlacedError, PlacedRow, Who, faults, row_error, value_of, with_transaction};
 use crate::event::{Cause, CauseCode, Completion, Ending, Event, Invocation, Phase, PhaseEvent, completion_event};
 use crate::fields::Fields;
 use crate::id::{NodeId, ProcessId, Seq};
@@ -34,7 +35,7 @@ pub(super) fn add_missing_invocations(
     rows: &mut Rows,
     clients: &mut ClientNumbering,
     is_for_model: bool,
-) -> Result<(), RowError> {
+) -> Result<(), PlacedError> {
     let is_transaction = |head: &RowHeader| is_transaction(&rows.value(head));
     let has_ends_only = rows.client_rows().all(|head| head.ending.is_some());
     let anonymous = || rows.client_rows().filter(|head| head.who == ProcessKey::Anonymous);
@@ -79,7 +80,7 @@ pub(super) fn add_missing_invocations(
     let mut beginning = |index: usize, is_later: bool| {
         let row = rows.unpack_row(&heads[index]);
         let has_one_value = is_for_model && !super::is_transaction(&row.value);
-        let mut head = rows.pack(&Row {
+        let mut head = rows.pack(&PlacedRow {
             ending: None,
             value: if has_one_value {
                 row.value.clone()
@@ -142,7 +143,7 @@ pub(super) fn pair_rows(
     keys: &mut KeyExtractor,
     seq: Seq,
     each: &mut dyn EventSink,
-) -> Result<(), RowError> {
+) -> Result<(), PlacedError> {
     let mut pairing = PairingState {
         times: TimeConverter::from_times(rows.client_rows().map(RowHeader::time_ns)),
         processes: ClientProcesses::default(),
@@ -180,12 +181,15 @@ pub(super) fn pair_rows(
             let time_ns = pairing.time_of(&row);
             pairing.seq.0 += 1;
             each.put(Event::Phase(PhaseEvent { seq, time_ns, phase }), at)
-                .map_err(|error| RowError {
+                .map_err(|error| PlacedError {
                     at,
                     what: error.to_string(),
                 })?;
         }
         pairing.append_row_events(row, &mut events)?;
+        if let (Some(details), Some(event)) = (rows.details(head), events.last_mut()) {
+            add_details(event, &details);
+        }
         for event in events.drain(..) {
             pairing.seq.0 += 1;
             let session = match &event {
@@ -198,13 +202,30 @@ pub(super) fn pair_rows(
                 (None, Some(session)) => each.put(with_session(event, *session), at),
                 (None, None) => each.put(event, at),
             };
-            put.map_err(|error| RowError {
+            put.map_err(|error| PlacedError {
                 at,
                 what: error.to_string(),
             })?;
         }
     }
     Ok(())
+}
+
+/// Adds fields to the input or the output of an event. Those of a read include its value.
+fn add_details(event: &mut Event, details: &Edn) {
+    let Value::Map(mut fields) = value_of(details) else {
+        return;
+    };
+    let value = match event {
+        Event::Invoke(call) => &mut call.input,
+        Event::Ok(end) => &mut end.output,
+        _ => return,
+    };
+    if let (Value::Map(others), None) = (&*value, fields.get("value")) {
+        let missing: Vec<_> = others.iter().filter(|(name, _)| fields.get(name).is_none()).collect();
+        fields.extend(missing.into_iter().map(|(name, value)| (name, value.clone())));
+    }
+    *value = Value::Map(fields);
 }
 
 /// Marks an invocation as continuing the session of another process.
@@ -234,11 +255,11 @@ struct PairingState<'a> {
 
 impl PairingState<'_> {
     /// Returns the time of the next event, or the label in its place.
-    fn time_of(&mut self, row: &Row) -> u64 {
+    fn time_of(&mut self, row: &PlacedRow) -> u64 {
         self.time_at(row.at, row.time_ns)
     }
 
-    fn time_at(&mut self, at: Position, time_ns: Option<i64>) -> u64 {
+    fn time_at(&mut self, at: Place, time_ns: Option<i64>) -> u64 {
         let time_ns = self.times.row_time_ns(time_ns, self.seq);
         match self.form.label {
             None => time_ns,
@@ -256,7 +277,7 @@ impl PairingState<'_> {
         head: &RowHeader,
         plain: &PlainEvents,
         each: &mut dyn EventSink,
-    ) -> Result<bool, RowError> {
+    ) -> Result<bool, PlacedError> {
         let ProcessKey::Number(client) = head.who else {
             return Ok(false);
         };
@@ -278,14 +299,14 @@ impl PairingState<'_> {
             (moment, ProcessId(client)),
             each,
         );
-        put.map(|()| true).map_err(|error| RowError {
+        put.map(|()| true).map_err(|error| PlacedError {
             at: row.at,
             what: error.to_string(),
         })
     }
 
     /// Appends the events of a row: one, unless it belongs to the nemesis.
-    fn append_row_events(&mut self, row: Row, events: &mut Vec<Event>) -> Result<(), RowError> {
+    fn append_row_events(&mut self, row: PlacedRow, events: &mut Vec<Event>) -> Result<(), PlacedError> {
         let seq = self.seq;
         let time_ns = self.time_of(&row);
         let Who::Number(client) = row.who else {

@@ -2,17 +2,18 @@
 //!
 //! The meaning of a row may depend on any other, so all are held until they are paired. The data that determines their
 //! order is in a [`RowHeader`]; the rest is serialized, since plain values would take ten times the memory, and becomes a
-//! [`Row`] again when it is needed.
+//! [`PlacedRow`] again when it is needed.
 
+use crate::import::place::Place;
 use std::collections::BTreeMap;
 
 use super::super::clock::{RecordedTime, TimeNotation};
-use super::super::edn::{Edn, Position};
+use super::super::edn::Edn;
 use super::super::row::ParsedRow;
 use super::super::row_scanner::ScannedRow;
 use super::keys::KeyValuePairEvidence;
 use super::packed::{PackedTransaction, StepNames};
-use super::{Row, Who, packed};
+use super::{PlacedRow, Who, packed};
 use crate::binary::bytes::{Cursor, put_two_bytes, put_varint};
 use crate::event::Ending;
 use crate::id::NodeId;
@@ -60,13 +61,15 @@ pub(super) struct RowHeader {
     /// True if it is a half of a whole operation on a register, whose key and values are numbers, strings or nil, and
     /// which has the form of an earlier operation.
     pub is_plain: bool,
+    /// True if [`ParsedRow::details`] follow its packed data.
+    has_details: bool,
     /// The names of its steps, if its value is a [`PackedTransaction`].
     steps: StepNames,
 }
 
 /// The content of a [plain](RowHeader::is_plain) row.
 pub(super) struct PlainRow<'a> {
-    pub at: Position,
+    pub at: Place,
     /// The expected value if the function has one, and the value.
     pub values: [ValueView<'a>; 2],
     pub key: Option<ValueView<'a>>,
@@ -126,7 +129,7 @@ impl Interner {
 
 impl Rows {
     /// Appends a row.
-    pub fn push(&mut self, row: &Row) {
+    pub fn push(&mut self, row: &PlacedRow) {
         let head = self.pack(row);
         self.heads.push(head);
     }
@@ -134,8 +137,15 @@ impl Rows {
     /// Appends the rows that a row of a file stands for.
     pub fn extend(&mut self, parsed: &ParsedRow) {
         self.is_whole |= parsed.is_whole;
-        for (row, clock) in &parsed.rows {
+        for (index, (row, clock)) in parsed.rows.iter().enumerate() {
             let mut head = self.pack(row);
+            if let Some(details) = parsed.details.get(index).filter(|details| !details.is_empty()) {
+                let pairs = details
+                    .iter()
+                    .map(|(name, value)| (Edn::Text((*name).to_owned()), value.clone()));
+                packed::pack_value(&mut self.rest, &Edn::Map(pairs.collect()));
+                head.has_details = true;
+            }
             head.clock = *clock;
             if let (ProcessKey::Number(process), Some(session)) = (head.who, parsed.session)
                 && self.file_starts.is_empty()
@@ -161,11 +171,11 @@ impl Rows {
     /// Returns the content of a [plain](RowHeader::is_plain) row, without copying it.
     pub(super) fn unpack_plain(&self, head: &RowHeader) -> PlainRow<'_> {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let [line, column, _, has_error] = [(); 4].map(|()| cursor.read_varint() as usize);
+        let [line, column, file, _, has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
         let values = packed::view_simple_values(&mut cursor);
         let mut next = |is_there: bool| is_there.then(|| packed::view_simple_values(&mut cursor)[1]);
         PlainRow {
-            at: Position { line, column },
+            at: Place { file, line, column },
             values,
             key: next(head.has_key),
             error: next(has_error == 1).and_then(ValueView::as_text),
@@ -173,10 +183,11 @@ impl Rows {
     }
 
     /// Appends a row whose `value` is packed already. Returns true if the row names its object.
-    pub fn push_scanned_row(&mut self, at: Position, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
+    pub fn push_scanned_row(&mut self, at: Place, function: &str, row: &ScannedRow<'_>, value: &[u8]) -> bool {
         let rest = self.rest.len();
         put_varint(&mut self.rest, at.line as u64);
         put_varint(&mut self.rest, at.column as u64);
+        put_varint(&mut self.rest, at.file as u64);
         // It has neither a node nor an error.
         put_two_bytes(&mut self.rest, [0, 0]);
         self.rest.extend_from_slice(value);
@@ -197,6 +208,7 @@ impl Rows {
             is_final: false,
             has_one_value: false,
             is_plain: false,
+            has_details: false,
             steps: if value.len() <= PackedTransaction::BYTES_MAX {
                 row.steps
             } else {
@@ -249,10 +261,16 @@ impl Rows {
     }
 
     /// Packs a row whose position is not known yet.
-    pub(super) fn pack(&mut self, row: &Row) -> RowHeader {
+    pub(super) fn pack(&mut self, row: &PlacedRow) -> RowHeader {
         let begin = self.rest.len();
         let node = row.node.map_or(0, |node| usize::from(node.0) + 1);
-        for number in [row.at.line, row.at.column, node, usize::from(row.error.is_some())] {
+        for number in [
+            row.at.line,
+            row.at.column,
+            row.at.file,
+            node,
+            usize::from(row.error.is_some()),
+        ] {
             put_varint(&mut self.rest, number as u64);
         }
         let error = row.error.clone().map(Edn::Text);
@@ -277,22 +295,23 @@ impl Rows {
             is_final: false,
             has_one_value: false,
             is_plain: false,
+            has_details: false,
             steps: StepNames::default(),
         }
     }
 
     /// Returns the row of a head.
-    pub(super) fn unpack_row(&self, head: &RowHeader) -> Row {
+    pub(super) fn unpack_row(&self, head: &RowHeader) -> PlacedRow {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
-        let [line, column, node, has_error] = [(); 4].map(|()| cursor.read_varint() as usize);
+        let [line, column, file, node, has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
         let value = packed::unpack_value(&mut cursor);
         let key = head.has_key.then(|| packed::unpack_value(&mut cursor));
         let error = match (has_error == 1).then(|| packed::unpack_value(&mut cursor)) {
             Some(Edn::Text(error)) => Some(error),
             _ => None,
         };
-        Row {
-            at: Position { line, column },
+        PlacedRow {
+            at: Place { file, line, column },
             who: match head.who {
                 ProcessKey::Number(number) => Who::Number(number),
                 ProcessKey::Name(name) => Who::Name(self.interned_name(name).into()),
@@ -312,7 +331,7 @@ impl Rows {
 
     /// Returns the row of a transaction without its value, and the value in packed form. `None` if it is not a client's
     /// invocation or successful completion that was appended by [`push_scanned_row`](Self::push_scanned_row).
-    pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(Row, PackedTransaction<'_>)> {
+    pub(super) fn unpack_transaction(&self, head: &RowHeader) -> Option<(PlacedRow, PackedTransaction<'_>)> {
         let (ProcessKey::Number(client), None | Some(Ending::Ok), "txn") = (head.who, head.ending, self.function(head))
         else {
             return None;
@@ -323,9 +342,10 @@ impl Rows {
         let mut cursor = Cursor::new(&self.rest[head.rest..]);
         let line = cursor.read_varint() as usize;
         let column = cursor.read_varint() as usize;
+        let file = cursor.read_varint() as usize;
         cursor.read_bytes(2);
-        let row = Row {
-            at: Position { line, column },
+        let row = PlacedRow {
+            at: Place { file, line, column },
             who: Who::Number(client),
             ending: head.ending,
             function: "txn".to_owned(),
@@ -344,6 +364,15 @@ impl Rows {
                 steps: head.steps,
             },
         ))
+    }
+
+    /// Returns the further fields of a row's input or output as a map, if it has any.
+    pub(super) fn details(&self, head: &RowHeader) -> Option<Edn> {
+        let mut cursor = Cursor::new(&self.rest[head.has_details.then_some(head.rest)?..]);
+        let [.., has_error] = [(); 5].map(|()| cursor.read_varint() as usize);
+        std::iter::repeat_with(|| packed::unpack_value(&mut cursor))
+            .take(2 + usize::from(head.has_key) + has_error)
+            .last()
     }
 
     /// Returns the value of a row.

@@ -5,14 +5,15 @@
 //! `value` column has arguments and results in it. So each function has a [`ValueUse`], from the mapping or else from
 //! all of its operations.
 
+use crate::import::place::Place;
 use std::collections::BTreeMap;
 
-use super::super::edn::{Edn, Position};
+use super::super::edn::Edn;
 use super::super::fields::is_go_zero_value;
 use super::super::functions::canonical_name;
 use super::super::interpretation::{Ambiguity, Interpretation, MappingEntry};
 use super::super::mapping::{Mapping, Section};
-use super::Row;
+use super::PlacedRow;
 use super::rows::{ProcessKey, Rows};
 use super::values::{is_transaction, is_write, key_field, value_of};
 use crate::event::Ending;
@@ -32,10 +33,32 @@ pub(in super::super) enum ValueUse {
     Input,
     Output,
     Both,
+    /// A change returns the value that it has replaced.
+    Previous,
+    /// A change returns the value that it has made.
+    New,
+    /// A delete reports whether there was a value.
+    Found,
 }
 
 impl ValueUse {
-    pub const ALL: [Self; 3] = [Self::Input, Self::Output, Self::Both];
+    pub const ALL: [Self; 6] = [
+        Self::Input,
+        Self::Output,
+        Self::Both,
+        Self::Previous,
+        Self::New,
+        Self::Found,
+    ];
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|value_use| value_use.name() == name)
+    }
+
+    /// Returns true if it gives a meaning to the result of a change.
+    pub fn is_detail(self) -> bool {
+        matches!(self, Self::Previous | Self::New | Self::Found)
+    }
 
     /// Returns its name in a mapping.
     pub fn name(self) -> &'static str {
@@ -43,13 +66,16 @@ impl ValueUse {
             Self::Input => "input",
             Self::Output => "output",
             Self::Both => "both",
+            Self::Previous => "previous",
+            Self::New => "new",
+            Self::Found => "found",
         }
     }
 }
 
 /// The properties of all operations of one function.
 struct FunctionUsage {
-    first: Position,
+    first: Place,
     /// True if an operation has only one value, for its input and its output.
     has_one_value: bool,
     /// True if a successful operation has an output.
@@ -88,10 +114,7 @@ impl FunctionSignatures {
     pub fn infer(rows: &Rows, mapping: &Mapping, interpretation: &mut Interpretation) -> Self {
         let mut signatures = BTreeMap::new();
         for (function, evidence) in usage_by_function(rows) {
-            let stated = mapping.get(Section::Values, &function);
-            let stated = ValueUse::ALL
-                .into_iter()
-                .find(|value_use| Some(value_use.name()) == stated);
+            let stated = mapping.get(Section::Values, &function).and_then(ValueUse::named);
             let (value_use, other) =
                 stated.map_or_else(|| evidence.infer_value_use(&function), |stated| (stated, None));
             interpretation
@@ -115,12 +138,12 @@ impl FunctionSignatures {
         Self(signatures)
     }
 
-    fn value_use_of(&self, row: &Row) -> ValueUse {
+    fn value_use_of(&self, row: &PlacedRow) -> ValueUse {
         self.0.get(&row.function).copied().unwrap_or(ValueUse::Both)
     }
 
     /// Returns the input of an invocation.
-    pub fn input(&self, row: &Row) -> Value {
+    pub fn input(&self, row: &PlacedRow) -> Value {
         let values = match &row.value {
             _ if self.value_use_of(row) == ValueUse::Output => Vec::new(),
             Edn::List(pair) if is_cas(row) && pair.len() == 2 => vec![("expect", &pair[0]), ("value", &pair[1])],
@@ -136,7 +159,7 @@ impl FunctionSignatures {
     }
 
     /// Returns the output of a successful completion.
-    pub fn output(&self, row: &Row) -> Value {
+    pub fn output(&self, row: &PlacedRow) -> Value {
         match &row.value {
             value if *value != Edn::Nil && self.value_use_of(row) != ValueUse::Input => value_of(value),
             // As in Tribunal's own histories.
@@ -146,7 +169,7 @@ impl FunctionSignatures {
     }
 }
 
-fn is_cas(row: &Row) -> bool {
+fn is_cas(row: &PlacedRow) -> bool {
     canonical_name(&row.function) == Some("cas")
 }
 

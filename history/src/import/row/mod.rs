@@ -4,24 +4,31 @@
 //! times, or no operation at all: a phase, a marker, a log line. Three tables give it meaning, each from the user's
 //! mapping first and from the usual words second: [`super::fields`], [`super::functions`] and [`super::outcome`].
 
+mod details;
+mod durations;
 mod fast_path;
 mod outcome_fields;
+mod requests;
 mod summary;
 
+use self::durations::Durations;
+use self::requests::{OpenRequest, OpenRequests, rename_porcupine_event};
 use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
-use super::fields::{FieldId, FieldScope, FieldTable, RowCells};
+use super::fields::{FieldId, FieldScope, FieldTable, RowCells, is_go_zero_value};
 use super::functions::{Function, FunctionTable, is_builtin_function};
+use super::ignored::IgnoredData;
 use super::interpretation::Ambiguity;
 use super::mapping::{ReadOptions, Section};
 use super::outcome::{OutcomeMeaning, OutcomeSignal, OutcomeTable, SignalSource, known_word_meaning};
 use super::reading::{
-    Row, RowError, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input, pad_read_steps,
-    row_error, strip_read_results,
+    PlacedError, PlacedRow, Who, abbreviate, has_key, is_transaction, is_write, mapping_entry_name, needs_input,
+    pad_read_steps, row_error, strip_read_results,
 };
 use super::suspect_fields::PossibleOutcomeTable;
 use super::vocabulary::{FieldRole, normalize_name};
 use crate::event::Ending;
+use crate::import::place::Place;
 use crate::operation::SESSION_FIELD;
 
 /// Number of facts that the row of an operation has at least, among the function, the client, and a start or an end.
@@ -35,7 +42,7 @@ const SUMMARIES: [&str; 7] = ["total", "subtotal", "grandtotal", "sum", "average
 pub(super) struct ParsedRow {
     /// The invocation or the completion of an operation, or both, or an action of the nemesis; empty if it is no
     /// operation.
-    pub rows: Vec<(Row, TimeNotation)>,
+    pub rows: Vec<(PlacedRow, TimeNotation)>,
     /// True if it is a whole operation of a client, with its completion if there is one.
     pub is_whole: bool,
     /// True if it is marked as a final read.
@@ -46,6 +53,8 @@ pub(super) struct ParsedRow {
     pub session: Option<u32>,
     /// See [`RowCells::request_id`].
     pub request_id: Option<u64>,
+    /// For each of the first two rows, further fields of its input or its output.
+    pub details: [Vec<(&'static str, Edn)>; 2],
 }
 
 /// Reads the rows of one file, and records how it read them.
@@ -63,19 +72,22 @@ pub(super) struct RowParser<'a> {
     has_keys: bool,
     operations: usize,
     /// Number of rows that are not operations, and the position of the first.
-    skipped: Option<(usize, Position)>,
+    skipped: Option<(usize, Place)>,
     /// The unknown fields of the first such row.
     first_unknown: Vec<(FieldId, Edn)>,
     /// The first read that has a value of its own and its outcome as `result`.
-    result_as_outcome: Option<Position>,
+    result_as_outcome: Option<Place>,
     /// The first read whose `result` was taken for its value, although it has an empty `value`.
-    result_as_value: Option<(Position, FieldId)>,
+    result_as_value: Option<(Place, FieldId)>,
     /// The first row that is a part of an operation, and the first that is a whole one.
-    first_part: Option<Position>,
-    first_whole: Option<Position>,
+    first_part: Option<Place>,
+    first_whole: Option<Place>,
     pairs: KeyValuePairStats,
-    /// The first `add` that returned a number, which no built-in specification checks.
-    first_returned_sum: Option<Position>,
+    ignored: IgnoredData,
+    durations: Durations,
+    requests: OpenRequests,
+    /// True if the mapping asks for versions or results to be checked.
+    has_details: bool,
 }
 
 /// The values of a file without invocations. The invocation of a read, `[key nil]`, would show that values contain keys;
@@ -86,9 +98,9 @@ struct KeyValuePairStats {
     has_others: bool,
     /// The first part of the first pair, and the position of a pair with another first part.
     first: Option<Edn>,
-    other: Option<Position>,
+    other: Option<Place>,
     /// The first acquire of a pair, which may be a key and an owner. Locks have no reads that would tell.
-    first_lock: Option<Position>,
+    first_lock: Option<Place>,
 }
 
 impl<'a> RowParser<'a> {
@@ -110,7 +122,10 @@ impl<'a> RowParser<'a> {
             first_part: None,
             first_whole: None,
             pairs: KeyValuePairStats::default(),
-            first_returned_sum: None,
+            ignored: IgnoredData::default(),
+            durations: Durations::default(),
+            requests: OpenRequests::default(),
+            has_details: options.mapping.has_details() && !options.is_for_model,
         }
     }
 
@@ -122,18 +137,19 @@ impl<'a> RowParser<'a> {
     /// Records the number of log lines between the rows of a file, and the position of the first.
     pub fn record_skipped_lines(&mut self, logged: Option<(usize, Position)>) {
         let Some((lines, at)) = logged else { return };
-        let at = at.in_file(self.file);
+        let at = Place::new(self.file, at);
         let (count, first) = self.skipped.get_or_insert((0, at));
         *count += lines;
-        if at.line < first.line {
+        if at < *first {
             *first = at;
         }
     }
 
     /// Reads a row.
-    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, RowError> {
-        let at = at.in_file(self.file);
+    pub fn parse(&mut self, at: Position, row: Edn) -> Result<ParsedRow, PlacedError> {
+        let at = Place::new(self.file, at);
         let mut pairs = row_fields(at, row)?;
+        rename_porcupine_event(&mut pairs);
         let session = pairs
             .extract_if(
                 ..,
@@ -143,27 +159,56 @@ impl<'a> RowParser<'a> {
         let session = session.and_then(|(_, process)| as_integer(&process)?.try_into().ok());
 
         let mut cells = self.fields.cells_by_role(at, pairs, self.options)?;
-        let who = match cells.get(FieldRole::Client) {
+        let mut who = match cells.get(FieldRole::Client) {
             None => Who::Nobody,
-            Some(client) => Who::of(client).ok_or_else(|| RowError {
+            Some(client) => Who::of(client).ok_or_else(|| PlacedError {
                 at,
                 what: format!("expected a number or a name as :process, found {}", abbreviate(client)),
             })?,
         };
         let row_type = self.row_type(&cells);
+        self.apply_duration(at, (&who, row_type), &mut cells)?;
         let is_whole = row_type != Some(OutcomeMeaning::Invoke) && cells.start.is_some();
-        if !self.is_operation(&mut cells, &who, row_type, is_whole) {
+        let is_completion = !is_whole && row_type.is_some_and(|meaning| meaning != OutcomeMeaning::Invoke);
+        // A return may have only the ID of its request.
+        let caller = cells
+            .request_id
+            .filter(|_| row_type == Some(OutcomeMeaning::Return) && cells.get(FieldRole::Function).is_none());
+        let caller = caller.and_then(|id| self.requests.client_of(id));
+        if let Some(caller) = caller {
+            who = caller;
+        } else if !self.is_operation(&mut cells, &who, row_type, is_whole) {
             return self.skip_row(at, &cells);
         }
         self.operations += 1;
-        let Some(function) = self.parse_function(at, &mut cells, &who)? else {
+        // Jepsen's rows all have their function, and most of them do not come here.
+        let is_tracked = !is_whole
+            && cells
+                .field(FieldRole::Function)
+                .is_none_or(|id| !self.fields[id].is_jepsen);
+        let request = (is_tracked && is_completion)
+            .then(|| self.requests.end(&who, cells.request_id))
+            .flatten();
+        let function = match &request {
+            Some(request) if cells.get(FieldRole::Function).is_none() => Some(request.function.clone()),
+            // The function of the invocation is unknown, which is reported at the end.
+            None if is_completion && cells.get(FieldRole::Function).is_none() && self.functions.has_unnamed() => None,
+            _ => self.parse_function(at, &mut cells, &who)?,
+        };
+        let Some(mut function) = function else {
             return Ok(ParsedRow::default());
         };
+        match request {
+            Some(request) if request.function.name == function.name => {
+                self.continue_request(request, &mut function, &mut cells)
+            }
+            _ if is_tracked || is_whole => self.apply_condition(at, &mut function, &mut cells),
+            _ => {}
+        }
         self.outcomes
             .record_matches(&function.name, &cells.signals, &self.fields, &self.options.mapping);
-        let usual_function = function.usual;
 
-        let mut row = Row {
+        let mut row = PlacedRow {
             at,
             who,
             ending: None,
@@ -178,15 +223,20 @@ impl<'a> RowParser<'a> {
             },
             error: None,
         };
-        let parsed = match (cells.start.filter(|_| is_whole), row_type) {
-            (Some(start), _) => self.parse_operation_row(row, function, start, &mut cells)?,
+        let mut parsed = match (cells.start.filter(|_| is_whole), row_type) {
+            (Some(start), _) => self.parse_operation_row(row, &function, start, &mut cells)?,
             (None, _) if cells.end.is_some() && (row_type.is_none() || self.first_whole.is_some()) => {
                 return self.reject_row(at, &cells, "the operation has no start time");
             }
             (None, Some(row_type)) => {
                 self.parse_event_row(&mut row, &function, row_type, &mut cells)?;
                 let moment = cells.time.or(cells.start).or(cells.end);
-                row.function = function.name;
+                row.function = function.name_in_events(self.options.is_for_model);
+                if is_tracked && row.ending.is_none() {
+                    let (function, input) = (function.clone(), row.value.clone());
+                    self.requests
+                        .begin(&row.who, cells.request_id, OpenRequest { function, input });
+                }
                 row.time_ns = moment.map(|moment| moment.ns);
                 ParsedRow {
                     rows: vec![(row, moment.map_or(TimeNotation::WithUnit, |moment| moment.clock))],
@@ -206,8 +256,9 @@ impl<'a> RowParser<'a> {
         self.record_row(at, &parsed, &cells)?;
         if let Some((last, _)) = parsed.rows.last().filter(|(row, _)| row.who != Who::Nemesis) {
             self.suspects
-                .record_completion(last, usual_function, &cells, &self.fields);
+                .record_completion(last, function.usual, &cells, &self.fields);
         }
+        self.take_details(&mut parsed, &function, &mut cells);
         Ok(parsed)
     }
 
@@ -276,7 +327,7 @@ impl<'a> RowParser<'a> {
         has_content && facts.into_iter().filter(|is| *is).count() >= FACTS_MIN
     }
 
-    fn skip_row(&mut self, at: Position, cells: &RowCells) -> Result<ParsedRow, RowError> {
+    fn skip_row(&mut self, at: Place, cells: &RowCells) -> Result<ParsedRow, PlacedError> {
         if let Some(list) = cells.list {
             let name = &self.fields[list].path;
             return row_error(
@@ -294,7 +345,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns the function of a row; `None` if it is a number that the mapping has to name.
-    fn parse_function(&mut self, at: Position, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, RowError> {
+    fn parse_function(&mut self, at: Place, cells: &mut RowCells, who: &Who) -> Result<Option<Function>, PlacedError> {
         let recorded = match cells.take(FieldRole::Function) {
             Some(recorded) => recorded,
             None if cells.get(FieldRole::Value).is_some_and(is_transaction) => Edn::Keyword("txn".to_owned()),
@@ -305,7 +356,11 @@ impl<'a> RowParser<'a> {
         let is_input = |id: FieldId| self.fields[id].scope == FieldScope::Input;
         let is_key_value = cells.field(FieldRole::Key).is_some_and(is_input)
             && cells.get(FieldRole::Expected).is_none()
-            && !cells.unknown.iter().any(|(id, _)| is_input(*id));
+            && !cells
+                .unknown
+                .iter()
+                .chain(&cells.arguments)
+                .any(|(id, _)| is_input(*id));
         let porcupine_value = match cells.get(FieldRole::Input) {
             Some(Edn::Text(value)) if is_key_value => Some(value.as_str()),
             None if is_key_value => Some(""),
@@ -317,11 +372,11 @@ impl<'a> RowParser<'a> {
     /// Reads a row that is an invocation or a completion.
     fn parse_event_row(
         &mut self,
-        row: &mut Row,
+        row: &mut PlacedRow,
         function: &Function,
         row_type: OutcomeMeaning,
         cells: &mut RowCells,
-    ) -> Result<(), RowError> {
+    ) -> Result<(), PlacedError> {
         let meaning = match row_type {
             OutcomeMeaning::Invoke => row_type,
             _ => self.set_outcome(row, function, cells, true),
@@ -354,18 +409,18 @@ impl<'a> RowParser<'a> {
     /// Reads a row with the invocation of an operation, and with its completion if there is one.
     fn parse_operation_row(
         &mut self,
-        mut begin: Row,
-        function: Function,
+        mut begin: PlacedRow,
+        function: &Function,
         start: RecordedTime,
         cells: &mut RowCells,
-    ) -> Result<ParsedRow, RowError> {
+    ) -> Result<ParsedRow, PlacedError> {
         let at = begin.at;
-        begin.function = function.name.clone();
+        begin.function = function.name_in_events(self.options.is_for_model);
         begin.time_ns = Some(start.ns);
         let mut end = begin.clone();
         let finish = cells.end.filter(|end| !end.is_unset_end(start));
-        let meaning = self.set_outcome(&mut end, &function, cells, finish.is_some());
-        let has_one_value = self.set_values(&mut begin, &mut end, (&function, meaning), cells)?;
+        let meaning = self.set_outcome(&mut end, function, cells, finish.is_some());
+        let has_one_value = self.set_values(&mut begin, &mut end, (function, meaning), cells)?;
         self.record_pair_evidence(&end);
         let end = match (
             finish.or(cells.end.filter(|end| end.ns > 0 && meaning == OutcomeMeaning::Ok)),
@@ -409,11 +464,11 @@ impl<'a> RowParser<'a> {
     /// the input or the output.
     fn set_values(
         &mut self,
-        begin: &mut Row,
-        end: &mut Row,
+        begin: &mut PlacedRow,
+        end: &mut PlacedRow,
         (function, meaning): (&Function, OutcomeMeaning),
         cells: &mut RowCells,
-    ) -> Result<bool, RowError> {
+    ) -> Result<bool, PlacedError> {
         if cells.is_log {
             (begin.value, end.value) = self.take_log_request_and_response(end, function, cells);
             return Ok(false);
@@ -454,7 +509,12 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the request and the response of an operation on a log, with the fields of Tribunal's own histories.
-    fn take_log_request_and_response(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> (Edn, Edn) {
+    fn take_log_request_and_response(
+        &mut self,
+        row: &PlacedRow,
+        function: &Function,
+        cells: &mut RowCells,
+    ) -> (Edn, Edn) {
         let has_value_field = [FieldRole::Value, FieldRole::Output, FieldRole::Result]
             .into_iter()
             .any(|role| cells.get(role).is_some());
@@ -503,7 +563,12 @@ impl<'a> RowParser<'a> {
     }
 
     /// Takes the value that the operation sent to the store; `None` if no field has it.
-    fn take_input(&mut self, row: &Row, function: &Function, cells: &mut RowCells) -> Result<Option<Edn>, RowError> {
+    fn take_input(
+        &mut self,
+        row: &PlacedRow,
+        function: &Function,
+        cells: &mut RowCells,
+    ) -> Result<Option<Edn>, PlacedError> {
         let is_nested = cells
             .field(FieldRole::Input)
             .is_some_and(|id| self.fields[id].scope == FieldScope::Input);
@@ -524,10 +589,21 @@ impl<'a> RowParser<'a> {
             return self.reject_row(row.at, cells, &what);
         }
         let value = input.or_else(|| cells.take(FieldRole::Value));
+        let value = take_arguments(function, value, cells);
         let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
-        Ok(match cells.take(FieldRole::Expected) {
-            Some(expected) if function.usual == "cas" => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
-            _ => value,
+        if function.usual != "cas" {
+            return Ok(value);
+        }
+        // A compare-and-set that expects nothing creates its key.
+        let is_single = value
+            .as_ref()
+            .is_some_and(|value| !matches!(value, Edn::Nil | Edn::List(_)));
+        let expected = cells
+            .take(FieldRole::Expected)
+            .or((cells.expects_nil && is_single).then_some(Edn::Nil));
+        Ok(match expected {
+            Some(expected) => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
+            None => value,
         })
     }
 
@@ -554,7 +630,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Asks for the role of the unknown fields in a row that lacks a value.
-    fn record_missing_value_ambiguity(&mut self, row: &Row, cells: &RowCells) {
+    fn record_missing_value_ambiguity(&mut self, row: &PlacedRow, cells: &RowCells) {
         let other_role = if cells.is_log {
             FieldRole::Offset
         } else {
@@ -578,7 +654,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Returns an error for a row. Unless the file is Jepsen's, the error shows how its fields were read.
-    fn reject_row<T>(&mut self, at: Position, cells: &RowCells, what: &str) -> Result<T, RowError> {
+    fn reject_row<T>(&mut self, at: Place, cells: &RowCells, what: &str) -> Result<T, PlacedError> {
         for (id, value) in &cells.unknown {
             self.fields.record_ignored_value(at, *id, value, false);
         }
@@ -589,7 +665,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records the form of a client's row, and its unknown fields.
-    fn record_row(&mut self, at: Position, parsed: &ParsedRow, cells: &RowCells) -> Result<(), RowError> {
+    fn record_row(&mut self, at: Place, parsed: &ParsedRow, cells: &RowCells) -> Result<(), PlacedError> {
         let Some((row, _)) = parsed.rows.first().filter(|(row, _)| row.who != Who::Nemesis) else {
             return Ok(());
         };
@@ -625,7 +701,7 @@ impl<'a> RowParser<'a> {
     }
 
     /// Records whether the value of a row is a pair.
-    fn record_pair_evidence(&mut self, row: &Row) {
+    fn record_pair_evidence(&mut self, row: &PlacedRow) {
         match &row.value {
             // Invocations show whether values have keys.
             _ if row.ending.is_none() => self.pairs.has_others = true,
@@ -643,7 +719,7 @@ impl<'a> RowParser<'a> {
 }
 
 /// Returns the fields of a row, which is a map, or a vector as in Knossos' first histories.
-fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
+fn row_fields(at: Place, row: Edn) -> Result<Vec<(Edn, Edn)>, PlacedError> {
     match row {
         Edn::Map(pairs) => Ok(pairs),
         Edn::List(parts) if parts.len() >= 4 && known_word_meaning(&parts[1]).is_some() => {
@@ -658,6 +734,26 @@ fn row_fields(at: Position, row: Edn) -> Result<Vec<(Edn, Edn)>, RowError> {
                 abbreviate(&other)
             ),
         ),
+    }
+}
+
+/// Returns `value`, or else the numbered arguments that the function has. If more are set, all become unknown fields.
+fn take_arguments(function: &Function, value: Option<Edn>, cells: &mut RowCells) -> Option<Edn> {
+    let count = match function.usual {
+        _ if value.is_some() => 0,
+        "cas" => 2,
+        usual => usize::from(needs_input(usual)),
+    };
+    let mut arguments = std::mem::take(&mut cells.arguments);
+    if arguments.len() < count || !arguments[count..].iter().all(|(_, rest)| is_go_zero_value(rest)) {
+        cells.unknown.append(&mut arguments);
+        return value;
+    }
+    let mut values: Vec<Edn> = arguments.drain(..count).map(|(_, value)| value).collect();
+    match count {
+        0 => value,
+        1 => values.pop(),
+        _ => Some(Edn::List(values)),
     }
 }
 

@@ -2,20 +2,21 @@
 
 use super::{RowParser, outcome_word};
 use crate::event::Ending;
-use crate::import::edn::{Edn, Position};
-use crate::import::fields::{RowCells, is_go_zero_value};
+use crate::import::edn::Edn;
+use crate::import::fields::{FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
 use crate::import::outcome::{
     OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, may_be_not_found_phrase,
 };
-use crate::import::reading::{MISMATCH, Row, abbreviate, is_transaction, is_write};
+use crate::import::place::Place;
+use crate::import::reading::{MISMATCH, PlacedRow, abbreviate, is_transaction, is_write};
 use crate::import::vocabulary::FieldRole;
 
 impl RowParser<'_> {
     /// Sets the ending and the error of a completion, and returns the meaning of its signals.
     pub(super) fn set_outcome(
         &mut self,
-        row: &mut Row,
+        row: &mut PlacedRow,
         function: &Function,
         cells: &mut RowCells,
         has_end: bool,
@@ -36,12 +37,21 @@ impl RowParser<'_> {
             }
             None => {
                 self.take_result_as_outcome(row.at, function, cells);
-                self.add_outcome_in_output(row.at, function, cells);
+                self.add_outcome_in_output(function, cells);
                 let outputs = [FieldRole::Value, FieldRole::Output, FieldRole::Result];
                 let has_empty_output = outputs
                     .into_iter()
                     .filter_map(|role| cells.get(role))
                     .all(is_go_zero_value);
+                self.keep_unknown_types(function, cells);
+                if function.usual == "delete" {
+                    cells.found = self.found_by_delete(cells);
+                }
+                let flags = cells
+                    .signals
+                    .iter()
+                    .filter(|signal| signal.source == SignalSource::Flag);
+                cells.flags = flags.map(|signal| (signal.field, signal.word.clone())).collect();
                 let signals = std::mem::take(&mut cells.signals);
                 let mapping = &self.options.mapping;
                 let resolved =
@@ -67,7 +77,7 @@ impl RowParser<'_> {
     }
 
     /// Turns the field `result` into a signal if it is the outcome of the operation, and not its output.
-    pub(super) fn take_result_as_outcome(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
+    pub(super) fn take_result_as_outcome(&mut self, at: Place, function: &Function, cells: &mut RowCells) {
         let (Some(field), Some(result)) = (cells.field(FieldRole::Result), cells.get(FieldRole::Result)) else {
             return;
         };
@@ -98,6 +108,8 @@ impl RowParser<'_> {
             {
                 true
             }
+            // Next to its outcome, a delete reports whether it found a value.
+            Edn::Bool(_) if function.usual == "delete" && has_outcome => false,
             Edn::Bool(_) if self.options.is_for_model && (has_outcome || !is_write) => false,
             _ if outcome_word(result).is_some() => true,
             _ if Some(result) == cells.get(FieldRole::Value) => false,
@@ -119,7 +131,7 @@ impl RowParser<'_> {
     }
 
     /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.
-    pub(super) fn add_outcome_in_output(&mut self, at: Position, function: &Function, cells: &mut RowCells) {
+    pub(super) fn add_outcome_in_output(&mut self, function: &Function, cells: &mut RowCells) {
         match (
             function.usual,
             cells.field(FieldRole::Output).zip(cells.get(FieldRole::Output)),
@@ -129,11 +141,14 @@ impl RowParser<'_> {
             ("cas" | "acquire", Some((field, word @ Edn::Bool(_)))) => {
                 let source = SignalSource::Outcome;
                 let word = word.clone();
+                cells.take(FieldRole::Output);
                 return cells.signals.push(OutcomeSignal { field, source, word });
             }
-            ("add", Some((_, Edn::Int(sum)))) if *sum != 0 => {
-                self.first_returned_sum.get_or_insert(at);
-                return;
+            // A database returns the number of rows that it has changed.
+            ("cas", Some((field, Edn::Int(0)))) if self.fields[field].scope == FieldScope::Row => {
+                let source = SignalSource::Outcome;
+                let word = Edn::Bool(false);
+                return cells.signals.push(OutcomeSignal { field, source, word });
             }
             _ => return,
         }

@@ -1,10 +1,10 @@
 //! Sums up how the rows of a file were read: the mapping, the open questions, and notes for the user.
 
-use super::super::edn::{Edn, Position};
+use super::super::edn::Edn;
 use super::super::fields::RowCells;
 use super::super::interpretation::{Ambiguity, Interpretation};
 use super::super::mapping::Section;
-use super::super::reading::RowError;
+use super::super::reading::PlacedError;
 use super::super::vocabulary::FieldRole;
 use super::RowParser;
 use crate::text::grouped;
@@ -65,13 +65,24 @@ impl RowParser<'_> {
             .filter(|role| ambiguities.iter().all(|other| other.name != role.name))
             .collect();
         ambiguities.extend(roles);
+        ambiguities.extend(self.duration_ambiguity());
         ambiguities.extend(self.functions.ambiguities());
         ambiguities.extend(self.outcomes.ambiguities(&self.fields));
+        let mut trials = self.ignored.trials(&self.fields, self.has_keys);
+        trials.extend(self.outcomes.delete_trials(&self.fields));
         let entries = self.fields.mapping_entries().chain(self.functions.mapping_entries());
         Interpretation {
             entries: entries.chain(self.outcomes.mapping_entries(&self.fields)).collect(),
             ambiguities,
             stated: self.options.mapping.clone(),
+            trials,
+            unchecked: [
+                self.ignored.unchecked(&self.fields),
+                self.outcomes.unknown_errors(&self.fields),
+            ]
+            .concat(),
+            correction: self.duration_correction(),
+            has_details: self.has_details,
             // Jepsen's `:type` is the outcome, whatever other fields say.
             suspects: if self.fields.uses_only_jepsen_fields() {
                 Vec::new()
@@ -85,12 +96,12 @@ impl RowParser<'_> {
     }
 
     /// Returns an error if the rows so far cannot be read without a mapping.
-    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), RowError> {
+    pub fn reject_unresolved_ambiguities(&mut self) -> Result<(), PlacedError> {
         self.build_interpretation().reject_unresolved_ambiguities()
     }
 
     /// Returns how the file was read, and notes for the user, one sentence each.
-    pub fn finish(mut self) -> Result<(Interpretation, Vec<String>), RowError> {
+    pub fn finish(mut self) -> Result<(Interpretation, Vec<String>), PlacedError> {
         self.fields.check_spelling(&self.options.mapping)?;
         let skipped = self.skipped;
         if let Some((_, first)) = skipped.filter(|_| self.operations == 0) {
@@ -110,12 +121,9 @@ impl RowParser<'_> {
         });
         let interpretation = self.build_interpretation();
         interpretation.reject_unresolved_ambiguities()?;
-        let sums = self.first_returned_sum.map(|Position { line, .. }| {
-            format!("the outputs of add, such as on line {line}, are NOT checked; to check them, use --model")
-        });
         let notes = skipped
             .into_iter()
-            .chain(sums)
+            .chain(self.duration_note()?)
             .chain(self.fields.unknown_fields_note())
             .chain(self.unmatched_entries_note())
             .chain(interpretation.notes());
@@ -134,9 +142,7 @@ impl RowParser<'_> {
                 Section::Fields => names.filter(|name| !self.fields.has_field(name)).collect(),
                 Section::Functions => names.filter(|name| !self.functions.has_function(name)).collect(),
                 Section::Outcomes => self.outcomes.unmatched_mapping_entries(mapping).collect(),
-                Section::Values => names
-                    .filter(|name| !(self.options.is_for_model && self.functions.has_function(name)))
-                    .collect(),
+                Section::Values => names.filter(|name| !self.functions.has_function(name)).collect(),
             };
             unmatched.extend(names.iter().map(|name| format!("{}.{name:?}", section.name())));
         }

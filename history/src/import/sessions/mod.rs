@@ -20,7 +20,7 @@ use std::io::{BufRead, Read as _};
 pub(super) use self::events::SessionEvents;
 use super::edn::{Edn, EdnError, Position, Reader};
 use super::jepsen::RowsError;
-use super::reading::{RowError, abbreviate, row_error};
+use super::reading::{RowError, abbreviate};
 use super::{HEAD_BYTES, is_comment};
 
 /// The notations.
@@ -232,6 +232,10 @@ fn for_each_line(
             at.line += 1;
         }
     }
+}
+
+fn row_error<T>(at: Position, what: impl Into<String>) -> Result<T, RowError> {
+    Err(RowError { at, what: what.into() })
 }
 
 fn unexpected_input_error<T>(at: Position, expected: &str, found: &str) -> Result<T, RowError> {

@@ -70,8 +70,10 @@ fn column_role(name: &str, mapping: &Mapping) -> Option<FieldRole> {
 /// Returns true if the cells of a column can be any text.
 fn holds_data(role: Option<FieldRole>) -> bool {
     role.is_none_or(|role| {
-        matches!(role, FieldRole::Client | FieldRole::Node | FieldRole::Ignore)
-            || (FieldRole::Key..=FieldRole::Expected).contains(&role)
+        matches!(
+            role,
+            FieldRole::Client | FieldRole::Node | FieldRole::Argument | FieldRole::Ignore
+        ) || (FieldRole::Key..=FieldRole::Expected).contains(&role)
     })
 }
 
@@ -111,7 +113,7 @@ pub(super) fn read_into(
     let is_time = |name: &String| {
         matches!(
             column_role(name, &options.mapping),
-            Some(FieldRole::Time | FieldRole::Start | FieldRole::End)
+            Some(FieldRole::Time | FieldRole::Start | FieldRole::End | FieldRole::Duration)
         )
     };
     let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
@@ -130,7 +132,7 @@ pub(super) fn read_into(
         if reader.get_ref().is_cut() || record.as_slice().len() > TOKEN_BYTES_MAX {
             require_bounded_row(at, &record, reader.get_ref().is_cut())?;
         } else if let Some(plain) = &mut plain
-            && plain.push(at, &record, parser, rows).is_some()
+            && plain.push(at.into(), &record, parser, rows).is_some()
         {
             continue;
         }
@@ -185,7 +187,7 @@ pub(super) fn read_into(
         let parsed = parser.parse(at, row)?;
         plain
             .iter_mut()
-            .for_each(|plain| plain.learn(at, &record, parser, &parsed));
+            .for_each(|plain| plain.learn(at.into(), &record, parser, &parsed));
         rows.extend(&parsed);
     }
     parser.record_skipped_lines(logged);

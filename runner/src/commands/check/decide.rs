@@ -11,6 +11,7 @@ use tribunal_reports::FaultSuccesses;
 use super::resolve::ResolvedHistory;
 use super::source::has_single_client;
 use super::streaming::ReadHistory;
+use super::witness::MissingWitness;
 use super::{CheckEvent, HistoryCheck};
 use crate::checks::streamed::{HistoryCounts, supersedes_stream};
 use crate::config::ModelResult;
@@ -36,6 +37,10 @@ pub struct Decision {
     pub(super) sample: Option<Vec<Event>>,
     /// The operations on the page, if not those in `events`.
     pub(super) timeline: Option<TimelinePart>,
+    /// The reason why any store would have passed, if that is so.
+    pub(super) missing_witness: Option<MissingWitness>,
+    /// The entries that the user's mapping lacks for this decision, as an argument of `--mapping`.
+    pub(super) added_mapping: Option<String>,
     /// True if the sessions of the history could not have violated its model.
     pub(super) lacks_sessions: bool,
     /// The time that checking the loaded events took.
@@ -43,6 +48,12 @@ pub struct Decision {
 }
 
 impl Decision {
+    /// Returns the parts of a valid history that were not checked, if there are any.
+    #[doc(hidden)]
+    pub fn gap(&self) -> Option<&str> {
+        self.verdict.gap()
+    }
+
     pub(super) fn new(settings: &CheckSettings, verdict: HistoryVerdict, events: Vec<Event>) -> Self {
         Self {
             settings: settings.clone(),
@@ -55,6 +66,8 @@ impl Decision {
             fault_successes: FaultSuccesses::default(),
             sample: None,
             timeline: None,
+            missing_witness: None,
+            added_mapping: None,
             lacks_sessions: false,
             check_time: Duration::ZERO,
         }
@@ -70,6 +83,12 @@ impl HistoryCheck<'_> {
         let mut history = self.resolve(&self.request.read_options())?;
         let mut decision = self.decide_reading(&mut history)?;
         self.compare_readings(&history, &mut decision)?;
+        if let Some(missing) = decision
+            .missing_witness
+            .filter(|_| decision.verdict.outcome == Outcome::Pass)
+        {
+            missing.limit(&mut decision.verdict);
+        }
 
         if self.may_be_one_part() && has_single_client(&decision.events) && decision.verdict.outcome == Outcome::Pass {
             decision
@@ -124,6 +143,7 @@ impl HistoryCheck<'_> {
         decision.lacks_sessions = history
             .origin
             .limit_verdict_to_known_sessions(&mut decision.verdict, &decision.events);
+        decision.missing_witness = self.find_missing_witness(history, &decision)?;
         Ok(decision)
     }
 

@@ -41,15 +41,9 @@ impl<'a> HistoryCheck<'a> {
         // An export keeps the times as numbers.
         options.has_labels = false;
         let mut history = self.resolve(&options)?;
-        if format != ExportFormat::Edn {
-            self.require_self_contained(&history, "--export")?;
-        } else if history.settings.initial.as_ref().is_some_and(|value| !value.is_null())
-            || self.request.consistency.is_some()
-            || self.request.specification.is_some()
-        {
-            self.monitor.notify(CheckEvent::Warning(
-                "EDN cannot store --initial, --spec or --consistency; pass them again when you check the export",
-            ));
+        match format {
+            ExportFormat::Edn => self.warn_about_edn(&history),
+            _ => self.require_self_contained(&history, "--export")?,
         }
         history.settings.is_inferred &= history.settings.specification.is_some();
 
@@ -61,6 +55,37 @@ impl<'a> HistoryCheck<'a> {
             watches,
             format,
         })
+    }
+
+    /// Warns about each way in which a check of the history as EDN could give another verdict.
+    fn warn_about_edn(&self, history: &ResolvedHistory<'_>) {
+        let warn = |text: &str| self.monitor.notify(CheckEvent::Warning(text));
+        let settings = &history.settings;
+        if settings.initial.as_ref().is_some_and(|value| !value.is_null())
+            || self.request.consistency.is_some()
+            || self.request.specification.is_some()
+        {
+            warn("EDN cannot store --initial, --spec or --consistency; pass them again when you check the export");
+        } else if !settings.consistency.is_empty() && history.models.iter().any(|model| model.nearest().is_weaker()) {
+            warn(&format!(
+                "EDN cannot store the model; check the export with --consistency {}",
+                settings.consistency[0]
+            ));
+        }
+        if let Some(model) = history.model().filter(|_| settings.lacks_real_time) {
+            warn(&format!(
+                "the history has no timestamps, but the order of rows in EDN counts as real time; check the export with \
+                 --consistency {model}"
+            ));
+        }
+        if settings.lacks_clients || settings.overlaps > 0 {
+            warn("EDN gives each operation a process, so verdicts on the order within sessions can change");
+        }
+        if let Err(error) = self.require_self_contained(history, "--export") {
+            warn(&format!(
+                "the export keeps only one reading of the file, so its verdict can differ: {error}"
+            ));
+        }
     }
 }
 
@@ -113,6 +138,9 @@ impl Export<'_> {
             }
         }
         self.check.warn_if_truncated(&stream);
+        if stream.format().is_own() {
+            self.check.warn_about_omissions(&stream, "--export");
+        }
         Ok(())
     }
 }

@@ -2,13 +2,16 @@
 
 use anyhow::{Context as _, bail, ensure};
 use tribunal_checker::Consistency;
-use tribunal_checker::online::{self, Followed, Violation};
-use tribunal_history::EventView;
+use tribunal_checker::online::{self, Followed, Reason, Violation};
 use tribunal_history::report::RunOutcome;
+use tribunal_history::{EventView, Finding, Outcome};
 
 use super::HistoryCheck;
 use super::decide::Decision;
+use super::follow_inference::Inferred;
+use super::long_values::abbreviate;
 use super::resolve::ResolvedHistory;
+use super::witness::WitnessSearch;
 use crate::checks::streamed::OnlineCheck;
 
 /// The result of following a history to its end.
@@ -28,12 +31,44 @@ pub struct FollowResult {
 impl HistoryCheck<'_> {
     /// Follows the history to its end, and passes on each violation as soon as it is certain.
     pub fn follow(&self, violated: &mut dyn FnMut(&Violation)) -> anyhow::Result<FollowResult> {
+        let violated = &mut |violation: &Violation| {
+            let operation = abbreviate(&violation.operation);
+            violated(&Violation {
+                operation,
+                ..violation.clone()
+            });
+        };
         let mut history = self.resolve(&self.request.read_options())?;
-        let (specification, mut check) = self.select_online_check(&history)?;
+        self.reject_missing_own_model(&history.settings)?;
+        let Inferred {
+            specification,
+            mut check,
+            events,
+        } = match history.settings.specification.clone() {
+            Some(specification) => Inferred {
+                check: self.select_online_check(&history, &specification)?,
+                specification,
+                events: Vec::new(),
+            },
+            None if history.stream.format().is_own() => {
+                // These do not depend on the specification, and the first events may take long to arrive.
+                self.select_online_check(&history, "register")?;
+                self.follow_beginning(&mut history, violated)?
+            }
+            None => bail!("{}: cannot infer the specification; pass --spec", self.input),
+        };
         self.require_self_contained(&history, "--follow")?;
-        self.input.stop_copying();
 
+        let mut witness = WitnessSearch::default();
+        let mut count = events.len() as u64;
+        events.into_iter().for_each(|event| _ = witness.add((&event).into()));
+        let held_max = self.request.thresholds.events_held_max;
         let mut look = |event: EventView<'_>| -> anyhow::Result<()> {
+            count += 1;
+            if count == held_max + 1 {
+                self.input.stop_copying();
+            }
+            witness.add(event);
             let violation = check
                 .look(event)
                 .map_err(|error| history.origin.add_location_to_error(error))?;
@@ -50,9 +85,33 @@ impl HistoryCheck<'_> {
             }
         }
         self.warn_if_truncated(&history.stream);
-        check.finish().iter().for_each(violated);
+        if history.stream.format().is_own() {
+            self.warn_about_omissions(&history.stream, "--follow");
+        }
+        check.finish().iter().for_each(&mut *violated);
 
-        let (verdict, followed) = check.verdict();
+        let (mut verdict, mut followed) = check.verdict();
+        if verdict.outcome == Outcome::Unknown
+            && count <= held_max
+            && let Some(whole) =
+                self.decide_briefly_with(true, |request| request.specification = Some(specification.clone()))?
+            && matches!(whole.verdict.outcome, Outcome::Pass | Outcome::Fail)
+        {
+            // A short history can still be searched once it has ended.
+            whole
+                .verdict
+                .findings
+                .iter()
+                .filter_map(to_violation)
+                .for_each(|violation| violated(&violation));
+            verdict = whole.verdict;
+            followed.given_up = 0;
+        }
+        let needs_witness = WitnessSearch::applies_to(&verdict) && self.input.manifest.is_none();
+        if let Some(missing) = witness.missing().filter(|_| needs_witness) {
+            missing.limit(&mut verdict);
+        }
+
         history.settings.specification = Some(specification.clone());
         let (outcome, reason) = self.evaluate(&Decision {
             counts: check.totals(),
@@ -66,17 +125,13 @@ impl HistoryCheck<'_> {
         })
     }
 
-    /// Returns the specification with its online check, or the reason why that could give another verdict.
-    fn select_online_check(&self, history: &ResolvedHistory<'_>) -> anyhow::Result<(String, OnlineCheck)> {
+    /// Returns the online check of a specification, or the reason why that could give another verdict.
+    pub(super) fn select_online_check(
+        &self,
+        history: &ResolvedHistory<'_>,
+        specification: &str,
+    ) -> anyhow::Result<OnlineCheck> {
         let input = self.input;
-        self.reject_missing_own_model(&history.settings)?;
-        let specification = match history.settings.specification.as_deref() {
-            Some(name) => name,
-            // The events are not known yet. Those of any other specification are an error.
-            None if history.stream.format().is_own() => "register",
-            None => bail!("{input}: cannot infer the specification; pass --spec"),
-        };
-
         let check = OnlineCheck::new(specification, None)
             .filter(|_| !history.origin.needs_all_clients(specification, None, &[]));
         let check = check.with_context(|| {
@@ -93,6 +148,18 @@ impl HistoryCheck<'_> {
             !history.has_initial_state(specification),
             "{input}: an initial value needs the complete history; remove --follow"
         );
-        Ok((specification.to_owned(), check))
+        Ok(check)
     }
+}
+
+/// Returns the operation that completes a finding.
+fn to_violation(finding: &Finding) -> Option<Violation> {
+    let last = finding.operations.iter().max_by_key(|operation| operation.completed)?;
+    Some(Violation {
+        seq: last.completed?,
+        time_ns: finding.time_ns,
+        key: finding.key.clone(),
+        operation: last.label.clone(),
+        reason: Reason::NoOrder,
+    })
 }

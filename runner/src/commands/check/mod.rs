@@ -4,7 +4,8 @@
 //! [`CheckSettings`](tribunal_history::CheckSettings). Everything else reads those settings:
 //!
 //! - `decide` checks the events, and lets `streaming` try first if there are many. `readings` repeats that for each other
-//!   way to read the file, and asks if the verdicts differ.
+//!   way to read the file, and asks if the verdicts differ. `trials` does the same for the data that was ignored, and
+//!   `witness` rejects a pass that any store would have got.
 //! - `follow` checks events as they arrive, and `export` stores them with the settings. Both reject a history whose
 //!   verdict they could change.
 //! - `report` passes the results to the evaluator, and `timeline` chooses the operations for the page.
@@ -12,8 +13,10 @@
 mod decide;
 mod export;
 mod follow;
+mod follow_inference;
 mod infer;
 mod input;
+mod long_values;
 pub mod mapping;
 mod model;
 mod readings;
@@ -25,6 +28,8 @@ mod source;
 mod streaming;
 mod timeline;
 mod transactions;
+mod trials;
+mod witness;
 
 use std::convert::Infallible;
 use std::path::PathBuf;

@@ -39,11 +39,22 @@ impl HistoryCheck<'_> {
             || guesses_initial_registers(&history.settings)
     }
 
-    /// Returns an error unless the events and the settings of the history are all that its verdict depends on.
+    /// Returns an error unless the events and the settings of the history are all that its verdict depends on. Warns about
+    /// the parts of the file that the events lack.
     pub(super) fn require_self_contained(&self, history: &ResolvedHistory<'_>, flag: &str) -> anyhow::Result<()> {
+        if !history.stream.format().is_own() {
+            self.warn_about_omissions(&history.stream, flag);
+        }
         if self.has_other_readings(history) || self.checks_watches_too(history) {
             let monitor = &SilentMonitor(self.monitor);
             let decision = HistoryCheck { monitor, ..*self }.decide()?;
+            if let Some(entries) = &decision.added_mapping {
+                let entries = shell_word(entries);
+                bail!(
+                    "{}: it has a violation that {flag} would omit; add --mapping {entries}",
+                    self.input
+                );
+            }
             if decision
                 .other_verdicts
                 .iter()
@@ -83,17 +94,31 @@ impl HistoryCheck<'_> {
         if outcome == Outcome::Pass && decision.settings.is_inferred && history.models.is_empty() {
             self.name_stricter_specification(&mut decision.verdict)?;
         }
-        Ok(())
+        self.try_ignored_data(history, decision)
     }
 
     /// Checks the history with a changed request. Returns `None` if the file makes no sense under that reading.
     fn decide_with(&self, change: impl FnOnce(&mut CheckRequest)) -> anyhow::Result<Option<Decision>> {
+        self.decide_briefly_with(false, change)
+    }
+
+    /// Like [`decide_with`](Self::decide_with). If `is_optional`, a hard search must not cost the verdict that exists.
+    pub(super) fn decide_briefly_with(
+        &self,
+        is_optional: bool,
+        change: impl FnOnce(&mut CheckRequest),
+    ) -> anyhow::Result<Option<Decision>> {
         let mut request = self.request.clone();
         request.measures_sensitivity = false;
         change(&mut request);
 
-        let monitor = SilentMonitor(self.monitor);
-        let other = HistoryCheck::new(self.input, &request, &monitor);
+        let limits = self.monitor.limits();
+        let share = Options {
+            time: limits.time.map(|left| left / 8),
+            ..limits
+        };
+        let silent = SilentMonitor(self.monitor);
+        let other = HistoryCheck::new(self.input, &request, if is_optional { &share } else { &silent });
         let decided =
             other
                 .resolve(&request.read_options())
@@ -169,7 +194,7 @@ impl HistoryCheck<'_> {
         reason: &str,
     ) -> anyhow::Error {
         let options = self.request.read_options();
-        let (file, at) = options.locate(self.input.path(), ambiguity.position());
+        let (file, at) = options.locate(self.input.path(), ambiguity.place());
         anyhow!(
             "{}:{at}: {}. {reason}.\n{}",
             file.display(),
@@ -324,7 +349,7 @@ fn differs(outcome: Outcome, other: Outcome) -> bool {
     }
 }
 
-fn describe(outcome: Outcome) -> &'static str {
+pub(super) fn describe(outcome: Outcome) -> &'static str {
     match outcome {
         Outcome::Pass => "passes",
         Outcome::Fail => "has a violation",

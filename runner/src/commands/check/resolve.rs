@@ -7,8 +7,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context as _, anyhow, bail, ensure};
 use tribunal_checker::{Consistency, ConsistencyModel, watches};
 use tribunal_history::import::guess::guess_own;
-use tribunal_history::import::{Format, ReadOptions, Stream};
+use tribunal_history::import::{Format, Interpretation, ReadOptions, Stream};
 use tribunal_history::names::UnknownName;
+use tribunal_history::text::listed;
 use tribunal_history::{CheckSettings, Event, Value};
 use tribunal_reports::shell_word;
 
@@ -18,6 +19,18 @@ use super::source::HistorySource;
 use super::{CheckEvent, CheckRequest, HistoryCheck, InitialState};
 use crate::config::ExternalModel;
 use crate::config::settings::values::consistency_model;
+
+/// The specifications whose changes return nothing, or only whether they took effect.
+const PLAIN_RESULTS: [&str; 8] = [
+    "register",
+    "cas-register",
+    "kv",
+    "counter",
+    "set",
+    "mutex",
+    "fifo-queue",
+    "unordered-queue",
+];
 
 /// An open history, with its settings. They lack the specification if only the events can tell it.
 pub(super) struct ResolvedHistory<'a> {
@@ -97,7 +110,12 @@ impl CheckRequest {
 impl<'a> HistoryCheck<'a> {
     /// Opens the history, says how it was read, and resolves its settings.
     pub(super) fn resolve(&self, options: &ReadOptions) -> anyhow::Result<ResolvedHistory<'a>> {
-        let stream = self.input.open(options)?;
+        let mut stream = self.open(options)?;
+        if let Some(correction) = stream.interpretation().and_then(Interpretation::correction) {
+            let mut corrected = options.clone();
+            corrected.mapping.extend(correction);
+            stream = self.open(&corrected)?;
+        }
         self.describe_import(&stream);
 
         let mut settings = stream.settings();
@@ -136,6 +154,20 @@ impl<'a> HistoryCheck<'a> {
             models,
             origin,
         })
+    }
+
+    /// Opens the history. Unless a run has recorded it, its results may be those of any client library.
+    pub(super) fn open(&self, options: &ReadOptions) -> anyhow::Result<Stream> {
+        let mut options = options.clone();
+        let is_plain = self
+            .request
+            .specification
+            .as_deref()
+            .is_none_or(|name| PLAIN_RESULTS.contains(&name));
+        if is_plain && self.input.manifest.is_none() && !options.is_for_model {
+            options.convert_client_results();
+        }
+        self.input.open(&options)
     }
 
     fn apply_request(&self, settings: &mut CheckSettings) -> anyhow::Result<()> {
@@ -236,6 +268,15 @@ impl<'a> HistoryCheck<'a> {
             }
         }
         stream.notes().iter().for_each(|note| self.note(note));
+    }
+
+    /// Warns about the parts of the file that the events so far lack.
+    pub(super) fn warn_about_omissions(&self, stream: &Stream, flag: &str) {
+        let unchecked = stream.unchecked();
+        if !unchecked.is_empty() {
+            let warning = format!("{}: {flag} omits {}", self.input, listed(unchecked));
+            self.monitor.notify(CheckEvent::Warning(&warning));
+        }
     }
 
     pub(super) fn warn_if_truncated(&self, stream: &Stream) {

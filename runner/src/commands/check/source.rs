@@ -5,8 +5,7 @@ use std::path::Path;
 
 use anyhow::anyhow;
 use tribunal_checker::{CheckError, Consistency, ConsistencyModel, HistoryVerdict};
-use tribunal_history::import::edn::Position;
-use tribunal_history::import::{self, EventPositions, ReadOptions, Stream};
+use tribunal_history::import::{self, EventPositions, Place, ReadOptions, Stream};
 use tribunal_history::text::{listed, plural};
 use tribunal_history::time::moment;
 use tribunal_history::{Event, Finding, Outcome, ProcessId, Seq, Value};
@@ -80,11 +79,14 @@ impl<'a> HistorySource<'a> {
     /// Returns the file, with the line and the column of an event if they are known.
     pub fn format_location(&self, seq: Option<Seq>) -> String {
         let position = seq.and_then(|seq| {
-            let of_row = self.positions.iter().find(|(other, _)| *other == seq);
+            let of_row = self.positions.places().find(|(other, _)| *other == seq);
             // Opening a named pipe again would wait for a writer.
-            of_row
-                .map(|(_, at)| at)
-                .or_else(|| self.history.is_file().then(|| import::position(self.history, seq))?)
+            of_row.map(|(_, at)| at).or_else(|| {
+                self.history
+                    .is_file()
+                    .then(|| import::position(self.history, seq))?
+                    .map(Place::from)
+            })
         });
         match position.map(|at| self.options.locate(self.history, at)) {
             Some((file, at)) => format!("{}:{at}", file.display()),
@@ -93,14 +95,14 @@ impl<'a> HistorySource<'a> {
     }
 
     /// Returns the positions of the rows that complete a finding's operations.
-    pub fn completion_positions(&self, finding: &Finding) -> Vec<Position> {
+    pub fn completion_positions(&self, finding: &Finding) -> Vec<Place> {
         let ends: BTreeSet<u64> = finding
             .operations
             .iter()
             .filter_map(|one| Some(one.completed?.0))
             .collect();
         self.positions
-            .iter()
+            .places()
             .filter(|(seq, _)| ends.contains(&seq.0))
             .map(|(_, at)| at)
             .collect()
@@ -173,13 +175,14 @@ impl<'a> HistorySource<'a> {
             }
         }
         judgement.detail = restore_client_numbers(&judgement.detail, &self.clients);
+        super::long_values::shorten(judgement);
     }
 
     /// Returns a sentence with the lines on which a finding's operations start, unless it would add nothing.
     fn describe_source_lines(&self, finding: &Finding) -> Option<String> {
         let operations = finding.operations.iter();
         let starts: BTreeSet<u64> = operations.map(|one| one.invoked.0).collect();
-        let rows = self.positions.iter().filter(|(seq, _)| starts.contains(&seq.0));
+        let rows = self.positions.places().filter(|(seq, _)| starts.contains(&seq.0));
         if !self.options.merged_files().is_empty() {
             let places = rows.map(|(_, at)| self.options.locate(self.history, at));
             let places = places.map(|(file, at)| format!("{}:{}", file.display(), at.line));
@@ -188,7 +191,7 @@ impl<'a> HistorySource<'a> {
                 .then(|| format!("The operations start at {}.", listed(places)));
         }
 
-        let lines: BTreeSet<usize> = rows.map(|(_, at)| at.line).collect();
+        let lines: BTreeSet<usize> = rows.map(|(_, at)| at.position().line).collect();
         let is_needed = !moment(finding.time_ns).starts_with("line") && (2..=LINES_MAX).contains(&lines.len());
         is_needed.then(|| format!("The operations start on lines {} of the file.", listed(lines)))
     }

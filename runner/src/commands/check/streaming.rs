@@ -78,7 +78,7 @@ impl HistoryCheck<'_> {
     /// Opens the history at its beginning. That of another tool is not parsed again.
     pub(super) fn reopen(&self, history: &ResolvedHistory<'_>) -> anyhow::Result<Stream> {
         let again = history.stream.again();
-        again.map_or_else(|| self.input.open(&self.request.read_options()), Ok)
+        again.map_or_else(|| self.open(&self.request.read_options()), Ok)
     }
 
     /// Loads the history from its beginning, with the operations on one key or on all.

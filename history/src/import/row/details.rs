@@ -1,0 +1,227 @@
+//! The cells that are left once a row has been read as a plain operation: conditions, versions and results. The mapping
+//! makes them *details* of the operation, which the specification `versioned-kv` checks. Otherwise they are recorded as
+//! [ignored](crate::import::ignored).
+
+use super::{ParsedRow, RowParser};
+use crate::event::Ending;
+use crate::import::edn::Edn;
+use crate::import::fields::{FieldId, FieldScope, RowCells, is_go_zero_value};
+use crate::import::functions::Function;
+use crate::import::ignored::RowContext;
+use crate::import::mapping::Section;
+use crate::import::outcome::{
+    OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_mismatch, is_not_found, is_one_of,
+    known_word_meaning,
+};
+use crate::import::place::Place;
+use crate::import::reading::{ValueUse, Who, is_write};
+use crate::import::vocabulary::FieldRole;
+
+/// The names of the fields in which a delete reports whether there was a value.
+const FOUND: &str = "found exists existed deleted removed";
+
+impl RowParser<'_> {
+    /// Makes a put or a delete with an expected value a compare-and-set. It keeps its name for the outcomes in a mapping.
+    pub(super) fn apply_condition(&mut self, at: Place, function: &mut Function, cells: &mut RowCells) {
+        let Some((field, expected)) = cells.field(FieldRole::Expected).zip(cells.get(FieldRole::Expected)) else {
+            return;
+        };
+        // Go writes a zero for a condition that was not set.
+        let is_unset = *expected == Edn::Text(String::new())
+            || self.fields[field].scope == FieldScope::Input && is_go_zero_value(expected);
+        if matches!(function.usual, "put" | "write" | "delete") && !is_unset && !self.options.is_for_model {
+            self.ignored.record_condition(at, field, expected);
+            function.usual = "cas";
+        }
+    }
+
+    /// Returns whether a successful delete found a value, if its row says so, with the field that does.
+    pub(super) fn found_by_delete(&self, cells: &RowCells) -> Option<(Option<FieldId>, bool)> {
+        let mut words = cells
+            .signals
+            .iter()
+            .filter(|signal| signal.source != SignalSource::Flag);
+        let is_absent = |signal: &OutcomeSignal| {
+            let stated = signal.mapped_meaning("delete", &self.fields, &self.options.mapping);
+            stated.map_or_else(
+                || is_not_found(&signal.word),
+                |meaning| meaning == OutcomeMeaning::Absent,
+            )
+        };
+        if words.any(is_absent) {
+            return Some((None, false));
+        }
+
+        let flags = cells.signals.iter().map(|signal| (signal.field, &signal.word));
+        let others = cells
+            .unknown
+            .iter()
+            .chain(&cells.remarks)
+            .map(|(id, value)| (*id, value));
+        let named = flags
+            .chain(others)
+            .filter(|(id, _)| is_one_of(FOUND, &self.fields[*id].normalized));
+        let outputs = [FieldRole::Output, FieldRole::Result].map(|role| cells.field(role).zip(cells.get(role)));
+        let mut all = named.chain(outputs.into_iter().flatten());
+        all.find_map(|(id, value)| match value {
+            _ if self.fields[id].is_ignored_on_request() => None,
+            Edn::Bool(found) => Some((Some(id), *found)),
+            Edn::Int(count @ (0 | 1)) => Some((Some(id), *count == 1)),
+            _ => None,
+        })
+    }
+
+    /// Takes all cells of a client's row that are not yet a part of its operation.
+    pub(super) fn take_details(&mut self, parsed: &mut ParsedRow, function: &Function, cells: &mut RowCells) {
+        if parsed.rows.first().is_none_or(|(row, _)| row.who == Who::Nemesis) {
+            return;
+        }
+        self.take_versions(parsed, function, cells);
+        self.take_result(parsed, function, cells);
+
+        let (first, last) = (&parsed.rows[0].0, &parsed.rows[parsed.rows.len() - 1].0);
+        let unused = [
+            FieldRole::Output,
+            FieldRole::Result,
+            FieldRole::Expected,
+            FieldRole::Value,
+            FieldRole::Input,
+        ];
+        let unused = unused
+            .into_iter()
+            .filter_map(|role| cells.field(role).zip(cells.get(role)));
+        let unused = unused.filter(|(_, value)| {
+            !is_go_zero_value(value) && !indicates_no_error(value) && **value != first.value && **value != last.value
+        });
+        let others = cells
+            .unknown
+            .iter()
+            .chain(&cells.remarks)
+            .map(|(id, value)| (*id, value));
+        let flags = cells
+            .signals
+            .iter()
+            .filter(|signal| signal.source == SignalSource::Flag);
+        let flags = flags.map(|signal| (signal.field, &signal.word));
+        let flags = flags.chain(cells.flags.iter().map(|(id, value)| (*id, value)));
+        let flags = flags.filter(|(id, _)| !self.fields[*id].is_known_flag() && !self.fields[*id].is_stated);
+        let ignored = unused.chain(others).chain(flags);
+        let context = RowContext {
+            row: first,
+            usual: function.usual,
+            read: (last.ending == Some(Ending::Ok) && !is_write(function.usual)).then_some(&last.value),
+        };
+        // Without a stated use for them, a function's results are ignored on request.
+        let has_stated_use = self.options.mapping.get(Section::Values, &function.name).is_some();
+        let is_stated =
+            |id: FieldId| self.fields[id].is_ignored_on_request() || has_stated_use && self.fields[id].has_results();
+        self.ignored
+            .record_row(&context, ignored.filter(|(id, _)| !is_stated(*id)));
+    }
+
+    /// Keeps the words of a column such as `state` that mean nothing here, so that they are not lost with the signals.
+    pub(super) fn keep_unknown_types(&self, function: &Function, cells: &mut RowCells) {
+        let unknown = cells.signals.iter().filter(|signal| {
+            signal.source == SignalSource::Type
+                && known_word_meaning(&signal.word).is_none()
+                && !is_not_found(&signal.word)
+                && signal
+                    .mapped_meaning(&function.name, &self.fields, &self.options.mapping)
+                    .is_none()
+        });
+        cells
+            .remarks
+            .extend(unknown.map(|signal| (signal.field, signal.word.clone())));
+    }
+
+    fn take_versions(&self, parsed: &mut ParsedRow, function: &Function, cells: &mut RowCells) {
+        if !self.has_details {
+            return;
+        }
+        let is_change = is_write(function.usual);
+        // A request for a read has no version, but Go writes a zero.
+        let mut take = |role| {
+            let is_sent = self.fields[cells.field(role)?].scope == FieldScope::Input;
+            cells.take(role).filter(|_| is_change || !is_sent)
+        };
+        let is_given = |version: &Edn| !matches!(version, Edn::Int(..0)) && *version != Edn::Text(String::new());
+        let expected = take(FieldRole::ExpectedVersion).filter(is_given);
+        let returned = take(FieldRole::Version).filter(is_given);
+
+        let is_whole = parsed.is_whole;
+        for (index, (row, _)) in parsed.rows.iter_mut().enumerate() {
+            let details = &mut parsed.details[index];
+            match row.ending {
+                None if is_change => {
+                    details.extend(expected.clone().map(|version| ("version", version)));
+                    let chosen = returned
+                        .clone()
+                        .filter(|version| !is_whole && !is_go_zero_value(version));
+                    details.extend(chosen.map(|version| ("new_version", version)));
+                }
+                Some(Ending::Ok) if is_change => {
+                    let version = returned.clone().filter(|version| !is_go_zero_value(version));
+                    details.extend(version.map(|version| ("version", version)));
+                }
+                Some(Ending::Ok) => {
+                    let version = returned.clone().or(expected.clone()).filter(|_| !is_absent(&row.value));
+                    details.extend([("value", row.value.clone()), ("version", version.unwrap_or(Edn::Nil))]);
+                }
+                Some(Ending::Fail) if is_whole && expected.is_some() && is_rejection(row.error.as_deref()) => {
+                    row.ending = Some(Ending::Ok);
+                    row.error = None;
+                    details.push(("swapped", Edn::Bool(false)));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Takes the result of a successful change.
+    fn take_result(&mut self, parsed: &mut ParsedRow, function: &Function, cells: &mut RowCells) {
+        let index = parsed.rows.len() - 1;
+        let end = &parsed.rows[index].0;
+        if end.ending != Some(Ending::Ok) || self.options.is_for_model {
+            return;
+        }
+        let (field, result) = match function.usual {
+            "delete" => match cells.found.take() {
+                Some((field, found)) => (field, Edn::Bool(found)),
+                None => return,
+            },
+            "put" | "write" | "append" | "add" => {
+                let roles = [FieldRole::Output, FieldRole::Result, FieldRole::Expected];
+                let is_value = |role: &FieldRole| {
+                    cells
+                        .get(*role)
+                        .is_some_and(|value| !matches!(value, Edn::Nil | Edn::Bool(_)))
+                };
+                let Some(role) = roles.into_iter().find(is_value) else {
+                    return;
+                };
+                (cells.field(role), cells.take(role).unwrap_or(Edn::Nil))
+            }
+            _ => return,
+        };
+
+        let stated = self.options.mapping.get(Section::Values, &function.name);
+        match stated.and_then(ValueUse::named) {
+            Some(value_use) if value_use.is_detail() => parsed.details[index].push((value_use.name(), result)),
+            Some(_) => {}
+            None => {
+                let is_nested = field.is_some_and(|id| self.fields[id].scope != FieldScope::Row);
+                self.ignored
+                    .record_result(end, function.usual, (field, &result), is_nested);
+            }
+        }
+    }
+}
+
+fn is_absent(value: &Edn) -> bool {
+    matches!(value, Edn::Nil) || *value == Edn::Text(String::new())
+}
+
+/// Returns true if an error says that the condition of a write did not hold.
+fn is_rejection(error: Option<&str>) -> bool {
+    error.is_some_and(|error| is_mismatch(&Edn::Text(error.to_owned())))
+}
