@@ -239,7 +239,7 @@ named_enum! {
 }
 
 named_enum! {
-    /// A planted defect that stops progress under load, but never returns a wrong result. It is separate from
+    /// A planted defect that stops progress, but never returns a wrong result. It is separate from
     /// [`Defect`], which cannot gain variants.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     #[non_exhaustive]
@@ -248,6 +248,10 @@ named_enum! {
         /// transmit, it never succeeds. Acts in `peer::network`.
         FixedAppendDeadline = "fixed-append-deadline" =>
             "an append has a fixed deadline, so a large entry stops all writes on a slow link",
+        /// A leader that has lost its quorum keeps sending. The followers that it still reaches never vote, so a majority
+        /// that needs one of them cannot elect a leader (openraft issue 2080). Acts in `peer::silence`.
+        OldLeaderBlocksMajority = "old-leader-blocks-majority" =>
+            "a leader without a quorum keeps the followers that it reaches from electing another one",
     }
 }
 

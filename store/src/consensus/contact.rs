@@ -4,8 +4,10 @@
 //! and a leader that has lost its quorum keeps sending heartbeats. So a leader counts only while a quorum responds to
 //! it, and its heartbeats tell the followers when that has ended.
 //!
-//! This serves status, metrics and watches. Reads and writes never rely on it for their correctness.
+//! This serves status, metrics, watches and the [silence](super::peer::silence) of a leader. Reads and writes never rely on
+//! it for their correctness.
 
+use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
@@ -77,6 +79,22 @@ impl<E: Env> LeaderContact<E> {
         self.metrics
             .get()
             .is_some_and(|metrics| self.leader(&metrics.borrow_watched()).is_some())
+    }
+
+    /// Returns the current term if this member leads it, and no quorum has responded recently.
+    pub fn term_led_without_quorum(&self) -> Option<u64> {
+        let metrics = self.metrics.get()?.borrow_watched();
+        (metrics.state == ServerState::Leader && self.leader(&metrics).is_none()).then_some(metrics.current_term)
+    }
+
+    /// Returns true if this member and the `others` are a majority of each set of voters.
+    pub fn is_quorum_with_leader(&self, others: &BTreeSet<u64>) -> bool {
+        self.metrics.get().is_some_and(|metrics| {
+            let metrics = metrics.borrow_watched();
+            let is_counted = |voter: &&u64| **voter == metrics.id || others.contains(voter);
+            let mut configs = metrics.membership_config.membership().get_joint_config().iter();
+            configs.all(|voters| 2 * voters.iter().filter(is_counted).count() > voters.len())
+        })
     }
 
     /// Returns the leader that these metrics name, if the contact is recent.

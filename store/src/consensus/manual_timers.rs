@@ -5,8 +5,9 @@ use tribunal_env::Env;
 use super::node::Node;
 
 impl<E: Env> Node<E> {
-    /// Stops elections and heartbeats that are triggered by timers.
+    /// Stops elections, heartbeats and periods of silence that are triggered by timers.
     pub fn stop_timers(&self) {
+        self.inner.silence.disable();
         self.raft().runtime_config().tick(false);
     }
 

@@ -27,6 +27,7 @@ use super::contact::LeaderContact;
 use super::divergence::log_digest::DivergedPeers;
 use super::peer::assembly::MessageAssembler;
 use super::peer::network::Network;
+use super::peer::silence::LeaderSilence;
 use super::raft_config::raft_config;
 use super::requests::lease::{LeaseDeadlines, LeaseQuery};
 use super::requests::limits::PendingWrites;
@@ -72,6 +73,7 @@ pub(super) struct NodeState<E: Env> {
     pub(super) machine: Machine<E>,
     pub(super) reads: Arc<PendingReads>,
     pub(super) contact: Arc<LeaderContact<E>>,
+    pub(super) silence: Arc<LeaderSilence<E>>,
     /// True once a read barrier has succeeded since the start.
     pub(super) has_caught_up: AtomicBool,
     is_stopping: AtomicBool,
@@ -237,11 +239,16 @@ impl<E: Env> Node<E> {
         let reads = Arc::new(PendingReads::default());
         let diverged = DivergedPeers::default();
         let contact = Arc::new(LeaderContact::new(&settings));
+        let silence = Arc::new(LeaderSilence::new(Arc::clone(&contact), &settings));
+        if timing_defect == Some(TimingDefect::OldLeaderBlocksMajority) {
+            silence.disable();
+        }
         let network = Network {
             env: env.clone(),
             own,
             reads: Arc::clone(&reads),
             contact: Arc::clone(&contact),
+            silence: Arc::clone(&silence),
             log: log.clone(),
             diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
@@ -270,6 +277,7 @@ impl<E: Env> Node<E> {
                 machine,
                 reads,
                 contact,
+                silence,
                 has_caught_up: AtomicBool::new(false),
                 is_stopping: AtomicBool::new(false),
                 waiting: PendingWrites::default(),

@@ -1,5 +1,6 @@
 //! Carries a leader's entries and snapshots to one member, at the [pace](super::pace) of the link.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -12,6 +13,7 @@ use xxhash_rust::xxh3::xxh3_128;
 use super::handler::unknown_method_message;
 use super::hedge::send_hedged;
 use super::pace::{LinkPacer, timeout_min};
+use super::silence::LeaderSilence;
 use crate::consensus::types::Vote;
 use crate::consensus::wire::{self, AppendPiece, AppendPieceResponse, InstallRequest, InstallResponse, SnapshotChunk};
 use crate::wal::WalError;
@@ -41,6 +43,7 @@ pub(super) struct Channel<E: Env> {
     target: MemberId,
     heartbeat: Duration,
     election: Duration,
+    silence: Arc<LeaderSilence<E>>,
     pace: LinkPacer,
     /// Number of consecutive timeouts.
     timeouts: u32,
@@ -64,12 +67,19 @@ impl From<CallError> for SnapshotError {
 }
 
 impl<E: Env> Channel<E> {
-    pub fn new(env: E, target: MemberId, heartbeat: Duration, election: Duration) -> Self {
+    pub fn new(
+        env: E,
+        target: MemberId,
+        heartbeat: Duration,
+        election: Duration,
+        silence: Arc<LeaderSilence<E>>,
+    ) -> Self {
         Self {
             env,
             target,
             heartbeat,
             election,
+            silence,
             pace: LinkPacer::new(heartbeat, election),
             timeouts: 0,
             whole_timeout_factor: None,
@@ -84,13 +94,30 @@ impl<E: Env> Channel<E> {
         body: Bytes,
         is_leader: impl Fn() -> bool + Send + Sync,
     ) -> Result<Bytes, CallError> {
+        if self.is_silent() {
+            Box::pin(self.ping()).await;
+            return Err(silence_error());
+        }
+
         let began = self.now();
         let transport = self.env.transport();
         let send = || transport.call(self.target, wire::APPEND, body.clone(), self.election);
 
-        let response = send_hedged::<E::Runtime, _>(self.heartbeat, is_leader, send).await;
+        let is_wanted = || is_leader() && !self.is_silent();
+        let response = send_hedged::<E::Runtime, _>(self.heartbeat, is_wanted, send).await;
         self.track_timeouts("heartbeat", body.len(), began, self.election, &response);
         response
+    }
+
+    /// Finds out whether the member is reachable, with a call that its consensus does not see.
+    async fn ping(&self) {
+        let transport = self.env.transport();
+        let send = || transport.call(self.target, wire::LOG_END, wire::encode(&()), self.election);
+
+        let response = send_hedged::<E::Runtime, _>(self.heartbeat, || self.is_silent(), send).await;
+        if response.is_ok() {
+            self.silence.note_reachable(self.target);
+        }
     }
 
     /// Sends entries, in pieces if the link needs that.
@@ -173,7 +200,7 @@ impl<E: Env> Channel<E> {
                 tracing::info!(to = %self.target, took_ms, "sent a snapshot");
             }
             Err(SnapshotError::Call(error)) if cursor.offset > 0 => {
-                self.interrupted_snapshots += u32::from(self.timeouts == 0);
+                self.interrupted_snapshots += u32::from(self.timeouts == 0 && !self.is_silent());
                 tracing::warn!(to = %self.target, %error, "a snapshot transfer was interrupted");
             }
             Err(_) => {}
@@ -250,6 +277,12 @@ impl<E: Env> Channel<E> {
     }
 
     async fn call(&mut self, method: Method, body: Bytes, within: Duration) -> Result<Bytes, CallError> {
+        if self.is_silent() {
+            // Otherwise the callers would take this for another timeout, and repeat the call without a pause.
+            self.timeouts = 0;
+            return Err(silence_error());
+        }
+
         let began = self.now();
         let bytes = body.len();
         let response = self.env.transport().call(self.target, method, body, within).await;
@@ -283,6 +316,10 @@ impl<E: Env> Channel<E> {
                 }
             }
         }
+    }
+
+    fn is_silent(&self) -> bool {
+        self.silence.is_silent(self.now())
     }
 
     fn piece_bytes(&mut self) -> usize {
@@ -320,6 +357,10 @@ impl TransferCursor {
         self.offset = offset;
         Ok(())
     }
+}
+
+fn silence_error() -> CallError {
+    CallError::Refused("this leader has no quorum, and waits for the others to elect a new one".to_owned())
 }
 
 fn decode<A: DeserializeOwned>(method: Method, response: &[u8]) -> Result<A, CallError> {

@@ -19,3 +19,4 @@ pub(super) mod handler;
 pub(super) mod hedge;
 pub(super) mod network;
 mod pace;
+pub(super) mod silence;

@@ -20,6 +20,7 @@ use tribunal_env::{CallError, Clock as _, Env, Method, Transport};
 use tribunal_history::{Evidence, MemberId, Term};
 
 use super::channel::{Channel, SnapshotError};
+use super::silence::LeaderSilence;
 use crate::consensus::contact::LeaderContact;
 use crate::consensus::divergence::log_digest::{DivergedPeers, LogDigest};
 use crate::consensus::requests::read::PendingReads;
@@ -45,6 +46,7 @@ pub(in crate::consensus) struct Network<E: Env> {
     pub own: MemberId,
     pub reads: Arc<PendingReads>,
     pub contact: Arc<LeaderContact<E>>,
+    pub silence: Arc<LeaderSilence<E>>,
     pub log: LogStore<E>,
     /// Members with a contradictory log: their votes do not count.
     pub diverged: DivergedPeers,
@@ -56,10 +58,11 @@ pub(in crate::consensus) struct Network<E: Env> {
 impl<E: Env> Network<E> {
     fn new_link(&self, target: u64, is_for_heartbeats: bool) -> PeerLink<E> {
         let target = MemberId(target);
+        let silence = Arc::clone(&self.silence);
         PeerLink {
             network: self.clone(),
             target,
-            channel: Channel::new(self.env.clone(), target, self.heartbeat, self.election),
+            channel: Channel::new(self.env.clone(), target, self.heartbeat, self.election, silence),
             is_for_heartbeats,
         }
     }

@@ -9,7 +9,8 @@
 //!   backoff is skipped. *Each stream has one request at a time, on its own task.*
 //! - Stale acknowledgments count after a follower's log is reset. *`allow_log_reversion` is off.*
 //! - A restarted leader resumes without an election. *`enable_leader_restore` is off.*
-//! - Replication ignores the quiet periods after a quorum loss. *`quorum_loss_probe_interval` is not set.*
+//! - Replication ignores the quiet periods after a quorum loss. *`quorum_loss_probe_interval` is not set. The store
+//!   has its own [silence](super::peer::silence).*
 //! - Slow responses to heartbeats and votes are dropped. *The store extends openraft's timeouts, and sets its own.*
 //! - A canceled snapshot transfer continues. *The store stops it at its first pending call.*
 //! - `change_membership` skips a new leader's first commit, and mishandles joint memberships. *The store uses it only
