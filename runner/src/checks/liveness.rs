@@ -247,7 +247,7 @@ fn start_of_phase(events: &[Event], is_wanted: impl Fn(Phase) -> bool) -> u64 {
 }
 
 /// Makes a missed bound inconclusive if the machine can explain it.
-fn inconclusive_if_machine_slow(
+pub(super) fn inconclusive_if_machine_slow(
     mut property: Assessed,
     span_ns: Range<u64>,
     bound: Duration,

@@ -14,6 +14,7 @@ pub(crate) mod history;
 pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod observations;
+pub(crate) mod partial_partitions;
 pub(crate) mod quorum;
 pub mod replica_dumps;
 pub(crate) mod responses;

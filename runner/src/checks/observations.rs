@@ -24,6 +24,7 @@ use crate::checks::agreement::{Agreement, MinimalRepro};
 use crate::checks::evidence::Snapshots;
 use crate::checks::follower_reads::FollowerReads;
 use crate::checks::load::{MachineLoad, format_percent};
+use crate::checks::partial_partitions::PartitionRound;
 use crate::checks::quorum::QuorumProbes;
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::extensions::NodeOutput;
@@ -104,6 +105,7 @@ pub(crate) struct Measurements {
     pub followers: Option<FollowerProbeResult>,
     pub follower_reads: FollowerReads,
     pub quorum: Option<QuorumProbes>,
+    pub partial_partitions: Vec<PartitionRound>,
     /// An example of the writes that a majority did not recall.
     pub missed_write: Option<Finding>,
     /// An example of what violates [`Observations::acknowledged`].

@@ -178,6 +178,8 @@ impl<'a> LiveRun<'a> {
             probe.map(|probe| liveness::follower_liveness_property(spec.failover_bound(), probe, seen, events, load)),
         );
 
+        properties.extend(super::partial_partitions::properties(self.run, events));
+
         let outages = &checked.activity.outages;
         let availability_check = |limit| AvailabilityCheck {
             limit,

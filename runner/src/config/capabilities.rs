@@ -226,6 +226,8 @@ pub(crate) struct SystemTraits {
     pub takes_extra_clients: bool,
     /// True if it promises progress on slow links without a system file that says so.
     pub promises_progress_on_slow_links: bool,
+    /// The same for a connected majority.
+    pub promises_progress_under_partial_partitions: bool,
     /// True if the run is a function of its seed, and takes no more real time than it needs to compute.
     pub has_virtual_time: bool,
     /// The id of the property about the final reads.
@@ -274,6 +276,7 @@ impl SystemTraits {
             has_build: false,
             takes_extra_clients: false,
             promises_progress_on_slow_links: false,
+            promises_progress_under_partial_partitions: false,
             has_virtual_time: false,
             final_reads_id: "final-reads",
             draw_schedule: crate::config::nemesis::schedule::draw,

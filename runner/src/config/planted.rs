@@ -1,12 +1,34 @@
 //! What the runner knows about the bugs that `--defect` plants in the bundled store.
 
 #[cfg(feature = "bundled")]
-use tribunal_store::defect::{Defect, TimingDefect};
+use tribunal_store::defect::{Defect, Defects, TimingDefect, UnknownDefect};
 
 /// Returns the workload that shows the first of these bugs that needs a particular one.
 #[cfg(feature = "bundled")]
 pub(crate) fn workload_for_defects(names: &[String]) -> Option<&'static str> {
     names.iter().find_map(|name| name.parse::<Defect>().ok()?.workload())
+}
+
+/// Returns true if one of these bugs shows only under partial partitions.
+#[cfg(feature = "bundled")]
+pub(crate) fn needs_partial_partitions(names: &[String]) -> bool {
+    partition_defect(names).is_some()
+}
+
+/// Returns the one timing defect that an ordinary simulation can plant, if it is among these.
+#[cfg(feature = "bundled")]
+pub(crate) fn partition_defect(names: &[String]) -> Option<TimingDefect> {
+    let defect = TimingDefect::OldLeaderBlocksMajority;
+    names.iter().any(|name| name == defect.name()).then_some(defect)
+}
+
+/// Parses the names of a simulation's bugs, apart from that of [`partition_defect`].
+#[cfg(feature = "bundled")]
+pub(crate) fn parse_simulated(names: &[String]) -> Result<Defects, UnknownDefect> {
+    let others = names
+        .iter()
+        .filter(|name| *name != TimingDefect::OldLeaderBlocksMajority.name());
+    others.map(|name| name.parse()).collect()
 }
 
 /// Returns an error if the store has no bug of one of these names.
@@ -20,7 +42,9 @@ pub(crate) fn check_names(names: &[String]) -> anyhow::Result<()> {
 #[cfg(feature = "bundled")]
 pub(crate) fn detection_commands(name: &str) -> Option<String> {
     let program = crate::support::program::program();
-    if TimingDefect::named(name).is_some() {
+    if TimingDefect::named(name) == Some(TimingDefect::OldLeaderBlocksMajority) {
+        return Some(format!("`{program} run --defect {name} --nodes 5`"));
+    } else if TimingDefect::named(name).is_some() {
         return Some(format!("`{program} run --defect {name} --bandwidth 64KiB`"));
     }
 
@@ -39,6 +63,11 @@ pub(crate) fn detection_commands(name: &str) -> Option<String> {
 #[cfg(not(feature = "bundled"))]
 pub(crate) fn workload_for_defects(_: &[String]) -> Option<&'static str> {
     None
+}
+
+#[cfg(not(feature = "bundled"))]
+pub(crate) fn needs_partial_partitions(_: &[String]) -> bool {
+    false
 }
 
 #[cfg(not(feature = "bundled"))]

@@ -100,6 +100,8 @@ struct ToleratesTable {
     clock_faults: Option<bool>,
     /// Progress while all links have little bandwidth, as `--bandwidth` checks it. Default: false.
     slow_links: Option<bool>,
+    /// Progress while a majority is connected, as `--partial-partitions` checks it. Default: false.
+    partial_partitions: Option<bool>,
 }
 
 /// The checked table. The default describes a system that tolerates every fair fault.
@@ -111,6 +113,7 @@ pub(crate) struct SearchTable {
     pub maintenance: Vec<String>,
     pub not_tolerated: BTreeSet<ToleranceAssumption>,
     pub tolerates_slow_links: bool,
+    pub tolerates_partial_partitions: bool,
     pub accepted: Vec<Accepted>,
 }
 
@@ -140,6 +143,7 @@ impl SearchTable {
             }
             let tolerates = search.tolerates;
             table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
+            table.tolerates_partial_partitions = tolerates.partial_partitions.unwrap_or(false);
             let claims = [
                 (
                     ToleranceAssumption::PowerFailures,

@@ -258,12 +258,16 @@ impl RunSpec {
     }
 
     /// Returns the number of clients of the whole run: those of the workload, one for each node in each of the two phases
-    /// after the heal, those of the pile-ups, and those of a walk.
+    /// after the heal, those of the pile-ups, those of the partial partitions, and those of a walk.
     pub fn total_clients(&self) -> u32 {
         self.clients_without_walk() + self.nodes_max() * self.walk_request_limits().total()
     }
 
     pub fn clients_without_walk(&self) -> u32 {
+        self.first_partial_partition_client() + self.nodes_max() * u32::from(self.config.partial_partitions)
+    }
+
+    pub fn first_partial_partition_client(&self) -> u32 {
         self.clients.count + self.nodes_max() * 2 + self.clients.pile_ups.client_count()
     }
 

@@ -41,6 +41,7 @@ built_in! {
     Followers: Liveness, "followers", "The followers can take over";
     MaxOutage: Liveness, "max-outage", "The cluster serves while a minority is faulty";
     SlowLinks: Liveness, "slow-links", "The cluster makes progress on slow links";
+    PartialPartitions: Liveness, "partial-partitions", "A connected majority serves";
     SuccessRate: Liveness, "availability", "Operations succeed";
 
     // The coverage of a run

@@ -37,6 +37,7 @@ const LISTED: usize = 30;
     mut_arg("filesystem", |arg| arg.requires(Resettable::Reset).help("Level of the crash tests: `ext4` or `posix` [default: ext4]")),
     mut_arg("torn_sectors", |arg| arg.requires(Resettable::Reset)),
     mut_arg("bandwidth", |arg| arg.hide(true)),
+    mut_arg("partial_partitions", |arg| arg.hide(true)),
     mut_arg("name", |arg| arg.hide(true)),
     mut_arg("no_sensitivity", |arg| arg.hide(true))
 )]

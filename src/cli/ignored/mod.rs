@@ -149,11 +149,11 @@ const CLUSTER: &[CommandRule] = &[
 
 const SIMULATE: &[CommandRule] = &[IgnoreRule {
     settings: "time-limit nodes workload keys value-bytes concurrency rate nemesis nemesis-interval \
-            heartbeat-interval election-timeout",
+            partial-partitions heartbeat-interval election-timeout",
     when: |flags| {
         flags.has_flag("old-copies")
             || flags.has_flag("slow-links")
-            || TimingDefect::named(flags.value("defect")).is_some()
+            || TimingDefect::named(flags.value("defect")) == Some(TimingDefect::FixedAppendDeadline)
     },
     reason: "--old-copies and --slow-links have their own cluster, workload and faults",
 }];

@@ -40,22 +40,22 @@ pub struct SimulateArgs {
     settings: SimulationFlags,
     #[command(flatten)]
     coverage: CoverageFlags,
-    /// Replace data directories with older copies, and check that the nodes that keep serving agree
+    /// Check that serving nodes agree after restarts from older copies
     #[arg(long)]
     old_copies: bool,
-    /// Send large values over slow links, and check for progress
+    /// Check progress with large values on slow links
     #[arg(long, conflicts_with = "old_copies")]
     slow_links: bool,
-    /// Stop at the first seed that fails
+    /// Stop at the first failing seed
     #[arg(long)]
     fail_fast: bool,
     /// Stop after this many failing seeds
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     stop_after: Option<u64>,
-    /// Number of seeds to run in parallel [default: one per core]
+    /// Number of parallel seeds [default: one per core]
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
-    /// Directory that holds the runs; the first 50 failing seeds are saved
+    /// Directory for the runs of the first 50 failing seeds
     #[arg(long, default_value = "runs", value_name = "DIR")]
     runs_dir: PathBuf,
     #[command(flatten)]
@@ -79,7 +79,7 @@ const SLOW_LINKS: &str = "--slow-links";
 
 /// Rejects settings that do not fit together, and returns those that have no effect.
 pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<IgnoredSetting>> {
-    if has_timing_defect(flags) {
+    if needs_slow_links(flags) {
         return Ok(Vec::new());
     }
     let config = flags.with_seed(0);
@@ -87,8 +87,8 @@ pub(super) fn validate_flags(flags: &SimulationFlags) -> anyhow::Result<Vec<Igno
 }
 
 /// Returns true for a defect that only slow links can show. It implies `--slow-links`.
-fn has_timing_defect(flags: &SimulationFlags) -> bool {
-    flags.defect().as_deref().and_then(TimingDefect::named).is_some()
+fn needs_slow_links(flags: &SimulationFlags) -> bool {
+    flags.defect().as_deref().and_then(TimingDefect::named) == Some(TimingDefect::FixedAppendDeadline)
 }
 
 /// Runs `tribunal simulate`.
@@ -100,9 +100,19 @@ fn run_sweep(args: &SimulateArgs) -> anyhow::Result<u8> {
     // A wrong flag is reported here, once, and not by every job.
     let ignored_flags = validate_flags(&args.settings)?;
 
-    let slow_links = args.slow_links || has_timing_defect(&args.settings);
+    let slow_links = args.slow_links || needs_slow_links(&args.settings);
     if slow_links && args.old_copies {
         bail!("this defect shows only on slow links; remove {OLD_COPIES}");
+    }
+    if args.old_copies
+        && args
+            .settings
+            .defect()
+            .as_deref()
+            .and_then(TimingDefect::named)
+            .is_some()
+    {
+        bail!("this defect shows only under partial partitions; remove {OLD_COPIES}");
     }
 
     // With a scenario of its own, there already is a warning for each of them.

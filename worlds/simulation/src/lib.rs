@@ -36,7 +36,7 @@ use tribunal_history::crash::NodeExit;
 use tribunal_history::{Environment, MemberId, NodeId};
 use tribunal_simulation::{Host, Recorded, SimEnv, World as Simulator};
 use tribunal_store::consensus::{Identity, MAY_ARRIVE_TWICE, NodeSettings, Peer, QUOTA_BYTES, member_id};
-use tribunal_store::defect::Defects;
+use tribunal_store::defect::{Defects, TimingDefect};
 use tribunal_store::wal;
 
 pub use audit::{Audit, Audited};
@@ -196,6 +196,11 @@ impl SimulationWorld {
             operator,
             operations: Arc::default(),
         }
+    }
+
+    /// Plants a defect that [`SimulatedCluster::defects`] cannot hold. Call it before the nodes run.
+    pub fn plant_timing_defect(&self, defect: Option<TimingDefect>) {
+        self.lifecycles.plant_timing_defect(defect);
     }
 
     /// Waits until all nodes serve requests and one of them leads.

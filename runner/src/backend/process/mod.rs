@@ -82,6 +82,7 @@ impl BackendDriver for System {
         }
         traits.takes_extra_clients = !traits.is_embedded;
         traits.promises_progress_on_slow_links = matches!(self, Self::Builtin(_));
+        traits.promises_progress_under_partial_partitions = matches!(self, Self::Builtin(_));
         traits
     }
 

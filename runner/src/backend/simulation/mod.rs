@@ -9,20 +9,19 @@ use std::time::Duration;
 
 use anyhow::ensure;
 use futures_util::future::LocalBoxFuture;
-use itertools::Itertools as _;
 use tribunal_history::{Environment, FaultKind, Record as _, Schedule};
 use tribunal_nemesis::{Plan, draw, together};
-use tribunal_store::defect::{Defect, Defects};
+use tribunal_store::defect::Defects;
 use tribunal_store::points;
 use tribunal_world_process::System;
 use tribunal_world_simulation::{ABILITIES, swarm};
 
 use super::{BackendDriver, NO_TRIGGERS, command_for_run_dir};
 use crate::checks::observations::{Measurements, Observations};
-use crate::config::RunConfig;
 use crate::config::capabilities::{BackendFeature, Capabilities, Defaults, DiskModel, ReplicaComparison, SystemTraits};
 use crate::config::settings::values::PerNode;
 use crate::config::spec::RunSpec;
+use crate::config::{RunConfig, planted};
 use crate::execution::ActiveRun;
 use crate::output::RunError;
 
@@ -79,7 +78,7 @@ pub(super) fn resolve_simulation_settings(system: &System, config: &RunConfig, s
         "only the bundled store can be simulated; remove --system or --world"
     );
     Ok(Simulated {
-        defects: config.defect.iter().map(|name| name.parse::<Defect>()).try_collect()?,
+        defects: planted::parse_simulated(&config.defect)?,
         weather: swarm::environment(seed),
         kept: None,
         schedule: None,

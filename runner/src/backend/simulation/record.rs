@@ -7,18 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
-use itertools::Itertools as _;
 use tribunal_history::{Manifest, Record as _, RecordError, Schedule, SimulatedPlan};
-use tribunal_store::defect::{Defect, Defects};
 use tribunal_workload::Workload;
 
 use super::Simulated;
 use crate::backend::{Backend, BackendDriver as _, Test};
 #[doc(hidden)]
 pub use crate::compat::record::*;
+use crate::config::resolve::partial_partitions;
 use crate::config::settings::values::WorldName;
 use crate::config::spec::RunSpec;
-use crate::config::{Registry, RunConfig};
+use crate::config::{Registry, RunConfig, planted};
 
 /// Name of the record's file in a run directory.
 pub const PLAN_FILE: &str = "simulation.json";
@@ -86,10 +85,12 @@ impl Test {
 impl Simulated {
     pub(crate) fn to_replay_record(&self, spec: &RunSpec, schedule: &Schedule) -> Option<SimulatedPlan> {
         let workload: Workload = spec.clients.workload.name().parse().ok()?;
+        let mut defects: Vec<String> = self.defects.iter().map(ToString::to_string).collect();
+        defects.extend(planted::partition_defect(&spec.config.defect).map(|defect| defect.to_string()));
         Some(SimulatedPlan {
             program: program(),
             seed: spec.seed,
-            defects: self.defects.iter().map(ToString::to_string).collect(),
+            defects,
             workload: workload.to_string(),
             nodes: spec.cluster.nodes,
             clients: spec.clients.count,
@@ -118,7 +119,7 @@ fn settings_from_record(record: &SimulatedPlan) -> anyhow::Result<Simulated> {
             program()
         );
     }
-    let defects: Defects = record.defects.iter().map(|name| name.parse::<Defect>()).try_collect()?;
+    let defects = planted::parse_simulated(&record.defects)?;
     for (name, value, possible) in bounded_fields(record) {
         if !possible.contains(&value) {
             let (first, last) = possible.into_inner();
@@ -213,8 +214,19 @@ fn millis(duration: Duration) -> u64 {
 /// Returns the errors of [`load`] and [`Test::replaying`].
 pub fn load_test(dir: &Path) -> anyhow::Result<Test> {
     let saved = load(dir)?;
+
+    // The released record has no field for this flag. A record that was copied without its manifest has no partitions.
+    let manifest = dir
+        .join("run.json")
+        .exists()
+        .then(|| Manifest::load_within(dir, "run.json"));
+    let flags = manifest
+        .transpose()?
+        .map(|manifest| manifest.config)
+        .unwrap_or_default();
     let config = RunConfig {
         world: WorldName::Simulation,
+        partial_partitions: flags.contains_key(partial_partitions::FLAG),
         seed: Some(saved.seed),
         ..RunConfig::default()
     };

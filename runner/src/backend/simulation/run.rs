@@ -23,7 +23,8 @@ use crate::checks::observations::{FaultyCode, Measurements, Observations};
 use crate::checks::run::FinishedRun;
 #[doc(hidden)]
 pub use crate::compat::simulated::*;
-use crate::execution::phases::PhaseRunner;
+use crate::config::planted;
+use crate::execution::phases::{PhaseRunner, partial_partitions};
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
 use crate::output::{RenderedTest, RunError, Sources};
@@ -239,6 +240,7 @@ fn simulate(
     let stop = Arc::new(AtomicBool::new(false));
     progress.stage(Stage::Start);
     let world = SimulationWorld::boot_heard(&simulator, &cluster, Arc::new(recorder.clone()), observer);
+    world.plant_timing_defect(planted::partition_defect(&spec.config.defect));
     let measured = Cell::new(Measurements::default());
     let running = async {
         let mut seen = Observations::default();
@@ -265,6 +267,7 @@ fn simulate(
     let limit = spec.time_limit
         + spec.checks.liveness_bound * 2
         + tribunal_world::operator::settled_within(spec.cluster.election_timeout)
+        + partial_partitions::duration_max(spec)
         + SLACK;
     let mut time_for_walk_keys = None;
     let mut seen = loop {

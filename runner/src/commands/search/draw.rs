@@ -17,7 +17,7 @@ use super::requirements::ExercisedFeatureCounts;
 use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
 use crate::backend::Test;
 use crate::config::capabilities::Defaults;
-use crate::config::resolve::CallerOptions;
+use crate::config::resolve::{CallerOptions, partial_partitions};
 use crate::config::search_table::ToleranceAssumption;
 use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
 use crate::config::variation::with_options;
@@ -97,6 +97,7 @@ impl SearchSpace {
         match choice {
             FaultChoice::CrashTest => return self.draw_crash_test(config, round),
             FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
+            FaultChoice::PartialPartitions => return self.draw_partial_partitions(config, rng),
             FaultChoice::Walk => return self.draw_walk(config, seed % super::SEEDS / self.shards, rng),
             FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
             FaultChoice::HeavyLoad(load) => return self.draw_heavy_load(config, *load, rng),
@@ -149,6 +150,24 @@ impl SearchSpace {
         let bandwidth = u64::from(self.value_bytes_max) / pick(rng, &[1, 2]);
         config.bandwidth = Some(bandwidth.max(32 << 10));
         config.nemesis = Some("none".to_owned());
+        if self.varies_disk {
+            config.disk = Some(DiskMode::Real.name().to_owned());
+        }
+        TestSettings {
+            config,
+            options: Vec::new(),
+        }
+    }
+
+    fn draw_partial_partitions(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
+        config.partial_partitions = true;
+        config.nemesis = Some("none".to_owned());
+        config.time_limit.get_or_insert(partial_partitions::DEFAULT_TIME_LIMIT);
+        if !self.table.nodes.is_empty() {
+            config.nodes = config
+                .nodes
+                .or(Some(pick(rng, &self.table.nodes)).filter(|nodes| *nodes >= 3));
+        }
         if self.varies_disk {
             config.disk = Some(DiskMode::Real.name().to_owned());
         }
@@ -285,6 +304,7 @@ impl SearchSpace {
             | FaultChoice::Tour { .. }
             | FaultChoice::CrashTest
             | FaultChoice::SlowLinks
+            | FaultChoice::PartialPartitions
             | FaultChoice::HeavyLoad(_)
             | FaultChoice::Walk
             | FaultChoice::PileUps => {
@@ -475,6 +495,11 @@ impl SearchSpace {
         let flags = config.etcd_flag.iter().skip(self.base.etcd_flag.len());
         features.extend(flags.cloned().map(TestFeature::Setting));
         features.extend(config.final_restart.then_some(TestFeature::FinalRestart));
+        features.extend(
+            config
+                .partial_partitions
+                .then(|| TestFeature::Setting(partial_partitions::FLAG.to_owned())),
+        );
         features.extend(config.crash_test.then_some(TestFeature::CrashTest));
         features.extend(has_heavy_load.then_some(TestFeature::HeavyLoad));
         if let Some(model) = config.consistency.as_ref().filter(|_| self.base.consistency.is_none()) {

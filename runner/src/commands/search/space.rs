@@ -57,6 +57,8 @@ pub(super) enum FaultChoice {
     CrashTest,
     /// Large values on links with little bandwidth.
     SlowLinks,
+    /// A connected majority beside nodes that have only some of their links.
+    PartialPartitions,
     /// Pauses that outlast a failover, with reads waiting at their end.
     PileUps,
     /// No faults, but many clients at a high rate.
@@ -77,6 +79,7 @@ impl FaultChoice {
             Self::Tour { has_stalls: true }
             | Self::CrashTest
             | Self::SlowLinks
+            | Self::PartialPartitions
             | Self::PileUps
             | Self::HeavyLoad(_) => 1.0,
             Self::Walk => 0.85,
@@ -99,7 +102,7 @@ impl FaultChoice {
     /// Returns the typical length of its tests, relative to the shortest ones.
     pub fn relative_test_length(&self) -> u32 {
         match self {
-            Self::CrashTest => 5,
+            Self::CrashTest | Self::PartialPartitions => 5,
             Self::CrashPoints | Self::Tour { .. } | Self::SlowLinks => 2,
             _ => 1,
         }
@@ -155,6 +158,10 @@ impl SearchSpace {
         ensure!(
             given.bandwidth.is_none(),
             "a search chooses the bandwidth; set search.tolerates.slow_links = true, or use `tribunal run --bandwidth`"
+        );
+        ensure!(
+            !given.partial_partitions,
+            "set search.tolerates.partial_partitions = true, or use `tribunal run --partial-partitions`"
         );
         let base = &RunConfig {
             filesystem: given.filesystem.clone().filter(|_| given.crash_test),
@@ -401,6 +408,20 @@ impl SearchSpace {
             Some(reason) => space.leave_out("walks between majorities", reason),
             None => space.add_strategy(walk::NAME, 40, FaultChoice::Walk),
         }
+
+        if usual.system.promises_progress_under_partial_partitions || space.table.tolerates_partial_partitions {
+            let obstacle = first_unmet([
+                (!is_narrowed && base.trigger.is_empty(), "the faults are listed"),
+                (
+                    resolve(&|config| config.partial_partitions = true).is_ok(),
+                    "they do not work here; `tribunal run --partial-partitions` says why",
+                ),
+            ]);
+            match obstacle {
+                Some(reason) => space.leave_out("partial partitions", reason),
+                None => space.add_strategy("partial-partitions", 6, FaultChoice::PartialPartitions),
+            }
+        }
         Ok(space)
     }
 
@@ -492,7 +513,7 @@ impl SearchSpace {
                 time_needed(&too_short.test(&Registry::default())).unwrap_or_default()
             }
             FaultChoice::Tour { .. } => TOUR_TIME_MIN,
-            FaultChoice::CrashTest | FaultChoice::SlowLinks => CRASH_TEST_TIME_MIN,
+            FaultChoice::CrashTest | FaultChoice::SlowLinks | FaultChoice::PartialPartitions => CRASH_TEST_TIME_MIN,
             _ => Duration::ZERO,
         };
         if self.strategies.len() < STRATEGIES_MAX {

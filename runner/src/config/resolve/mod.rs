@@ -7,6 +7,7 @@ pub(crate) mod crash_test;
 pub mod ignored;
 mod limits;
 mod nemesis;
+pub(crate) mod partial_partitions;
 mod quorum;
 pub(crate) mod slow_links;
 #[cfg(test)]
@@ -96,6 +97,7 @@ pub(crate) fn resolve(
 ) -> anyhow::Result<RunSpec> {
     let given_limits = request.config.limits();
     slow_links::apply_implied_settings(&mut request.config, &capabilities)?;
+    partial_partitions::apply_implied_settings(&mut request.config, &capabilities, request.seed);
     let config = &request.config;
     let defaults = &capabilities.defaults;
     require_features(config, &capabilities)?;
@@ -211,6 +213,7 @@ pub(crate) fn resolve(
     slow_links::schedule_slow_links(&mut spec);
     walk::resolve(&mut spec, &request, &capabilities)?;
     quorum::resolve(&mut spec, &capabilities)?;
+    partial_partitions::resolve(&mut spec, &capabilities)?;
     timing::resolve(&mut spec)?;
     check_final_restart(&spec, &capabilities)?;
     spec.clients.pile_ups = resolve_pile_up_clients(&spec);

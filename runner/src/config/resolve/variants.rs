@@ -25,6 +25,7 @@ impl RunSpec {
         if !record.defects.is_empty() {
             spec.record.flags.insert("defect".to_owned(), record.defects.join(","));
         }
+        spec.config.defect.clone_from(&record.defects);
         spec.seed = record.seed;
         spec.cluster.nodes = record.nodes;
         spec.clients.count = record.clients;

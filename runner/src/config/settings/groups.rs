@@ -101,6 +101,7 @@ flag_group! {
         rate: "Total operations per second [default: chosen by the seed]",
         nemesis: "Faults to inject; see `tribunal list faults --world simulation` [default: all]",
         nemesis_interval: "Mean time from the start of one fault to the next",
+        partial_partitions,
         heartbeat_interval: "Heartbeat interval of the nodes [default: chosen by the seed]",
         election_timeout: "Election timeout of the nodes [default: chosen by the seed]",
     }
@@ -110,7 +111,9 @@ impl SimulationFlags {
     /// Returns the flags that were given, for the command line of another process.
     pub fn words(&self) -> Vec<String> {
         let given = self.flags().into_iter().filter(|(flag, _)| flag != "world");
-        given.map(|(flag, value)| format!("--{flag}={value}")).collect()
+        given
+            .map(|(flag, value)| super::recorded::flag_word(&flag, &value))
+            .collect()
     }
 
     /// Returns the planted bugs, separated by commas.

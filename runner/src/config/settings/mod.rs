@@ -138,6 +138,9 @@ pub struct RunConfig {
     /// Check progress with every link limited to SIZE per second
     #[arg(help_heading = FAULTS, hide_short_help = true, long, value_parser = size, value_name = "SIZE")]
     pub(crate) bandwidth: Option<u64>,
+    /// Check that a connected majority serves
+    #[arg(help_heading = FAULTS, hide_short_help = true, long)]
+    pub(crate) partial_partitions: bool,
     /// Seed for the faults and requests [default: random]
     #[arg(help_heading = FAULTS, long)]
     pub(crate) seed: Option<u64>,

@@ -53,10 +53,7 @@ impl RunConfig {
 
     /// Parses the result of [`RunConfig::flags`].
     pub(crate) fn from_flags(flags: &BTreeMap<String, String>) -> anyhow::Result<Self> {
-        Self::parse_words(flags.iter().map(|(flag, value)| match is_switch(flag) {
-            true => format!("--{flag}"),
-            false => format!("--{flag}={value}"),
-        }))
+        Self::parse_words(flags.iter().map(|(flag, value)| flag_word(flag, value)))
     }
 
     /// Returns the settings of the run in `from`, with another directory for runs. `system` replaces its system.
@@ -201,6 +198,14 @@ pub(crate) fn shell_flags(flags: &BTreeMap<String, String>) -> String {
     words.collect()
 }
 
+/// Formats a recorded flag as one word of a command line.
+pub(super) fn flag_word(flag: &str, value: &str) -> String {
+    match is_switch(flag) {
+        true => format!("--{flag}"),
+        false => format!("--{flag}={value}"),
+    }
+}
+
 /// Returns true if the flag takes no value.
 pub(crate) fn is_switch(flag: &str) -> bool {
     RECORDED.get(flag).is_some_and(Value::is_boolean)
@@ -240,7 +245,7 @@ mod tests {
 
     /// A run directory can set each of these, so none may name a file to write. Review a new one before you add it.
     const REVIEWED: &str = "allow-untested=faults,triggers max-outage=5s crash-test=true filesystem=ext4 torn-sectors=true \
-        bandwidth=4096 final-restart=true no-pile-ups=true quorum=durable limits=keys,rate \
+        bandwidth=4096 partial-partitions=true final-restart=true no-pile-ups=true quorum=durable limits=keys,rate \
         concurrency=3n consistency=sequential defect=a,b disk=real election-timeout=1s \
         exclude=n1,kill:all fault-timing=fixed heartbeat-interval=50ms isolation=serializable keys=7 \
         delete-share=0.1 read-share=0.9 load=bursts lie=stale-read liveness-bound=1m5s min-ok=3 \

@@ -4,7 +4,7 @@
 //! start        a write and two reads through each node show that the client works
 //! safety       clients issue operations while the nemesis injects faults
 //! heal         every fault has been undone
-//! liveness     each node must serve a write and a read within the liveness bound; the quorum is probed
+//! liveness     each node must serve a write and a read within the liveness bound; the probes follow
 //! final reads  each key is read through each node, and the replicas are compared
 //! ```
 //!
@@ -13,6 +13,7 @@
 
 mod follower_reads;
 mod followers;
+pub(crate) mod partial_partitions;
 mod pile_ups;
 mod quorum;
 mod restart;
@@ -118,6 +119,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             None => self.probe_quorum(&mut keys.main, seen).await,
             Some(_) => None,
         };
+        let partial_partitions = self.probe_partial_partitions(seen).await;
         let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
         let has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
         let of_final_reads = match self.is_stopped() {
@@ -130,6 +132,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             follower_reads,
             quorum,
             has_final_restart,
+            partial_partitions,
             properties: Vec::from_iter(recall),
             missed_write: missed_write.flatten(),
             ..of_final_reads

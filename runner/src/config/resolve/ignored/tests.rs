@@ -21,7 +21,7 @@ use crate::config::resolve::{CallerOptions, RunRequest, resolve};
 const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurrency delete-share time-limit nemesis \
     trigger seed world defect crash-test crash-state filesystem torn-sectors network snapshot-catchup-entries etcd-flag \
     liveness-bound allow-untested check-time check-memory check-steps no-sensitivity runs-dir name fail-fast \
-    no-pile-ups limits final-restart bandwidth quorum";
+    no-pile-ups limits final-restart bandwidth partial-partitions quorum";
 
 /// The keys of each table of a system file that some command applies, unless the file is rejected.
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
@@ -67,7 +67,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("search.", "vary maintenance"),
     (
         "search.tolerates.",
-        "power_failures corruption disk_errors data_loss clock_faults slow_links",
+        "power_failures corruption disk_errors data_loss clock_faults slow_links partial_partitions",
     ),
     ("search.accepted.", "failure system reason until"),
 ];
