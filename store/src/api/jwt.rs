@@ -71,9 +71,11 @@ impl JwtClaims {
         self.exp.is_none_or(|exp| now < exp) && self.nbf.is_none_or(|nbf| nbf <= now)
     }
 
-    /// Returns true unless the token was issued before a change that invalidates it.
+    /// Returns true unless the token was issued before a change that invalidates it, or claims a revision that this state
+    /// has not reached. Such a token would outlast the changes up to that revision.
     pub fn is_current(&self, auth_revision: u64, password_hash: &[u8]) -> bool {
         match &self.credential {
+            _ if self.is_newer_than(auth_revision) => false,
             // Revisions repeat after a cluster returns to a backup, but a salted hash does not.
             Some(credential) => *credential == password_fingerprint(password_hash),
             None => self.revision >= auth_revision as f64,

@@ -100,6 +100,9 @@ async fn a_jwt_needs_the_right_signature_time_and_revision() {
             .succeed(&own, "auth/role/add", json!({"name": "unrelated"}))
             .await;
 
+        let mut own_from_future = claims.clone();
+        own_from_future["revision"] = json!(5);
+
         let later = claims["exp"].as_u64().expect("an expiry");
         let claims = |user: &str, revision: u64, exp: u64| json!({"username": user, "revision": revision, "exp": exp});
         let early = json!({"username": "root", "revision": 4, "nbf": later});
@@ -110,6 +113,8 @@ async fn a_jwt_needs_the_right_signature_time_and_revision() {
             (sign(SECRET, "HS256", for_other_password(4)), Some(OLD)),
             (sign(SECRET, "HS256", for_other_password(9)), Some(INVALID)),
             (own, None),
+            (sign(SECRET, "HS256", own_from_future), Some(INVALID)),
+            (sign(SECRET, "HS256", claims("root", 5, later)), Some(INVALID)),
             (sign(SECRET, "HS256", claims("root", 4, later)), None),
             (sign(SECRET, "HS256", claims("root", 3, later)), Some(OLD)),
             (sign(SECRET, "HS256", claims("root", 4, 1)), Some(INVALID)),
