@@ -98,6 +98,32 @@ fn apply_does_not_overtake_snapshot() {
     });
 }
 
+/// A snapshot waits for a sync. An append that overtook it would make it end inside the log.
+#[test]
+fn append_waits_for_snapshot_that_waits_for_sync() {
+    in_virtual_time(async {
+        let snapshot = SnapshotFile::up_to(5).await;
+        let follower = Follower::start().await;
+
+        let stall = follower.stall_log().await;
+        let unsynced = follower.append(&entries(3..=4, 2));
+        follower.receive(&snapshot).await;
+        settle().await;
+        let install = follower.install(TERM, &snapshot);
+        settle().await;
+        let append = follower.append(&entries(5..=10, 2));
+        settle().await;
+        assert_eq!(follower.node.status().last.0, 4, "the append overtook the snapshot");
+
+        drop(stall);
+        for call in [unsynced, install, append] {
+            succeed(call).await;
+        }
+        succeed(follower.append(&heartbeat(TERM, 10, 10))).await;
+        assert_eq!(follower.applied().await, 10);
+    });
+}
+
 /// A delayed append extends the log beyond a snapshot, before, during or after its installation.
 #[test]
 fn entries_after_snapshot_inside_log_are_applied() {
