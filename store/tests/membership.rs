@@ -4,7 +4,7 @@
 
 use std::time::Duration;
 
-use crate::group::{Cut, Group, Options, at_last};
+use crate::group::{Cut, Group, Options, at_last, in_virtual_time};
 use openraft_rt_tokio::TokioRuntime;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::MemberId;
@@ -153,7 +153,7 @@ fn member_removed_while_offline_stops() {
         let away = group.nodes[place].id();
         group.cut(away, Cut::Silent);
         let leader = group.leader().await;
-        // Longer than two elections. A member that cannot be reached may be removed; no one may be added meanwhile.
+        // Longer than two elections. A member that cannot be reached may be removed. Two are no quorum of four.
         TokioRuntime::sleep(Duration::from_millis(1500)).await;
         assert_eq!(group.add(&leader, 4, false).await, Err(ApiError::unhealthy()));
         at_last(|| group.remove(&leader, away)).await;
@@ -180,6 +180,33 @@ fn member_removed_while_offline_stops() {
         let again = at_last(add).await.member.expect("a member").id;
         assert!(![first, away.0].contains(&again), "no id is given twice");
     });
+}
+
+/// The replacement of a dead member can join before that is removed, even beside a learner that was never started.
+#[test]
+fn member_is_added_while_enough_voters_are_active() {
+    for (voters, dead, is_allowed) in [(5, 1, true), (5, 2, false), (4, 1, true), (3, 1, false), (1, 0, true)] {
+        in_virtual_time(async {
+            let mut group = members(voters).await;
+            let leader = group.leader().await;
+            at_last(|| group.add(&leader, 9, true)).await;
+            for follower in group.followers(&leader).iter().take(dead) {
+                group.cut(follower.id(), Cut::Refused);
+            }
+            TokioRuntime::sleep(3 * group.options.election).await;
+
+            let added = group.add(&leader, voters + 1, false).await;
+            if !is_allowed {
+                return assert_eq!(added, Err(ApiError::unhealthy()), "{dead} of {voters}");
+            }
+            group.join(voters + 1, &added.expect("added")).await;
+
+            // It is ready only once it is a voter, so its first write succeeds.
+            let joined = &group.nodes[voters];
+            joined.read_barrier(Context::default()).await.expect("ready");
+            group.put(joined, LONG, "k", "v").await.expect("written");
+        });
+    }
 }
 
 /// Leadership moves to the named member at once; a follower answers that it cannot do that.

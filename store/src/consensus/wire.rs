@@ -241,6 +241,9 @@ pub(super) struct HandshakeResponse {
     pub members: (u64, Vec<u64>),
     /// The answering member's term if it leads, and the last entry that the other one has acknowledged to it.
     pub acknowledged: Option<(u64, u64)>,
+    /// Those of `members` that have no vote. They follow the message, and an earlier version names none.
+    #[serde(skip)]
+    pub learners: Vec<u64>,
 }
 
 /// The response to a [`JOIN`] request.

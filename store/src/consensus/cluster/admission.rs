@@ -2,9 +2,10 @@
 //!
 //! **An empty directory** belongs to a new member, or to one that lost everything. Such a member makes no promises
 //! before the others have said which it is. It introduces itself with its directory's id ([`crate::folder`]), and each
-//! of them remembers the first id of every member permanently. It begins when more than half of the others know it by
-//! its current directory: any two such groups share a member, so once it has begun, no other directory of the same member
-//! ever gets that far. If one of them knows another directory, the member has lost its data, and refuses.
+//! of them remembers the first id of every member permanently. It begins when more than half of the other voters know it
+//! by its current directory: any two such groups share a member, so once it has begun, no other directory of the same member
+//! ever gets that far. If any member knows another directory, the member has lost its data, and refuses. Learners are asked
+//! too, but not counted, because one that was added and never started must not block a repair.
 //!
 //! **In a new cluster** no member knows any directory yet. There a majority of the founders is enough, itself included,
 //! as long as none of them holds anything but the founding; it waits a little for the others. That leaves one gap,
@@ -109,6 +110,8 @@ struct HandshakeResults {
     present: BTreeSet<u64>,
     /// The members, after the index of the entry that lists them.
     members: (u64, Vec<u64>),
+    /// Those of them that have no vote.
+    learners: BTreeSet<u64>,
     has_data: bool,
     /// Members that did not answer, with the reason.
     unreachable: BTreeMap<u64, String>,
@@ -123,9 +126,11 @@ enum AdmissionDecision {
 
 impl HandshakeResults {
     fn decide(&self, others: &BTreeSet<u64>, founds: bool, in_grace_period: bool) -> AdmissionDecision {
-        let confirmed_by = self.confirmed_by.intersection(others).count();
-        // Two majorities of the other members overlap, so at most one directory per member ever passes this test.
-        let is_known = 2 * confirmed_by > others.len();
+        // Two majorities of the other voters overlap, so at most one directory per member ever passes this test. The
+        // only voter of a cluster has just its learners to ask.
+        let voters = others - &self.learners;
+        let witnesses = if voters.is_empty() { others } else { &voters };
+        let is_known = 2 * self.confirmed_by.intersection(witnesses).count() > witnesses.len();
         let present = self.present.intersection(others).count();
         let is_majority = 2 * (present + 1) > others.len() + 1;
         // In a new cluster nothing can have been lost yet, so a quorum that includes this member is enough.
@@ -204,7 +209,13 @@ impl<E: Env> Node<E> {
                     Ok(answer) if self.was_cluster_recreated_by(folder, &answer.own).await => return,
                     Ok(answer) if answer.known == introduction.instance => {
                         results.has_data |= answer.has_data;
-                        results.members = std::mem::take(&mut results.members).max(answer.members);
+                        if answer.members > results.members {
+                            results.members.clone_from(&answer.members);
+                            results.learners.clear();
+                        }
+                        if answer.members.0 == results.members.0 {
+                            results.learners.extend(answer.learners);
+                        }
                         // Record the peer's directory too, so that this member can detect if that one is wiped.
                         let HandshakeRequest {
                             member,
@@ -354,6 +365,7 @@ impl<E: Env> Node<E> {
                 membership.log_id().map_or(0, |entry| entry.index + 1),
                 membership.nodes().map(|(id, _)| *id).collect(),
             ),
+            learners: membership.membership().learner_ids().collect(),
             acknowledged: acknowledged.map(|index| (metrics.current_term, index)),
         }))
     }
@@ -393,7 +405,8 @@ pub(in crate::consensus) async fn handshake_with_all<E: Env>(
             let transport = env.transport();
             let answer = transport.call(MemberId(other), wire::INTRODUCE, body, within).await;
             let answer = answer.and_then(|bytes| {
-                let met = wire::decode::<HandshakeResponse>(wire::INTRODUCE, &bytes);
+                let met = wire::decode_with_trailer::<HandshakeResponse, _>(wire::INTRODUCE, &bytes);
+                let met = met.map(|(response, learners)| HandshakeResponse { learners, ..response });
                 met.map_err(|error| CallError::TimedOut(error.to_string()))
             });
             (other, answer)
@@ -457,6 +470,19 @@ mod tests {
             results(&[1, 2, 4], true).decide(&four, true, false),
             AdmissionDecision::Begin
         );
+    }
+
+    #[test]
+    fn learners_neither_block_nor_confirm_a_new_member() {
+        let decide = |confirmed_by: &[u64]| {
+            let results = HandshakeResults {
+                learners: [2, 3].into(),
+                ..results(confirmed_by, true)
+            };
+            results.decide(&[1, 2, 3].into(), false, false)
+        };
+        assert_eq!(decide(&[1]), AdmissionDecision::Begin);
+        assert_eq!(decide(&[2, 3]), AdmissionDecision::Wait);
     }
 
     #[test]

@@ -13,7 +13,7 @@
 //!
 //! In this store an added member always starts as a learner, even where etcd would make it a voter at once, and the
 //! leader gives it its vote once it has caught up. So a new member that has not started yet cannot cost the cluster its
-//! quorum. The checks of etcd's `--strict-reconfig-check` are made all the same.
+//! quorum. The checks of etcd's `--strict-reconfig-check` are made all the same, as in etcd 3.7.
 //!
 //! Source: etcd, `server/etcdserver/server.go` (`AddMember`, `mayAddMember`, `mayRemoveMember`, `isLearnerReady`) and
 //! `membership/cluster.go` (`IsReadyToAddVotingMember` and its siblings).
@@ -249,7 +249,12 @@ impl<E: Env> Node<E> {
                         return Err(ApiError::not_enough_started());
                     }
                 }
-                if is_strict && self.count_active_members(metrics, &voters) < voters.len() {
+                // As in etcd, a quorum must be active even if the new member never starts. While all voters are active, it
+                // cannot cost one here, because it starts as a learner.
+                let promised = nodes.iter().filter(|node| pending(*node)).map(|(id, _)| *id);
+                let promised: BTreeSet<u64> = voters.iter().copied().chain(promised).collect();
+                let keeps_quorum = 2 * self.count_active_members(metrics, &promised) > promised.len() + 1;
+                if is_strict && !keeps_quorum && self.count_active_members(metrics, &voters) < voters.len() {
                     return Err(ApiError::unhealthy());
                 }
                 let id = self.unused_member_id(peer_urls, stored);

@@ -176,7 +176,7 @@ impl<E: Env> PeerHandler<E> {
                     .await
                     .map_err(|e| to_failed_error(&e))?;
                 let met = met.ok_or_else(|| HandlerError::Refused(unknown_method_message(method)))?;
-                Ok(wire::encode(&met))
+                Ok(wire::encode(&(&met, &met.learners)))
             }
             wire::JOIN => {
                 let peer_urls: Vec<String> = decode_request(method, &body)?;
