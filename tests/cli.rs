@@ -375,7 +375,7 @@ fn planted_bug_produces_finding_and_report_files() {
         "--world",
         "simulation",
         "--seed",
-        "1",
+        "2",
         "--time-limit",
         "30s",
         "--defect",

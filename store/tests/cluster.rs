@@ -42,10 +42,13 @@ fn a_write_is_forwarded_at_most_once() {
             let calls = group.calls("kv/propose");
             let ended = group.put(follower, SHORT, "k", "lost").await;
             let calls = group.calls("kv/propose") - calls;
+            // A refused call never arrives, so it may be repeated.
+            let is_refused = matches!(cut, Cut::Refused);
+            let is_sent_once = calls == 1 || is_refused && calls > 1;
             // A stalled machine may have cost the follower its leader; then nothing was sent.
             assert!(
-                calls == 1 && (ended == Err(error) || ended == Err(ApiError::timed_out_leader_failed()))
-                    || calls == 0 && ended == Err(ApiError::no_leader()),
+                is_sent_once && (ended == Err(error) || ended == Err(ApiError::timed_out_leader_failed()))
+                    || (calls == 0 || is_refused) && ended == Err(ApiError::no_leader()),
                 "{cut:?}: {calls} calls, {ended:?}"
             );
             group.heal();

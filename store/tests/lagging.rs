@@ -14,6 +14,7 @@ use tribunal_store::service::{ApiError, AuthService, Consensus as _, Context, Me
 
 use crate::group::{Cut, Group, MemberEnv, Options, in_virtual_time, until};
 
+const PROPOSE: &str = "kv/propose";
 const SHORT: Duration = Duration::from_millis(200);
 const LONG: Duration = Duration::from_secs(5);
 
@@ -72,6 +73,24 @@ fn follower_acknowledges_only_what_it_has_applied() {
         group.heal();
         let revision = group.put(&follower, LONG, "k", "newer").await.unwrap();
         assert_eq!(follower.with_state(|kv| kv.revision().0), revision);
+    });
+}
+
+#[test]
+fn refused_write_is_forwarded_again_to_the_same_leader() {
+    in_virtual_time(async {
+        let (group, leader, follower) = start().await;
+        group.withhold(PROPOSE, leader.id());
+        let calls_before = group.calls(PROPOSE);
+
+        let (put, ()) = join(group.put(&follower, LONG, "k", "new"), async {
+            until(|| group.calls(PROPOSE) > calls_before).await;
+            group.heal();
+        })
+        .await;
+
+        assert_eq!(put, Ok(3));
+        assert_eq!(group.leader().await.id(), leader.id());
     });
 }
 

@@ -327,7 +327,7 @@ impl<E: Env> Node<E> {
     }
 
     /// Forwards a command to the leader, once: a call without a response may have been executed. Only a command that
-    /// was certainly not executed is tried again, with the next leader.
+    /// was certainly not executed is tried again.
     async fn forward_to_leader(
         &self,
         leader: MemberId,
@@ -405,13 +405,17 @@ impl<E: Env> Node<E> {
         AttemptOutcome::Failed(ApiError::timed_out())
     }
 
-    /// Waits until a new leader is known, or the one that could not be reached in `term` leads in a later term. The
-    /// command was not executed, so it may be sent there.
+    /// Waits until a new leader is known, or the one that could not be reached in `term` is worth another attempt: the
+    /// connection to it may only have been slow to return after a restart. The command was not executed, so it may be sent
+    /// again.
     ///
     /// etcd drops such a message, and the request waits until it times out. The errors are etcd's.
     async fn wait_for_next_leader(&self, leader: MemberId, term: u64, deadline: Duration) -> AttemptOutcome {
+        let heartbeat = self.inner.settings.heartbeat;
+        let retry_times = self.now() + heartbeat..deadline.saturating_sub(2 * heartbeat);
         while self.pause_before_retry(deadline).await {
-            if self.leader().is_some_and(|next| next != leader || self.term() > term) {
+            let is_new = self.leader().is_some_and(|next| next != leader || self.term() > term);
+            if is_new || self.leader() == Some(leader) && retry_times.contains(&self.now()) {
                 return AttemptOutcome::NotAppended;
             }
         }
