@@ -466,7 +466,7 @@ fn a_learner_answers_serializable_reads_only() {
         ] {
             assert_eq!(
                 (status.code(), status.message()),
-                (Code::Unavailable, "etcdserver: rpc not supported for learner")
+                (Code::FailedPrecondition, "etcdserver: rpc not supported for learner")
             );
         }
         kv.range(pb::RangeRequest {

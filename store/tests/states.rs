@@ -33,6 +33,12 @@ const STATES: [MemberState; 4] = [
     MemberState::Stopping,
 ];
 
+const WATCH: &str = r#"{"create_request":{"key":"aw=="}}"#;
+
+/// The framed responses of gRPC's health check.
+const SERVING: &str = "\0\0\0\0\x02\x08\x01";
+const NOT_SERVING: &str = "\0\0\0\0\x02\x08\x02";
+
 static METHODS: LazyLock<Vec<(String, MethodDescriptor)>> = LazyLock::new(|| {
     let pool = DescriptorPool::decode(tribunal_proto::DESCRIPTORS).expect("generated");
     let mut methods = Vec::new();
@@ -227,6 +233,92 @@ fn each_state_limits_grpc_requests() {
 #[test]
 fn each_state_limits_json_requests() {
     in_virtual_time(assert_table(Protocol::Json));
+}
+
+/// etcd's client closes a watch permanently after `no leader`, and retries no write.
+#[test]
+fn requests_wait_for_a_starting_member() {
+    in_virtual_time(async {
+        let mut group = Group::with(2, Options::default()).await;
+        group.leader().await;
+        let disk = group.kill(0).await;
+        let other_disk = group.kill(1).await;
+        group.revive(0, disk).await.unwrap();
+        let api = Api::of(&group, &group.nodes[0]);
+
+        let (_, error) = api.send(grpc_request("Watch/Watch", WATCH), "").await;
+        assert_eq!(error, ApiError::timed_out().text);
+        assert_eq!(api.send(grpc_request("Health/Check", "{}"), "").await.1, NOT_SERVING);
+
+        let waiting = [("watch", WATCH), ("kv/put", r#"{"key":"aw=="}"#)].map(|(path, body)| {
+            let mut request = json_request(path, body);
+            request.headers_mut().insert("hasleader", "true".parse().unwrap());
+            TokioRuntime::spawn(api.0.clone().oneshot(request))
+        });
+        TokioRuntime::sleep(Duration::from_secs(30)).await;
+        assert!(!waiting.iter().any(tokio::task::JoinHandle::is_finished));
+
+        group.revive(1, other_disk).await.unwrap();
+        for request in waiting {
+            assert_eq!(request.await.unwrap().unwrap().status(), 200);
+        }
+        assert_eq!(api.send(grpc_request("Health/Check", "{}"), "").await.1, SERVING);
+    });
+}
+
+#[test]
+fn watch_with_unconfirmed_token_ends_with_an_error_that_clients_retry() {
+    in_virtual_time(async {
+        let group = Group::with(2, Options::default()).await;
+        group.leader().await;
+        let api = Api::of(&group, &group.nodes[0]);
+        api.prepare().await;
+        group.kill(1).await;
+        until(|| group.nodes[0].state() == MemberState::WithoutQuorum).await;
+
+        let watch = grpc_request("Watch/Watch", WATCH);
+        assert_eq!(api.send(watch, "unknown").await, (true, ApiError::timed_out().text));
+    });
+}
+
+#[test]
+fn learner_serves_what_etcds_does_and_fails_only_its_own_check() {
+    in_virtual_time(async {
+        let mut group = Group::with(1, Options::default()).await;
+        let added = group.add(&group.leader().await, 2, true).await.unwrap();
+        group.join(2, &added).await;
+        group.nodes[1].read_barrier(Context::default()).await.unwrap();
+        let api = Api::of(&group, &group.nodes[1]);
+
+        for [method, .., body] in table() {
+            let is_served = ["Maintenance/Status", "Maintenance/Snapshot"].contains(&method)
+                || method.starts_with("Health/")
+                || method == "KV/Range" && body.contains("serializable");
+
+            // Each client tries another member after the code of its own version.
+            for (version, expects_unavailable) in [("3.5", true), ("3.6", false)] {
+                let mut request = grpc_request(method, body);
+                request
+                    .headers_mut()
+                    .insert("client-api-version", version.parse().unwrap());
+                let (is_unavailable, text) = api.send(request, "").await;
+                assert_eq!(
+                    text != ApiError::not_supported_for_learner().text,
+                    is_served,
+                    "{method}"
+                );
+                assert_eq!(is_unavailable, !is_served && expects_unavailable, "{method} {version}");
+            }
+        }
+        for (path, fails) in [
+            ("/health", false),
+            ("/readyz", true),
+            ("/readyz/non_learner", true),
+            ("/readyz?exclude=non_learner", false),
+        ] {
+            assert_eq!(api.page(path).await.0, fails, "{path}");
+        }
+    });
 }
 
 /// One follower still receives heartbeats, from a leader that has no quorum.

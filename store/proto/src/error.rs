@@ -199,7 +199,7 @@ errors! {
     /// A change that would lock everybody out, or permit nothing.
     invalid_auth_management: InvalidArgument, "etcdserver: invalid auth management";
     /// A learner received a request that only voters answer.
-    not_supported_for_learner: Unavailable, "etcdserver: rpc not supported for learner";
+    not_supported_for_learner: FailedPrecondition, "etcdserver: rpc not supported for learner";
 }
 
 impl ApiError {

@@ -64,7 +64,9 @@ impl<C: Consensus> Election for GrpcAdapter<C, ClaimService<C>> {
         let leaders = self.service.clone().observe(context.caller, &request);
         let gate = self.gate.clone();
         let leaders = leaders.map_err(move |error| gate.error_status::<LeaderRequest>(context.caller, error));
-        Ok(Response::new(Box::pin(leaders.map_err(strip_status_code))))
+        Ok(Response::new(
+            self.gate.stopping.interrupt(leaders.map_err(strip_status_code)),
+        ))
     }
 
     async fn resign(&self, request: Request<ResignRequest>) -> GrpcResult<ResignResponse> {

@@ -20,6 +20,7 @@ pub(crate) fn is_probe(uri: &Uri) -> bool {
     ["livez", "readyz", "health", "metrics", SERVICE_NAME].contains(&first_segment(uri))
 }
 
+/// Responds to a probe, or to another request that was still waiting when the member stopped.
 pub(crate) async fn respond(request: Request<tonic::body::Body>) -> Response<Body> {
     let is_local = request
         .uri()
@@ -33,11 +34,11 @@ pub(crate) async fn respond(request: Request<tonic::body::Body>) -> Response<Bod
         "health" => http_response(unavailable, JSON, r#"{"health":"false","reason":"RAFT NO LEADER"}"#),
         "metrics" => http_response(StatusCode::OK, TEXT, METRICS),
         SERVICE_NAME => {
-            let Ok(response) = HealthServer::new(HealthService).call(request).await;
+            let Ok(response) = HealthServer::new(HealthService::before_start()).call(request).await;
             response.map(Body::new)
         }
-        _ if is_grpc(&request) => to_grpc_status(ApiError::no_leader()).into_http(),
-        _ => gateway::error_response(ApiError::no_leader()),
+        _ if is_grpc(&request) => to_grpc_status(ApiError::stopped()).into_http(),
+        _ => gateway::error_response(ApiError::stopped()),
     }
 }
 

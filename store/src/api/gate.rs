@@ -1,17 +1,20 @@
 //! Request metadata, which is read before the service sees the request.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::{Either, select};
 use tonic::metadata::MetadataMap;
 use tonic::{Request, Status};
 use tribunal_proto::method::Rpc;
 
 use super::denials::DenialLog;
+use super::stopping::StopSignal;
 use super::to_grpc_status;
 use super::users::{Authenticator, RequestCredentials};
 use crate::auth::Caller;
-use crate::service::{ApiError, Code, Consensus, Context, admit};
+use crate::service::{ApiError, Code, Consensus, Context, MemberState, admit};
 
 /// Metadata key of the number that identifies an operation in evidence: decimal, 64 bits, unsigned.
 pub const OPERATION_KEY: &str = "tribunal-operation";
@@ -28,15 +31,22 @@ pub struct CertificateName(pub Option<Arc<str>>);
 pub(super) struct RequestGate<C> {
     pub consensus: C,
     pub users: Arc<Authenticator>,
+    pub stopping: StopSignal,
     denials: Arc<DenialLog>,
     pub now: Arc<dyn Fn() -> Duration + Send + Sync>,
 }
 
 impl<C: Consensus> RequestGate<C> {
-    pub fn new(consensus: C, now: impl Fn() -> Duration + Send + Sync + 'static, users: Authenticator) -> Self {
+    pub fn new(
+        consensus: C,
+        now: impl Fn() -> Duration + Send + Sync + 'static,
+        users: Authenticator,
+        stopping: StopSignal,
+    ) -> Self {
         Self {
             consensus,
             users: Arc::new(users),
+            stopping,
             denials: Arc::default(),
             now: Arc::new(now),
         }
@@ -44,14 +54,38 @@ impl<C: Consensus> RequestGate<C> {
 
     /// Waits until the member's state allows a request with this metadata.
     pub async fn wait_for_admission(&self, rpc: Rpc, metadata: &MetadataMap) -> Result<(), ApiError> {
-        let mut context = self.context_from_metadata(metadata)?;
+        let mut context = self.parse_context(metadata)?;
 
         // Give up just before the client does, so that it learns the reason.
         let now = (self.now)();
         context.deadline = context
             .deadline
             .map(|deadline| deadline - deadline.saturating_sub(now) / 10);
-        admit(&self.consensus, context, rpc).await
+
+        if self.consensus.state() != MemberState::Starting {
+            self.check_leader(metadata)?;
+            return admit(&self.consensus, context, rpc).await;
+        }
+        let stopping = pin!(self.stopping.clone().raised());
+        match select(pin!(self.wait_for_start(rpc, context)), stopping).await {
+            Either::Left((admitted, _)) => admitted,
+            Either::Right(_) => Err(ApiError::stopped()),
+        }
+    }
+
+    /// Waits for as long as the client does, even if that requires a leader: etcd accepts no connection before it is ready.
+    async fn wait_for_start(&self, rpc: Rpc, context: Context) -> Result<(), ApiError> {
+        loop {
+            let error = match admit(&self.consensus, context, rpc).await {
+                Err(error) if error == ApiError::no_leader() || error == ApiError::timed_out() => error,
+                admitted => return admitted,
+            };
+            if context.deadline.is_some_and(|deadline| deadline <= (self.now)()) {
+                // etcd's client closes a watch or a renewal of leases permanently after `no leader`.
+                let is_resumed = matches!(rpc, Rpc::Watch | Rpc::LeaseKeepAlive);
+                return Err(if is_resumed { ApiError::timed_out() } else { error });
+            }
+        }
     }
 
     /// Returns the request and its context.
@@ -144,10 +178,19 @@ impl<C: Consensus> RequestGate<C> {
     }
 
     fn context_from_metadata(&self, metadata: &MetadataMap) -> Result<Context, ApiError> {
-        let text = |key| metadata.get(key).map(|value| value.to_str().unwrap_or_default());
+        self.check_leader(metadata)?;
+        self.parse_context(metadata)
+    }
+
+    fn check_leader(&self, metadata: &MetadataMap) -> Result<(), ApiError> {
         if Self::requires_leader(metadata) && self.consensus.status().leader.is_none() {
             return Err(ApiError::no_leader());
         }
+        Ok(())
+    }
+
+    fn parse_context(&self, metadata: &MetadataMap) -> Result<Context, ApiError> {
+        let text = |key| metadata.get(key).map(|value| value.to_str().unwrap_or_default());
         let operation = match text(OPERATION_KEY) {
             None => 0,
             Some(text) => text.parse().map_err(|_| {

@@ -44,7 +44,7 @@ impl<C: Consensus> Lease for GrpcAdapter<C, LeaseService<C>> {
             let response = response.map_err(|error| gate.error_status::<LeaseKeepAliveRequest>(caller, error))?;
             Ok(Some((response, (service, gate, claims, requests))))
         });
-        Ok(Response::new(Box::pin(responses)))
+        Ok(Response::new(self.gate.stopping.interrupt(responses)))
     }
 
     async fn lease_time_to_live(

@@ -4,7 +4,7 @@
 //!
 //! The following metadata is read: `tribunal-operation` identifies the client's operation in evidence; `grpc-timeout`
 //! becomes the deadline; `hasleader` requests a refusal while the member knows no leader (etcd's `WithRequireLeader`);
-//! `token` identifies the user (`users`).
+//! `token` identifies the user (`users`); `client-api-version` selects the code of a learner's rejection (`admission`).
 
 mod adapter;
 mod admission;
@@ -25,6 +25,7 @@ mod kv;
 mod lease;
 mod listener;
 mod maintenance;
+mod stopping;
 mod unary;
 mod users;
 mod watch;
@@ -55,6 +56,7 @@ pub use gate::{CertificateName, OPERATION_KEY};
 pub(crate) use http::gateway::{PATHS, PREFIXES};
 pub(crate) use jwt::JwtKey;
 pub(crate) use listener::ListenerService;
+pub(crate) use stopping::StopSignal;
 pub use users::{BoxedFuture, Credentials, TOKEN_TTL, UserSettings};
 
 use adapter::GrpcAdapter;
@@ -88,6 +90,7 @@ pub fn router_with<C: Consensus>(
         users,
         jwt: None,
         has_gateway: true,
+        stopping: StopSignal::default(),
     };
     Routes::from(Router::new().fallback_service(client_service(consensus, now, settings)))
 }
@@ -100,6 +103,7 @@ pub(crate) struct ApiSettings {
     pub jwt: Option<Arc<JwtKey>>,
     /// True if the API is also served as JSON.
     pub has_gateway: bool,
+    pub stopping: StopSignal,
 }
 
 /// Creates the service of the client URLs. Its clones share the times at which tokens were last used.
@@ -108,7 +112,8 @@ pub(crate) fn client_service<C: Consensus>(
     now: impl Fn() -> Duration + Send + Sync + 'static,
     settings: ApiSettings,
 ) -> ListenerService {
-    let gate = RequestGate::new(consensus.clone(), now, Authenticator::new(settings.users, settings.jwt));
+    let users = Authenticator::new(settings.users, settings.jwt);
+    let gate = RequestGate::new(consensus.clone(), now, users, settings.stopping);
     let bytes_max = consensus.request_limits().max_message_bytes();
     let kv = with_layers(&gate, KvRouter::new(&gate, bytes_max));
     let auth = AuthServer::new(GrpcAdapter::new(&gate, AuthService::new));
@@ -119,7 +124,7 @@ pub(crate) fn client_service<C: Consensus>(
     let maintenance = MaintenanceServer::new(GrpcAdapter::new(&gate, MaintenanceService::new));
     let watch = WatchServer::new(watch::WatchAdapter::new(gate.clone(), settings.watches));
     let routes = Routes::new(kv.clone())
-        .add_service(with_layers(&gate, HealthServer::new(HealthService)))
+        .add_service(with_layers(&gate, HealthServer::new(HealthService::new(&gate))))
         .add_service(with_layers(&gate, auth.max_decoding_message_size(bytes_max)))
         .add_service(with_layers(&gate, cluster.max_decoding_message_size(bytes_max)))
         .add_service(with_layers(&gate, lock.max_decoding_message_size(bytes_max)))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use futures_util::{StreamExt as _, TryStreamExt as _};
+use futures_util::TryStreamExt as _;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response, Status, Streaming};
 use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
@@ -13,7 +13,7 @@ use tribunal_proto::etcdserverpb::{WatchRequest, WatchResponse};
 use super::gate::RequestGate;
 use super::to_grpc_status;
 use crate::auth::Caller;
-use crate::service::{ApiError, Code, Consensus, WatchService, WatchSettings};
+use crate::service::{ApiError, Consensus, WatchService, WatchSettings};
 
 pub(super) struct WatchAdapter<C> {
     gate: RequestGate<C>,
@@ -48,11 +48,7 @@ impl<C: Consensus> Watch for WatchAdapter<C> {
             async move {
                 let (gate, claims) = &*session;
                 let caller = match request.request_union {
-                    Some(RequestUnion::CreateRequest(_)) => Some(
-                        gate.authenticate_stream_request(claims)
-                            .await
-                            .map_err(to_retryable_error),
-                    ),
+                    Some(RequestUnion::CreateRequest(_)) => Some(gate.authenticate_stream_request(claims).await),
                     _ => None,
                 };
                 if let Some(Ok(caller)) = &caller {
@@ -80,17 +76,8 @@ impl<C: Consensus> Watch for WatchAdapter<C> {
                 gate.log_denied_request::<WatchRequest>(caller, error);
             }
         });
-        Ok(Response::new(Box::pin(
-            responses.map(|response| response.map_err(to_grpc_status)),
-        )))
-    }
-}
-
-/// Reports a token that cannot be confirmed without a leader as invalid. etcd's client then logs in and creates the
-/// watch again, whereas it would give up after any other reason.
-fn to_retryable_error(error: ApiError) -> ApiError {
-    match error.code {
-        Code::Unavailable => ApiError::invalid_auth_token(),
-        _ => error,
+        Ok(Response::new(
+            self.gate.stopping.interrupt(responses.map_err(to_grpc_status)),
+        ))
     }
 }

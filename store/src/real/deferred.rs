@@ -13,23 +13,30 @@ use futures_util::future::{BoxFuture, Either};
 use tokio::sync::SetOnce;
 use tower::Service;
 
-use crate::api::{ListenerService, early};
+use crate::api::{ListenerService, StopSignal, early};
 
 /// Time that a probe waits for the member: enough for most starts, and less than Kubernetes' default timeout.
 const PROBE_WAIT: Duration = Duration::from_millis(500);
 
-/// Time that other requests wait: as long as for a leader, with the default election timeout.
-const REQUEST_WAIT: Duration = Duration::from_secs(7);
-
 type Request = axum::http::Request<tonic::body::Body>;
 
 /// Responds like a starting member until it gets the member's service. Clones share that service.
-#[derive(Clone, Default)]
-pub(super) struct DeferredService(Arc<SetOnce<ListenerService>>);
+#[derive(Clone)]
+pub(super) struct DeferredService {
+    service: Arc<SetOnce<ListenerService>>,
+    stopping: StopSignal,
+}
 
 impl DeferredService {
+    pub fn new(stopping: StopSignal) -> Self {
+        Self {
+            service: Arc::default(),
+            stopping,
+        }
+    }
+
     pub fn provide(self, service: ListenerService) {
-        assert!(self.0.set(service).is_ok(), "a listener has only one service");
+        assert!(self.service.set(service).is_ok(), "a listener has only one service");
     }
 }
 
@@ -44,20 +51,18 @@ impl Service<Request> for DeferredService {
     }
 
     fn call(&mut self, request: Request) -> Self::Future {
-        if let Some(service) = self.0.get() {
+        if let Some(service) = self.service.get() {
             return Either::Left(service.clone().call(request));
         }
 
-        let service = Arc::clone(&self.0);
-        let within = if early::is_probe(request.uri()) {
-            PROBE_WAIT
-        } else {
-            REQUEST_WAIT
-        };
+        let Self { service, stopping } = self.clone();
+        let is_probe = early::is_probe(request.uri());
         Either::Right(Box::pin(async move {
-            match tokio::time::timeout(within, service.wait()).await {
-                Ok(service) => service.clone().call(request).await,
-                Err(_) => Ok(early::respond(request).await),
+            // As in etcd, other requests wait for as long as their clients do.
+            tokio::select! {
+                service = service.wait() => service.clone().call(request).await,
+                () = tokio::time::sleep(PROBE_WAIT), if is_probe => Ok(early::respond(request).await),
+                () = stopping.raised() => Ok(early::respond(request).await),
             }
         }))
     }

@@ -11,6 +11,7 @@
 
 mod authority;
 mod calls;
+mod client_servers;
 mod clock;
 mod compactor;
 mod config;

@@ -10,17 +10,14 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::TryStreamExt as _;
 use futures_util::future::join;
-use tonic::transport::Server;
 use tribunal_env::{Clock as _, Env as _, Transport as _};
 use tribunal_history::MemberId;
 
-use super::authority::AuthorityRepair;
+use super::client_servers::{ClientServers, ListenerKind, Servers};
 use super::compactor::run_auto_compaction;
 use super::config::{NodeConfig, NodeError, ServerSettings};
 use super::credentials::{BCRYPT_COST, Credentials};
-use super::deferred::DeferredService;
 use super::descriptors::{Budget, Budgets};
 use super::disk::AnyDisk;
 use super::env::RealEnv;
@@ -33,7 +30,7 @@ use super::options::NodeOptions;
 use super::privacy;
 use super::server::serve_peers_with;
 use super::systemd;
-use super::tls::{Acceptor, Side, TlsDialer, TlsFiles, accept_connections};
+use super::tls::{Acceptor, Side, TlsDialer, TlsFiles};
 use super::transport::{GrpcTransport, PeerAddresses, request_join};
 use crate::api::{self, ApiSettings, TOKEN_TTL, UserSettings};
 use crate::consensus::wire::JoinResponse;
@@ -56,7 +53,8 @@ const JOIN_ELECTIONS_MAX: u32 = 8;
 /// Time after which a member with an empty directory reports that it waits for the others.
 const REPORT_WAIT_AFTER: Duration = Duration::from_secs(3);
 
-type Servers = tokio::task::JoinSet<Result<(), tonic::transport::Error>>;
+/// Time that requests in flight get at a clean stop, besides two election timeouts.
+const DRAIN_TIME: Duration = Duration::from_secs(2);
 
 /// Runs a member until `shutdown` completes or it cannot go on.
 pub async fn run(config: NodeConfig, shutdown: impl Future<Output = ()>) -> Result<(), NodeError> {
@@ -116,9 +114,10 @@ async fn serve_until(
     let client_listeners = listen(&config.listen_client_urls, tls.clients.as_ref(), &budgets.clients).await?;
     let http_listeners = listen(&options.client_http_urls, tls.clients.as_ref(), &budgets.clients).await?;
     let metrics_listeners = listen(&server.metrics_urls, tls.clients.as_ref(), &budgets.monitoring).await?;
-    let client_listeners = serve_clients(client_listeners, &options, servers);
-    let http_listeners = serve_clients(http_listeners, &options, servers);
-    let metrics_listeners = serve_clients(metrics_listeners, &options, servers);
+    let clients = ClientServers::new();
+    let client_listeners = clients.serve(client_listeners, ListenerKind::Api, &options, servers);
+    let http_listeners = clients.serve(http_listeners, ListenerKind::Api, &options, servers);
+    let metrics_listeners = clients.serve(metrics_listeners, ListenerKind::Monitoring, &options, servers);
 
     let evidence = match &config.evidence {
         None => None,
@@ -181,6 +180,7 @@ async fn serve_until(
         users,
         jwt: options.tokens.jwt.clone(),
         has_gateway: !options.disables_gateway,
+        stopping: clients.stop_signal(),
     };
     let api = api::client_service(node.clone(), move || clock.monotonic(), settings).with_cors(&options.cors_origins);
     let on_client_urls = match http_listeners[..] {
@@ -212,15 +212,17 @@ async fn serve_until(
             None => std::future::pending().await,
         }
     };
+    let heartbeat = Duration::from_millis(config.heartbeat_ms);
+    let mut is_clean_stop = false;
     let ended = tokio::select! {
         never = compacting => match never {},
         () = &mut shutdown => {
-            node.leave().await;
+            is_clean_stop = true;
             Ok(())
         }
-        never = report_quorum(&node, &env, Duration::from_millis(config.heartbeat_ms)) => match never {},
+        never = report_quorum(&node, &env, heartbeat) => match never {},
         never = report_peer_urls(&node, &config) => match never {},
-        never = report_readiness(&config, &node, options.notifies_systemd) => match never {},
+        never = report_readiness(&config, &node, &clients, options.notifies_systemd) => match never {},
         why = node.failed() => {
             if why == REMOVED {
                 tracing::warn!("{}: {REMOVED}", config.name);
@@ -236,39 +238,29 @@ async fn serve_until(
             Err(error) => format!("a server has failed: {error}"),
         })),
     };
-    // Open connections are not waited for, since clients may keep theirs forever.
+    if is_clean_stop {
+        // The member serves until its clients have left, because they do not retry a write that it rejects.
+        clients
+            .drain(DRAIN_TIME + 2 * Duration::from_millis(config.election_ms))
+            .await;
+        node.leave().await;
+    } else {
+        // It can finish no request, so it takes only the time to send GOAWAY.
+        clients.drain(heartbeat).await;
+    }
     servers.shutdown().await;
     node.stop().await;
     drop(locks);
     ended
 }
 
-/// Starts a server on each listener. Returns its service, and whether it uses TLS.
-fn serve_clients(
-    listeners: Vec<(Listener, Option<Acceptor>)>,
-    options: &NodeOptions,
-    servers: &mut Servers,
-) -> Vec<(DeferredService, bool)> {
-    let mut services = Vec::new();
-    for (listener, acceptor) in listeners {
-        let service = DeferredService::default();
-        services.push((service.clone(), acceptor.is_some()));
-
-        let connections = accept_connections(listener, Side::Client, acceptor).map_ok(AuthorityRepair::new);
-        servers.spawn(
-            Server::builder()
-                .accept_http1(true)
-                .max_concurrent_streams(options.concurrent_streams_max)
-                .http2_keepalive_interval(options.keepalive.map(|(interval, _)| interval))
-                .http2_keepalive_timeout(options.keepalive.map(|(_, timeout)| timeout))
-                .serve_with_incoming(service, connections),
-        );
-    }
-    services
-}
-
 /// Reports what the member waits for, and when it is ready. Then publishes its name. Never returns.
-async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_systemd: bool) -> Infallible {
+async fn report_readiness(
+    config: &NodeConfig,
+    node: &Node<RealEnv>,
+    clients: &ClientServers,
+    notifies_systemd: bool,
+) -> Infallible {
     let mut reported = None;
     while tokio::time::timeout(REPORT_WAIT_AFTER, node.begun()).await.is_err() {
         let waits = node.waits_for();
@@ -299,6 +291,7 @@ async fn report_readiness(config: &NodeConfig, node: &Node<RealEnv>, notifies_sy
             }
             tokio::time::sleep(JOIN_PAUSE).await;
         }
+        clients.announce_readiness();
         tracing::info!(
             "{} (member {}) is ready to serve client requests on {}",
             config.name,

@@ -34,6 +34,6 @@ pub use limits::RequestLimits;
 pub use maintenance::{ETCD_VERSION, MaintenanceService};
 pub use range_stream::range_stream;
 pub use snapshot::SnapshotFile;
-pub(crate) use state::Admission;
+pub(crate) use state::is_served_at_once;
 pub use state::{MemberState, admit};
 pub use watch::{WatchService, WatchSettings};

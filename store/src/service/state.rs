@@ -14,7 +14,7 @@ use super::{ApiError, Consensus, Context};
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum MemberState {
-    /// The member has not caught up with a leader since it started.
+    /// The member has not caught up with a leader since it started, or still waits for the vote that it was promised.
     Starting,
     /// The member has caught up, and is in contact with a leader that has a quorum.
     Serving,
@@ -35,14 +35,14 @@ enum Requirement {
 
 /// The treatment of a request in a state.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Admission {
+enum Admission {
     Serve,
     Wait,
     Reject,
 }
 
 impl MemberState {
-    pub(crate) fn admission(self, rpc: Rpc) -> Admission {
+    fn admission(self, rpc: Rpc) -> Admission {
         match (self, requirement(rpc)) {
             (_, Requirement::Nothing) | (Self::Serving, _) | (Self::WithoutQuorum, Requirement::LocalData) => {
                 Admission::Serve
@@ -112,15 +112,34 @@ fn requirement(rpc: Rpc) -> Requirement {
     }
 }
 
+/// Returns true for the requests that a learner accepts, as in etcd. Of the ranges, it serves only serializable ones.
+fn is_for_learners(rpc: Rpc) -> bool {
+    use Rpc::{HealthCheck, HealthWatch, KvRange, MaintenanceSnapshot, MaintenanceStatus};
+    matches!(
+        rpc,
+        KvRange | MaintenanceStatus | MaintenanceSnapshot | HealthCheck | HealthWatch
+    )
+}
+
+/// Returns true if this member is a voter, and [`admit`] would return at once.
+pub(crate) fn is_served_at_once(consensus: &impl Consensus, rpc: Rpc) -> bool {
+    consensus.state().admission(rpc) == Admission::Serve && !consensus.status().is_learner
+}
+
 /// Waits until the member's state allows a request.
 ///
 /// # Errors
-/// The member is stopping, or has not caught up with a quorum by the deadline. The request has had no effect.
+/// The member is stopping, has not caught up with a quorum by the deadline, or is a learner. The request has had no effect.
 pub async fn admit(consensus: &impl Consensus, context: Context, rpc: Rpc) -> Result<(), ApiError> {
     match consensus.state().admission(rpc) {
-        Admission::Serve => Ok(()),
+        Admission::Serve => {}
         // A read barrier proves both that there is a quorum and that this member has caught up.
-        Admission::Wait => Box::pin(consensus.read_barrier(context)).await.map(drop),
-        Admission::Reject => Err(ApiError::stopped()),
+        Admission::Wait => _ = Box::pin(consensus.read_barrier(context)).await?,
+        Admission::Reject => return Err(ApiError::stopped()),
     }
+
+    if !is_for_learners(rpc) && consensus.status().is_learner {
+        return Err(ApiError::not_supported_for_learner());
+    }
+    Ok(())
 }

@@ -27,6 +27,8 @@ enum HealthCheck {
     ServesSerializableRead,
     /// The member can read with a quorum, and pending writes are being committed.
     LinearizableRead,
+    /// The member has a vote. This is the only check that a healthy learner fails.
+    NonLearner,
 }
 
 impl HealthCheck {
@@ -35,6 +37,7 @@ impl HealthCheck {
             Self::DataCorruption => "data_corruption",
             Self::SerializableRead | Self::ServesSerializableRead => "serializable_read",
             Self::LinearizableRead => "linearizable_read",
+            Self::NonLearner => "non_learner",
         }
     }
 
@@ -61,6 +64,10 @@ impl HealthCheck {
                 let checked = probe_read(consensus, false).and_then(|()| consensus.await_commit_progress());
                 checked.await.err().map(|error| error.text)
             }
+            Self::NonLearner => consensus
+                .status()
+                .is_learner
+                .then(|| "not supported for learner".to_owned()),
         }
     }
 }
@@ -81,12 +88,14 @@ pub(super) fn router<C: Consensus>(consensus: C) -> Router {
                 HealthCheck::DataCorruption,
                 HealthCheck::ServesSerializableRead,
                 HealthCheck::LinearizableRead,
+                HealthCheck::NonLearner,
             ],
         ),
         checks("/livez/serializable_read", &[HealthCheck::SerializableRead]),
         checks("/readyz/data_corruption", &[HealthCheck::DataCorruption]),
         checks("/readyz/serializable_read", &[HealthCheck::ServesSerializableRead]),
         checks("/readyz/linearizable_read", &[HealthCheck::LinearizableRead]),
+        checks("/readyz/non_learner", &[HealthCheck::NonLearner]),
     ];
     let health = get(move |uri: Uri| async move { legacy_health_response(&consensus, &uri).await });
     pages
@@ -171,10 +180,16 @@ async fn probe_read(consensus: &impl Consensus, serializable: bool) -> Result<()
         return Err(ApiError::stopped());
     }
 
+    // A learner rejects the linearizable ranges of clients, but it can read in that way.
+    let is_learner = consensus.status().is_learner;
+    if is_learner && !serializable {
+        consensus.read_barrier(Context::default()).await?;
+    }
+
     let request = RangeRequest {
         key: "health".into(),
         limit: 1,
-        serializable,
+        serializable: serializable || is_learner,
         ..RangeRequest::default()
     };
     let kv = KvService::new(consensus.clone());

@@ -335,6 +335,22 @@ impl<E: Env> Node<E> {
         members.iter().filter(is_active).count()
     }
 
+    /// Returns true if this member was promised a vote, and has not applied its promotion yet.
+    pub(in crate::consensus) fn awaits_promotion(&self) -> bool {
+        let own = self.inner.own.0;
+        let is_waiting = |stored: &StoredMembership| {
+            let membership = stored.membership();
+            let is_promised = membership.get_node(&own).is_some_and(|member| !member.stays_learner);
+            is_promised && membership.learner_ids().any(|id| id == own)
+        };
+        // The status comes from the metrics, which may be published after the entry is applied.
+        self.inner
+            .machine
+            .membership()
+            .is_some_and(|applied| is_waiting(&applied))
+            || is_waiting(&self.raft().metrics().borrow_watched().membership_config)
+    }
+
     /// Promotes learners that were promised a vote and have caught up, as long as this member leads.
     pub(in crate::consensus) async fn promote_caught_up_learners(self) {
         loop {

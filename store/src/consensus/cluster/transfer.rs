@@ -52,10 +52,21 @@ impl<E: Env> Node<E> {
         };
         if !others.is_empty() {
             // If this fails, the others elect a leader once they miss this one.
-            let _ = self
-                .transfer_to_one_of(&others, self.now() + self.inner.settings.election)
-                .await;
+            let deadline = self.now() + self.inner.settings.election;
+            if self.transfer_to_one_of(&others, deadline).await.is_ok() {
+                self.finish_forwarded_writes().await;
+            }
         }
+    }
+
+    /// Responds to the writes that the others forward until they learn of the new leader. Without a response, their
+    /// outcome would be unknown, and they could not be repeated.
+    async fn finish_forwarded_writes(&self) {
+        let deadline = self.now() + self.inner.settings.election;
+        while !self.inner.waiting.is_empty() && self.pause_before_retry(deadline).await {}
+
+        // The last responses have to leave the process too.
+        E::Runtime::sleep(self.inner.settings.heartbeat).await;
     }
 
     async fn transfer_to_one_of(&self, targets: &[u64], deadline: Duration) -> Result<(), ApiError> {

@@ -29,6 +29,10 @@ pub(in crate::consensus) struct PendingWriteGuard<'a> {
 }
 
 impl PendingWrites {
+    pub(in crate::consensus) fn is_empty(&self) -> bool {
+        self.0.load(Ordering::Relaxed) == 0
+    }
+
     /// Admits a write.
     ///
     /// # Errors

@@ -71,13 +71,21 @@ impl<E: Env> Node<E> {
     ///
     /// The request has no side effects, so it is repeated until the deadline.
     pub(in crate::consensus) async fn await_read_barrier(&self, context: Context) -> Result<Barrier, ApiError> {
-        let barrier = self.apply_up_to_read_index(context).await?;
+        let deadline = self.deadline(context);
+        let mut barrier = self.apply_up_to_read_index(deadline).await?;
+
+        // A member that was added as a voter is not ready while it would still reject writes.
+        while !self.inner.has_caught_up.load(Ordering::Acquire) && self.awaits_promotion() {
+            if !self.pause_before_retry(deadline).await {
+                return Err(ApiError::timed_out());
+            }
+            barrier = Box::pin(self.apply_up_to_read_index(deadline)).await?;
+        }
         self.inner.has_caught_up.store(true, Ordering::Release);
         Ok(barrier)
     }
 
-    async fn apply_up_to_read_index(&self, context: Context) -> Result<Barrier, ApiError> {
-        let deadline = self.deadline(context);
+    async fn apply_up_to_read_index(&self, deadline: Duration) -> Result<Barrier, ApiError> {
         let read = self.begin_read();
 
         // Get a read index from the leader.

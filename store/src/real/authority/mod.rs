@@ -16,7 +16,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Buf as _, BytesMut};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, ReadBuf};
 use tonic::transport::server::Connected;
 
 use hpack::AuthorityEntries;
@@ -36,6 +36,9 @@ const FRAME_BYTES_MAX: usize = 16 << 10;
 /// The most frames of one header block that are buffered. `h2` accepts fewer.
 const BLOCK_FRAMES_MAX: usize = 16;
 
+/// The most bytes that are read ahead. Clients send less than a hundred before their first request.
+const READ_AHEAD_BYTES_MAX: usize = 64 << 10;
+
 /// A client's connection, with invalid authorities replaced in what is read from it.
 pub(super) struct AuthorityRepair<T> {
     connection: T,
@@ -53,6 +56,8 @@ struct Scanner {
     /// Number of bytes that remain of a frame that needs no inspection.
     skipped: usize,
     entries: AuthorityEntries,
+    /// True once the headers of a request have arrived.
+    has_request: bool,
 }
 
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
@@ -108,6 +113,21 @@ impl<T> AuthorityRepair<T> {
     }
 }
 
+impl<T: AsyncRead + Unpin> AuthorityRepair<T> {
+    /// Waits until the client has sent more than the handshake of HTTP/2, or has closed the connection. Later reads return
+    /// all of its bytes, even if this is canceled.
+    pub async fn read_ahead_to_request(&mut self) -> io::Result<()> {
+        while !self.scanner.has_request
+            && self.scanner.phase != Phase::PassThrough
+            && self.inspected.len() < READ_AHEAD_BYTES_MAX
+            && self.connection.read_buf(&mut self.held).await? > 0
+        {
+            self.receive(&[]);
+        }
+        Ok(())
+    }
+}
+
 impl Scanner {
     /// Inspects the start of `bytes`, and moves past it unless it needs more.
     fn scan_next(&mut self, bytes: &[u8]) -> ScanAction {
@@ -160,6 +180,7 @@ impl Scanner {
                 break;
             }
             if flags & END_HEADERS_FLAG != 0 {
+                self.has_request = true;
                 return match self.entries.repair(&block) {
                     Some(block) => ScanAction::Replace(end, encode_frames(bytes, &[priority, &block].concat())),
                     None => ScanAction::Keep(end),

@@ -33,7 +33,7 @@ use tribunal_proto::mvccpb::Event;
 use tribunal_proto::mvccpb::event::EventType;
 
 use super::consensus::Consensus;
-use super::error::ApiError;
+use super::error::{ApiError, Code};
 use super::{header, planted};
 use crate::auth::{Access, Caller};
 use crate::defect::Defect;
@@ -149,6 +149,7 @@ impl<C: Consensus> WatchService<C> {
                 Box::pin(std::future::pending())
             },
             lacked_leader: false,
+            has_unconfirmed_caller: false,
             consensus,
             settings,
             next_id: 0,
@@ -210,6 +211,8 @@ struct StreamWatches<C> {
     leader_check_due: Pin<Box<dyn Future<Output = ()> + Send>>,
     /// True if the last check found no leader.
     lacked_leader: bool,
+    /// True if the credentials of a request could not be checked without a leader. The stream then ends.
+    has_unconfirmed_caller: bool,
     ready: VecDeque<WatchResponse>,
 }
 
@@ -258,6 +261,10 @@ impl<C: Consensus> StreamWatches<C> {
             }
             if let Some(response) = self.ready.pop_front() {
                 return Some(Ok(response));
+            }
+            // etcd's client creates its watches again after this error. It gives up after a cancellation, or `no leader`.
+            if self.has_unconfirmed_caller {
+                return Some(Err(ApiError::timed_out()));
             }
             if self.progress_wanted && self.consensus.has_defect(Defect::ProgressAhead) {
                 self.progress_wanted = false;
@@ -326,6 +333,12 @@ impl<C: Consensus> StreamWatches<C> {
     }
 
     fn handle_request(&mut self, (request, caller): CheckedRequest) {
+        // Clients match responses to requests by their order, so no later request may get one.
+        self.has_unconfirmed_caller |= matches!(&caller, Some(Err(error)) if error.code == Code::Unavailable);
+        if self.has_unconfirmed_caller {
+            return;
+        }
+
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(request, caller),
             Some(RequestUnion::CancelRequest(request)) if self.remove(request.watch_id) => {
