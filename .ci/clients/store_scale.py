@@ -126,6 +126,12 @@ class Member:
     def memory_bytes(self) -> int:
         return int(Path(f"/proc/{self.process.pid}/statm").read_text().split()[1]) * os.sysconf("SC_PAGE_SIZE")
 
+    def peak_memory_bytes(self) -> int:
+        return int(Path(f"/proc/{self.process.pid}/status").read_text().split("VmHWM:")[1].split()[0]) << 10
+
+    def reset_peak_memory(self) -> None:
+        Path(f"/proc/{self.process.pid}/clear_refs").write_text("5")
+
     def disk_bytes(self) -> int:
         # A file may be removed while du runs, which makes it exit 1.
         usage = subprocess.run(["du", "-sB1", self.directory], capture_output=True, check=False)
@@ -201,8 +207,8 @@ def large_requests(client: Client) -> Iterator[tuple[str, str, bytes]]:
     yield "physical compaction", "KV/Compact", client.compaction(physical=True)
 
 
-def longest_puts(command: list[str]) -> dict[str, tuple[float, str]]:
-    """Returns, for each large request, the longest put in seconds and what went wrong."""
+def longest_puts(command: list[str]) -> dict[str, tuple[float, str, float]]:
+    """Returns, for each large request, the longest put in seconds, what went wrong, and the factor by which memory peaked."""
     results = {}
     with cluster(command, 3) as members, ProcessPoolExecutor(1, multiprocessing.get_context("spawn")) as pool:
         client = members[0].client
@@ -211,6 +217,8 @@ def longest_puts(command: list[str]) -> dict[str, tuple[float, str]]:
         pool.submit(large_request, client.address, STATUS, b"").result()
         for name, method, request in large_requests(client):
             term, longest, problems = client.status().term, 0.0, set()
+            members[0].reset_peak_memory()
+            memory_before = members[0].peak_memory_bytes()
             response = pool.submit(large_request, client.address, method, request)
             # The puts continue for a second, because a server may finish a request in the background.
             end = None
@@ -226,7 +234,8 @@ def longest_puts(command: list[str]) -> dict[str, tuple[float, str]]:
                     end = time.monotonic() + 1
             if any(member.client.status().term != term for member in members):
                 problems.add("election")
-            results[name] = longest, ", ".join(sorted((problems | {response.result()}) - {""}))
+            problem = ", ".join(sorted((problems | {response.result()}) - {""}))
+            results[name] = longest, problem, members[0].peak_memory_bytes() / memory_before
     return results
 
 
@@ -235,13 +244,15 @@ def large() -> bool:
     print(f"Longest put in ms during each request on {KEYS} keys, three members")
     print(f"{'':24}" + "".join(f"{name:>10}" for name in results))
     is_met = True
-    for request, (ours, problem) in results[OURS].items():
+    for request, (ours, problem, _) in results[OURS].items():
         times = "".join(f"{result[request][0] * 1000:10.0f}" for result in results.values())
         notes = [f"{name}: {result[request][1]}" for name, result in results.items() if result[request][1]]
         is_missed = bool(problem) or (ETCD in results and ours > results[ETCD][request][0])
         print(f"{request:24}{times}  {'MISSED  ' * is_missed}{'; '.join(notes) or 'no election'}")
         is_met &= not problem
-    return is_met
+    peaks = {name: result["snapshot save"][2] for name, result in results.items()}
+    print("Rise of peak memory during snapshot save: " + ", ".join(f"{name} {peak - 1:.0%}" for name, peak in peaks.items()))
+    return is_met and peaks[OURS] <= 1.2
 
 
 def overwrites() -> bool:

@@ -1,5 +1,6 @@
 //! `etcdserverpb.Maintenance`.
 
+use futures_util::TryStreamExt as _;
 use tonic::codegen::BoxStream;
 use tonic::{Request, Response};
 use tribunal_proto::etcdserverpb::maintenance_server::Maintenance;
@@ -10,7 +11,7 @@ use tribunal_proto::etcdserverpb::{
 };
 
 use super::adapter::{GrpcAdapter, GrpcResult};
-use super::background_stream::stream_in_background;
+use super::snapshot_stream::stream_snapshot;
 use super::to_grpc_status;
 use crate::service::{ApiError, Consensus, MaintenanceService};
 
@@ -42,10 +43,8 @@ impl<C: Consensus> Maintenance for GrpcAdapter<C, MaintenanceService<C>> {
         let (context, request) = self.gate.admit_request(request).await?;
         let file = self.service.snapshot(context, request).await;
         let file = file.map_err(self.error_to_status_fn::<SnapshotRequest>(context))?;
-        Ok(Response::new(Box::pin(stream_in_background(
-            self.gate.consensus.clone(),
-            file.map(Ok),
-        ))))
+        let messages = stream_snapshot(self.gate.consensus.clone(), file);
+        Ok(Response::new(Box::pin(messages.map_err(to_grpc_status))))
     }
 
     async fn move_leader(&self, request: Request<MoveLeaderRequest>) -> GrpcResult<MoveLeaderResponse> {

@@ -9,7 +9,6 @@
 mod adapter;
 mod admission;
 mod auth;
-mod background_stream;
 mod claim;
 mod cluster;
 mod cors;
@@ -25,6 +24,7 @@ mod kv;
 mod lease;
 mod listener;
 mod maintenance;
+mod snapshot_stream;
 mod stopping;
 mod unary;
 mod users;

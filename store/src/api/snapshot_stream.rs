@@ -1,47 +1,58 @@
-//! Long streams of responses, which must not delay the member's other work.
+//! The responses of `snapshot save`, which must not delay the member's other work.
 
 use futures_util::{Stream, stream};
+use tribunal_proto::etcdserverpb::SnapshotResponse;
 
-use crate::service::Consensus;
+use crate::kv::ExportInterrupted;
+use crate::service::{ApiError, Code, Consensus, SnapshotFile};
 
-/// Streams the items of an iterator that holds much memory. Another thread generates each item, and frees the memory.
+/// Streams a file. This task reads the state in slices, so that no other thread keeps it locked. Another thread encodes each
+/// message, and frees the memory.
 ///
-/// Yielding between items would not be enough. With a fast client, the stream's task and the connection's wake each
+/// Yielding between messages would not be enough. With a fast client, the stream's task and the connection's wake each
 /// other for dozens of turns before the runtime polls the network again.
-pub(super) fn stream_in_background<C: Consensus, I>(consensus: C, items: I) -> impl Stream<Item = I::Item>
-where
-    I: Iterator<Item: Send> + Send + 'static,
-{
-    let items = OffloadedDrop {
+pub(super) fn stream_snapshot<C: Consensus>(
+    consensus: C,
+    file: SnapshotFile,
+) -> impl Stream<Item = Result<SnapshotResponse, ApiError>> {
+    let transfer = SnapshotTransfer {
         consensus,
-        items: Some(items),
+        file: Some(file),
     };
-    stream::unfold(items, |mut items| async {
-        let consensus = items.consensus.clone();
-        let (item, items) = consensus.offload(move || (items.next(), items)).await;
-        Some((item?, items))
-    })
+    stream::try_unfold(transfer, SnapshotTransfer::next_message)
 }
 
-struct OffloadedDrop<C: Consensus, I: Send + 'static> {
+struct SnapshotTransfer<C: Consensus> {
     consensus: C,
     /// `None` only while this is dropped.
-    items: Option<I>,
+    file: Option<SnapshotFile>,
 }
 
-impl<C: Consensus, I: Iterator + Send> Iterator for OffloadedDrop<C, I> {
-    type Item = I::Item;
+impl<C: Consensus> SnapshotTransfer<C> {
+    async fn next_message(mut self) -> Result<Option<(SnapshotResponse, Self)>, ApiError> {
+        let consensus = self.consensus.clone();
+        while let Some(file) = &mut self.file
+            && !file.read_slice().map_err(interrupted_error)?
+        {
+            consensus.yield_now().await;
+        }
 
-    fn next(&mut self) -> Option<I::Item> {
-        self.items.as_mut()?.next()
+        let encode = move || (self.file.as_mut().and_then(Iterator::next), self);
+        let (message, transfer) = consensus.offload(encode).await;
+        Ok(message.map(|message| (message, transfer)))
     }
 }
 
-impl<C: Consensus, I: Send> Drop for OffloadedDrop<C, I> {
+impl<C: Consensus> Drop for SnapshotTransfer<C> {
     fn drop(&mut self) {
         let consensus = self.consensus.clone();
-        let items = self.items.take();
-        let free = async move { consensus.offload(move || drop(items)).await };
+        let file = self.file.take();
+        let free = async move { consensus.offload(move || drop(file)).await };
         self.consensus.spawn(Box::pin(free));
     }
+}
+
+fn interrupted_error(_: ExportInterrupted) -> ApiError {
+    let text = "the member fell behind and received the leader's state during the snapshot; save it again";
+    ApiError::new(Code::Unavailable, text)
 }

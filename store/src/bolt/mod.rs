@@ -18,6 +18,8 @@ mod tests;
 pub use read::{BoltError, File, ReadAt};
 pub use write::{Bucket, Entry, Pages, write};
 
+pub(crate) use write::{BucketLeaves, PageWriter};
+
 /// Size of the pages that are written here. A file names its own page size.
 const PAGE_BYTES: usize = 4096;
 /// Length of a page's header: id, flags, number of elements, and number of overflow pages.

@@ -1,8 +1,11 @@
 //! Writer of files whose buckets are known in advance.
 //!
-//! The first pass only adds up sizes and assigns the page ids; the second one generates the pages, in order.
+//! The first pass only adds up sizes and assigns the page ids; the second one generates the pages, in order. A [`PageWriter`]
+//! keeps no entries between the passes, only the first key of each page.
 
+use std::iter::Flatten;
 use std::ops::Range;
+use std::vec;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -48,51 +51,116 @@ pub struct Bucket<E> {
 
 /// Lays out a file with these buckets, which must be in ascending order of their names. Pages are generated on demand.
 pub fn write<E: Entry>(buckets: Vec<Bucket<E>>) -> Pages<E> {
-    // Two pages of metadata, the list of free pages, and the root bucket, whose few names fit into one page.
-    let mut next = 4;
-    let layouts = buckets
+    let leaves = buckets
         .iter()
-        .map(|bucket| BucketLayout::from_entries(&bucket.entries, &mut next));
-    let layouts = layouts.collect();
+        .map(|bucket| (bucket.name, BucketLeaves::of(&bucket.entries)));
+    let writer = PageWriter::new(leaves.collect());
+    let entries: Vec<Vec<E>> = buckets.into_iter().map(|bucket| bucket.entries).collect();
     Pages {
-        buckets,
-        layouts,
-        pages: next,
-        at: PageCursor::Front,
+        writer,
+        entries: entries.into_iter().flatten(),
+    }
+}
+
+/// A file as a sequence of parts, each generated on demand.
+pub struct Pages<E> {
+    writer: PageWriter,
+    entries: Flatten<vec::IntoIter<Vec<E>>>,
+}
+
+impl<E: Entry> Pages<E> {
+    /// Size of the whole file in bytes.
+    pub fn size_bytes(&self) -> u64 {
+        self.writer.size_bytes()
+    }
+}
+
+impl<E: Entry> Iterator for Pages<E> {
+    type Item = Bytes;
+
+    fn next(&mut self) -> Option<Bytes> {
+        let entries: Vec<E> = self.entries.by_ref().take(self.writer.entries_of_next_part()).collect();
+        self.writer.next_part(&entries)
     }
 }
 
 /// A page with its overflow pages.
 struct TreeNode {
     id: u64,
-    pages: u64,
+    bytes: usize,
     /// The page's elements: entries in a leaf, nodes of the level below in a branch.
     elements: Range<usize>,
-    /// Index of the first entry below the node.
-    first: usize,
+    first_key: Box<[u8]>,
 }
 
-/// The tree of one bucket: leaves first, the root last. Empty for an empty bucket.
+impl TreeNode {
+    fn pages(&self) -> u64 {
+        self.bytes.div_ceil(PAGE_BYTES) as u64
+    }
+}
+
+/// Adds an element to the last node of a tree level, or to a new one.
+fn add_element(level: &mut Vec<TreeNode>, key: &[u8], value_len: usize) {
+    let size = ELEMENT_BYTES + key.len() + value_len;
+    match level.last_mut() {
+        // Branches with a single child would never end, so at least two elements share a page, however long they are.
+        Some(node) if node.bytes + size <= PAGE_BYTES || node.elements.len() < 2 => {
+            node.elements.end += 1;
+            node.bytes += size;
+        }
+        last => {
+            let element = last.map_or(0, |node| node.elements.end);
+            level.push(TreeNode {
+                id: 0,
+                bytes: HEADER_BYTES + size,
+                elements: element..element + 1,
+                first_key: key.into(),
+            });
+        }
+    }
+}
+
+/// The distribution of a bucket's entries over pages.
+#[derive(Default)]
+pub(crate) struct BucketLeaves(Vec<TreeNode>);
+
+impl BucketLeaves {
+    pub fn of<E: Entry>(entries: &[E]) -> Self {
+        let mut leaves = Self::default();
+        entries.iter().for_each(|entry| leaves.add(entry));
+        leaves
+    }
+
+    /// Makes room for the next entry.
+    pub fn add(&mut self, entry: &impl Entry) {
+        add_element(&mut self.0, entry.key().as_ref(), entry.value_len());
+    }
+}
+
+/// The tree of one bucket.
 struct BucketLayout {
+    name: &'static str,
+    /// Leaves first, the root last. An empty bucket has one level without nodes.
     levels: Vec<Vec<TreeNode>>,
 }
 
 impl BucketLayout {
-    fn from_entries<E: Entry>(entries: &[E], next: &mut u64) -> Self {
-        let mut levels = Vec::new();
-        if entries.is_empty() {
-            return Self { levels };
-        }
-        let sizes = entries
-            .iter()
-            .map(|entry| entry.key().as_ref().len() + entry.value_len());
-        levels.push(lay_out_tree_level(sizes, next, |element| element));
+    /// Adds the branches, and numbers all pages from `next` on.
+    fn new(name: &'static str, leaves: BucketLeaves, next: &mut u64) -> Self {
+        let mut levels = vec![leaves.0];
         while let Some(below) = levels.last().filter(|below| below.len() > 1) {
-            let sizes = below.iter().map(|node| entries[node.first].key().as_ref().len());
-            let above = lay_out_tree_level(sizes, next, |element| below[element].first);
+            let mut above = Vec::new();
+            for child in below {
+                add_element(&mut above, &child.first_key, 0);
+            }
             levels.push(above);
         }
-        Self { levels }
+
+        for node in levels.iter_mut().flatten() {
+            node.id = *next;
+            *next += node.pages();
+        }
+        Self { name, levels }
     }
 
     fn root_page_id(&self) -> Option<u64> {
@@ -100,46 +168,8 @@ impl BucketLayout {
     }
 }
 
-/// Distributes elements with keys and values of these sizes over pages.
-fn lay_out_tree_level(
-    sizes: impl Iterator<Item = usize>,
-    next: &mut u64,
-    first: impl Fn(usize) -> usize,
-) -> Vec<TreeNode> {
-    let mut nodes: Vec<TreeNode> = Vec::new();
-    let mut bytes = 0;
-    for (element, size) in sizes.enumerate() {
-        let size = ELEMENT_BYTES + size;
-        match nodes.last_mut() {
-            // Branches with a single child would never end, so at least two elements share a page, however long they
-            // are.
-            Some(node) if bytes + size <= PAGE_BYTES || node.elements.len() < 2 => {
-                node.elements.end = element + 1;
-                bytes += size;
-            }
-            _ => {
-                nodes.push(TreeNode {
-                    id: 0,
-                    pages: 0,
-                    elements: element..element + 1,
-                    first: first(element),
-                });
-                bytes = HEADER_BYTES + size;
-            }
-        }
-        let node = nodes.last_mut().expect("an element has a node");
-        node.pages = bytes.div_ceil(PAGE_BYTES) as u64;
-    }
-    for node in &mut nodes {
-        node.id = *next;
-        *next += node.pages;
-    }
-    nodes
-}
-
-/// A file as a sequence of parts, each generated on demand.
-pub struct Pages<E> {
-    buckets: Vec<Bucket<E>>,
+/// Generates a file part by part, from the same entries that its leaves were laid out for.
+pub(crate) struct PageWriter {
     layouts: Vec<BucketLayout>,
     pages: u64,
     at: PageCursor,
@@ -150,12 +180,49 @@ pub struct Pages<E> {
 enum PageCursor {
     Front,
     Node { bucket: usize, level: usize, node: usize },
+    End,
 }
 
-impl<E: Entry> Pages<E> {
-    /// Size of the whole file in bytes.
+impl PageWriter {
+    /// Lays out a file with these buckets, which must be in ascending order of their names.
+    pub fn new(buckets: Vec<(&'static str, BucketLeaves)>) -> Self {
+        // Two pages of metadata, the list of free pages, and the root bucket, whose few names fit into one page.
+        let mut next = 4;
+        let layouts = buckets
+            .into_iter()
+            .map(|(name, leaves)| BucketLayout::new(name, leaves, &mut next));
+        Self {
+            layouts: layouts.collect(),
+            pages: next,
+            at: PageCursor::Front,
+        }
+    }
+
     pub fn size_bytes(&self) -> u64 {
         self.pages * PAGE_BYTES as u64
+    }
+
+    /// Returns how many entries [`Self::next_part`] needs. They continue from one bucket to the next.
+    pub fn entries_of_next_part(&self) -> usize {
+        match self.at {
+            PageCursor::Node { bucket, level: 0, node } => self.layouts[bucket].levels[0][node].elements.len(),
+            PageCursor::Front | PageCursor::Node { .. } | PageCursor::End => 0,
+        }
+    }
+
+    /// Returns the next pages, or `None` at the end of the file.
+    pub fn next_part<E: Entry>(&mut self, entries: &[E]) -> Option<Bytes> {
+        match self.at {
+            PageCursor::Front => {
+                self.at = self.next_node(0, 0, 0);
+                Some(self.header_pages())
+            }
+            PageCursor::Node { bucket, level, node } => {
+                self.at = self.next_node(bucket, level, node + 1);
+                Some(self.encode_node(bucket, level, node, entries))
+            }
+            PageCursor::End => None,
+        }
     }
 
     /// The first four pages: metadata twice, no free pages, the root bucket.
@@ -184,7 +251,7 @@ impl<E: Entry> Pages<E> {
         }
         append_page_header(&mut bytes, 2, FREE_LIST, 0, 0);
         bytes.resize(3 * PAGE_BYTES, 0);
-        let elements = self.buckets.iter().zip(&self.layouts).map(|(bucket, layout)| {
+        let elements = self.layouts.iter().map(|layout| {
             let mut value = BytesMut::with_capacity(BUCKET_BYTES + HEADER_BYTES);
             value.put_u64_le(layout.root_page_id().unwrap_or(0));
             value.put_u64_le(0);
@@ -192,78 +259,48 @@ impl<E: Entry> Pages<E> {
                 // The only page of an empty bucket is stored here.
                 append_page_header(&mut value, 0, LEAF, 0, 0);
             }
-            (Bytes::from_static(bucket.name.as_bytes()), value.freeze())
+            (Bytes::from_static(layout.name.as_bytes()), value.freeze())
         });
         append_leaf_page(&mut bytes, 3, 1, IS_BUCKET, &elements.collect::<Vec<_>>());
         assert_eq!(bytes.len(), 4 * PAGE_BYTES, "the names of all buckets fit into a page");
         bytes.freeze()
     }
 
-    fn encode_node(&self, bucket: usize, level: usize, node: usize) -> Bytes {
-        let entries = &self.buckets[bucket].entries;
+    fn encode_node<E: Entry>(&self, bucket: usize, level: usize, node: usize, entries: &[E]) -> Bytes {
         let levels = &self.layouts[bucket].levels;
         let node = &levels[level][node];
-        let mut bytes = BytesMut::with_capacity(node.pages as usize * PAGE_BYTES);
+        let mut bytes = BytesMut::with_capacity(node.pages() as usize * PAGE_BYTES);
         match level.checked_sub(1) {
-            None => append_leaf_page(&mut bytes, node.id, node.pages, 0, &entries[node.elements.clone()]),
+            None => append_leaf_page(&mut bytes, node.id, node.pages(), 0, entries),
             Some(below) => {
                 let children = &levels[below][node.elements.clone()];
-                append_page_header(&mut bytes, node.id, BRANCH, children.len(), node.pages);
+                append_page_header(&mut bytes, node.id, BRANCH, children.len(), node.pages());
                 let mut position = children.len() * ELEMENT_BYTES;
                 for (number, child) in children.iter().enumerate() {
-                    let key_len = entries[child.first].key().as_ref().len();
                     bytes.put_u32_le((position - number * ELEMENT_BYTES) as u32);
-                    bytes.put_u32_le(key_len as u32);
+                    bytes.put_u32_le(child.first_key.len() as u32);
                     bytes.put_u64_le(child.id);
-                    position += key_len;
+                    position += child.first_key.len();
                 }
                 for child in children {
-                    bytes.put_slice(entries[child.first].key().as_ref());
+                    bytes.put_slice(&child.first_key);
                 }
-                bytes.resize(node.pages as usize * PAGE_BYTES, 0);
+                bytes.resize(node.pages() as usize * PAGE_BYTES, 0);
             }
         }
         bytes.freeze()
     }
 
     /// Returns the first node at or after this position.
-    fn next_node(&self, mut bucket: usize, mut level: usize, mut node: usize) -> Option<PageCursor> {
-        loop {
-            let levels = &self.layouts.get(bucket)?.levels;
-            match levels.get(level) {
-                Some(nodes) if node < nodes.len() => return Some(PageCursor::Node { bucket, level, node }),
+    fn next_node(&self, mut bucket: usize, mut level: usize, mut node: usize) -> PageCursor {
+        while let Some(layout) = self.layouts.get(bucket) {
+            match layout.levels.get(level) {
+                Some(nodes) if node < nodes.len() => return PageCursor::Node { bucket, level, node },
                 Some(_) => (level, node) = (level + 1, 0),
                 None => (bucket, level, node) = (bucket + 1, 0, 0),
             }
         }
-    }
-}
-
-impl<E: Entry> Iterator for Pages<E> {
-    type Item = Bytes;
-
-    fn next(&mut self) -> Option<Bytes> {
-        match self.at {
-            PageCursor::Front => {
-                self.at = PageCursor::Node {
-                    bucket: 0,
-                    level: 0,
-                    node: 0,
-                };
-                Some(self.header_pages())
-            }
-            PageCursor::Node { bucket, level, node } => {
-                let PageCursor::Node { bucket, level, node } = self.next_node(bucket, level, node)? else {
-                    return None;
-                };
-                self.at = PageCursor::Node {
-                    bucket,
-                    level,
-                    node: node + 1,
-                };
-                Some(self.encode_node(bucket, level, node))
-            }
-        }
+        PageCursor::End
     }
 }
 

@@ -48,7 +48,7 @@ use crate::kv::{Kv, Record};
 use crate::metrics::Metrics;
 use crate::service::{
     ApiError, Applied, Barrier, ChangedMembers, Consensus, Context, MemberChange, MemberInfo, MemberState, NodeStatus,
-    RequestLimits,
+    RequestLimits, SnapshotFile,
 };
 use crate::wal::snapshot::{ContentId, SnapshotReceiver};
 use crate::wal::{SnapshotStore, WalError};
@@ -582,6 +582,10 @@ impl<E: Env> Consensus for Node<E> {
 
     fn export(&self) -> impl Future<Output = Result<Pages<Record>, ApiError>> + Send {
         self.export_database()
+    }
+
+    async fn snapshot_file(&self) -> Result<SnapshotFile, ApiError> {
+        Ok(self.lay_out_snapshot_file().await)
     }
 
     fn corrupt_members(&self) -> Vec<MemberId> {

@@ -100,7 +100,7 @@ impl AsRef<[u8]> for EntryKey<'_> {
 }
 
 impl Record {
-    fn from_key_version(key: Bytes, version: Version) -> Self {
+    pub(super) fn from_key_version(key: Bytes, version: Version) -> Self {
         let revision = Revision::new(version.main, version.sub, version.is_deleted());
         let left = if version.is_deleted() {
             KeyValue {
@@ -158,6 +158,16 @@ impl Default for Export {
 }
 
 impl Export {
+    /// Returns everything but the versions of the keys.
+    pub(super) fn without_keys(compacted: i64, leases: Vec<pb::Lease>, auth: Option<pb::Auth>) -> Self {
+        Self {
+            compacted,
+            leases,
+            auth,
+            records: Vec::new(),
+        }
+    }
+
     /// Adds the next part.
     pub fn add(&mut self, part: Part) {
         match part.0 {
@@ -179,8 +189,12 @@ impl Export {
 
     /// Returns the database, which is generated while it is sent.
     pub fn finish(self, surroundings: &RaftMetadata) -> Pages<Record> {
+        bolt::write(self.into_buckets(surroundings))
+    }
+
+    pub(super) fn into_buckets(self, surroundings: &RaftMetadata) -> Vec<Bucket<Record>> {
         let mut buckets = BTreeMap::from(BUCKETS.map(|name| (name, Vec::new())));
-        buckets.insert("key", sorted_records(self.records));
+        buckets.insert(KEY_BUCKET, sorted_records(self.records));
         buckets.insert("lease", lease_records(&self.leases));
         let auth = self.auth.unwrap_or_default();
         buckets.insert("auth", auth_settings_records(&auth));
@@ -188,9 +202,12 @@ impl Export {
         buckets.insert("authRoles", role_records(&auth));
         buckets.insert("meta", meta_records(self.compacted, surroundings));
         let buckets = buckets.into_iter().map(|(name, entries)| Bucket { name, entries });
-        bolt::write(buckets.collect())
+        buckets.collect()
     }
 }
+
+/// The bucket with the versions of all keys.
+pub(super) const KEY_BUCKET: &str = "key";
 
 /// The buckets that etcd expects, even if they are empty.
 const BUCKETS: [&str; 10] = [
@@ -199,7 +216,7 @@ const BUCKETS: [&str; 10] = [
     "authRoles",
     "authUsers",
     "cluster",
-    "key",
+    KEY_BUCKET,
     "lease",
     "members",
     "members_removed",
@@ -355,7 +372,7 @@ impl Kv {
         if let Some(auth) = kv.auth.to_stored() {
             kv.digest = xxh3_128(&auth.encode_to_vec());
         }
-        file.for_each("key", |revision, value| kv.import_change(&revision, value))?;
+        file.for_each(KEY_BUCKET, |revision, value| kv.import_change(&revision, value))?;
         kv.revision = kv.revision.max(kv.compacted);
         kv.keys
             .retain(|_, history| !history.versions_since(kv.compacted).is_empty());

@@ -32,6 +32,7 @@ mod checkpoint;
 mod compaction;
 mod error;
 mod etcd;
+mod export;
 mod hash;
 mod history;
 mod lease;
@@ -66,6 +67,7 @@ pub use response_budget::ANSWER_BYTES_MAX;
 pub use txn::{count_operations, is_read_only};
 
 pub(crate) use compaction::ReclaimProgress;
+pub(crate) use export::{ExportInterrupted, ExportLayout, ExportPages};
 pub(crate) use response_size::{LARGE_BYTES, ResponseSize};
 pub(crate) use slices::{SLICE, Session, StateAccess, StateAccessMut};
 

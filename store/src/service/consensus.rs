@@ -14,7 +14,7 @@ use crate::defect::Defect;
 use crate::kv::{Kv, Record, StateAccess};
 use crate::metrics::Metrics;
 use crate::service::error::ApiError;
-use crate::service::{MemberState, RequestLimits};
+use crate::service::{MemberState, RequestLimits, SnapshotFile};
 
 /// The origin and the deadline of a request, which are forwarded with it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -256,6 +256,11 @@ pub trait Consensus: Clone + Send + Sync + 'static {
     /// Exports the applied state as an etcd database. Not implemented by default.
     fn export(&self) -> impl Future<Output = Result<Pages<Record>, ApiError>> + Send {
         async { Err(ApiError::unimplemented("saving a snapshot")) }
+    }
+
+    /// Returns the applied state as the file of `snapshot save`. By default, this is the result of [`Consensus::export`].
+    fn snapshot_file(&self) -> impl Future<Output = Result<SnapshotFile, ApiError>> + Send {
+        async { self.export().await.map(SnapshotFile::new) }
     }
 
     /// Waits briefly until a pending write is committed and applied here, and fails if none is. Succeeds at once if no

@@ -121,7 +121,7 @@ impl<C: Consensus> MaintenanceService<C> {
     /// The user lacks the permission.
     pub async fn snapshot(&self, context: Context, _request: SnapshotRequest) -> Result<SnapshotFile, ApiError> {
         self.check_admin(context)?;
-        self.consensus.export().await.map(SnapshotFile::new)
+        self.consensus.snapshot_file().await
     }
 
     /// Frees space on the member's disk: saves a snapshot and removes the part of the log that it covers. Requests are

@@ -68,7 +68,9 @@ impl<E: Env> Node<E> {
         let may_end_alarm = matches!(applied.reply.response, Some(command_reply::Response::Compact(_)))
             && !self.inner.machine.quota_alarms().is_empty();
         if may_end_alarm || is_physical_compaction(&command) {
-            self.reclaim_compacted(deadline).await;
+            // A slow backup may keep the versions for minutes.
+            self.reclaim_compacted(deadline.min(self.now() + self.inner.settings.election))
+                .await;
         }
         if may_end_alarm {
             Box::pin(self.end_alarm_after_compaction(used_before, deadline)).await;

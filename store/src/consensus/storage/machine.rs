@@ -33,7 +33,9 @@ use crate::consensus::types::{
 };
 use crate::consensus::wire::MemberDetails;
 use crate::defect::{Defect, Defects};
-use crate::kv::{self, Decoder, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress, StateAccess, StateAccessMut};
+use crate::kv::{
+    self, Decoder, ExportLayout, FrozenKv, Kv, LARGE_BYTES, Part, ReclaimProgress, StateAccess, StateAccessMut,
+};
 use crate::points;
 use crate::service::{ApiError, Code};
 use crate::wal::snapshot::{ContentId, SnapshotStore, StoredSnapshot};
@@ -249,6 +251,16 @@ impl<E: Env> Machine<E> {
         if index >= self.replayed_before {
             audit_log::log_admin_command(self.lock().kv.auth(), index, command);
         }
+    }
+
+    /// Begins to export the applied state, and returns its place in the log too.
+    pub(super) fn begin_export(&self) -> (ExportLayout, SnapshotMeta) {
+        let state = self.lock();
+        let meta = SnapshotMeta {
+            last_log_id: state.applied,
+            last_membership: state.membership.clone(),
+        };
+        (state.kv.begin_export(), meta)
     }
 
     /// Takes the applied state for a snapshot or an export.
