@@ -265,10 +265,10 @@ fn faults_and_defects_are_listed_in_groups_with_their_old_names() {
         ("faults", 49, "cut-file [old name] now truncate-file"),
         (
             "defects",
-            51,
+            52,
             "duplicate-event [watch] a watch receives the last change of each response again",
         ),
-        ("defects", 51, "other-past-kept [old name] now diverged-state-kept"),
+        ("defects", 52, "other-past-kept [old name] now diverged-state-kept"),
     ] {
         let lines = list(&[what]);
         assert!(

@@ -88,6 +88,12 @@ named_enum! {
             Invariant::LeaderHasAll,
             "a delayed append truncates the newer entries of a follower",
         ),
+        /// A leader confirms a read with the response to a message that it sent before the read began.
+        StaleReadConfirmation = "stale-read-confirmation" => (
+            ModelLayer::Messages,
+            Invariant::ReadIndexFresh,
+            "a leader confirms a read with a delayed response from before the read",
+        ),
     }
 }
 

@@ -5,6 +5,7 @@
 //! the time of sending, and its receiver handles it by the rules of `protocol.rs`.
 //!
 //! Only vote requests, appends and their positive responses are delayed. A rejected request gets no response.
+//! The response to an append also confirms a read, but only if the append was sent after the read began.
 
 use std::fmt;
 
@@ -23,6 +24,8 @@ pub struct Message {
     /// The term in which it was sent.
     pub(crate) term: u8,
     pub(crate) body: Body,
+    /// True if this is an append that the leader sent after its current read began, or the response to one.
+    pub(crate) is_after_read: bool,
 }
 
 /// The content of a message.
@@ -56,6 +59,7 @@ impl Message {
             to: to?,
             term: sender.vote.term,
             body,
+            is_after_read: state.read.is_some_and(|read| read.leader == from),
         })
     }
 
@@ -63,8 +67,8 @@ impl Message {
         Self {
             from: self.to,
             to: self.from,
-            term: self.term,
             body,
+            ..self
         }
     }
 
@@ -85,6 +89,7 @@ impl Message {
             Body::Vote => format!("vote of term {term}"),
             Body::Append { log, .. } if log.last() == 0 => format!("empty append of term {term}"),
             Body::Append { log, .. } => format!("append of term {term} up to entry {}", log.last()),
+            Body::Ack { upto: 0 } => format!("heartbeat response of term {term}"),
             Body::Ack { upto } => format!("append response of term {term} for entry {upto}"),
         }
     }
@@ -135,6 +140,11 @@ impl Scope {
         }
         transition.drop_read_if_deposed();
 
+        let has_other_read = transition.state.read.is_none() || matches!(event, Event::Step(Step::Read { .. }));
+        if has_other_read && let Some(message) = &mut in_flight {
+            message.is_after_read = false;
+        }
+
         let next = ModelState {
             cluster: transition.state,
             in_flight,
@@ -146,7 +156,9 @@ impl Scope {
 impl Transition<'_> {
     /// Handles a delayed message, and returns the response.
     fn receive(&mut self, message: Message) -> Option<Message> {
-        let Message { from, to, term, body } = message;
+        let Message {
+            from, to, term, body, ..
+        } = message;
         let receiver = *self.state.node(to);
         let is_current = term == receiver.vote.term;
 
@@ -171,13 +183,15 @@ impl Transition<'_> {
                     self.truncate(to, upto);
                 }
 
-                // A response for no entries would change nothing.
-                let is_acknowledged = self.store_entries(to, &log, commit) && upto > 0;
+                let is_acknowledged = self.store_entries(to, &log, commit);
                 is_acknowledged.then(|| message.response(Body::Ack { upto }))
             }
             Body::Ack { upto } => {
                 if receiver.leads() && (is_current || self.has_defect(ModelDefect::StaleAckCounted)) {
                     self.count_ack(to, from, upto);
+                }
+                if is_current && (message.is_after_read || self.has_defect(ModelDefect::StaleReadConfirmation)) {
+                    self.confirm_read(to, from);
                 }
                 None
             }

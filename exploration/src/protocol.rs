@@ -19,7 +19,7 @@
 //! leader's message contradicts is truncated at once.
 //!
 //! The model has no time. A timeout may fire at any moment, so leases protect nothing here, and what holds in the model
-//! holds for any clocks. Also left out are learners that wait to be promoted, and a leader that removes itself.
+//! holds for any clocks. `docs/store/exploration.md` lists what else is left out.
 //! Snapshots are in `snapshots.rs`, and delayed messages in `messages.rs`.
 
 use crate::defect::ModelDefect;

@@ -4,7 +4,7 @@
 use stateright::Property;
 
 use crate::event::ModelState;
-use crate::messages::Body;
+use crate::messages::{Body, Message};
 use crate::model::{ClusterModel, RaftModel, StatePredicate};
 use crate::scope::Scope;
 use crate::settings::Settings;
@@ -145,6 +145,16 @@ pub(crate) fn delayed_message_properties(scope: &Scope) -> Vec<Property<RaftMode
             is_possible: scope.has_delays,
             happens: |_, state| matches!(stale_message(state), Some(Body::Append { .. })),
         },
+        ReachableEvent {
+            name: "a delayed response is about to confirm a read",
+            is_possible: scope.has_delays && scope.settings.has_reads,
+            happens: |_, state| response_during_read(state).is_some_and(|response| response.is_after_read),
+        },
+        ReachableEvent {
+            name: "a response from before a read is in flight to its leader",
+            is_possible: scope.has_delays && scope.settings.has_reads,
+            happens: |_, state| response_during_read(state).is_some_and(|response| !response.is_after_read),
+        },
     ];
     events.iter().filter_map(ReachableEvent::property).collect()
 }
@@ -163,6 +173,15 @@ fn stale_message(state: &ModelState) -> Option<Body> {
         }
     };
     is_stale.then_some(message.body)
+}
+
+/// Returns the message in flight if it is an append response of the current term, to a leader with a pending read.
+fn response_during_read(state: &ModelState) -> Option<Message> {
+    let leader = state.cluster.read?.leader;
+    let term = state.cluster.node(leader).vote.term;
+    state
+        .in_flight
+        .filter(|message| matches!(message.body, Body::Ack { .. }) && message.to == leader && message.term == term)
 }
 
 fn has_conflicting_follower(state: &State, leader: &Node) -> bool {

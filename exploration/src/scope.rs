@@ -33,7 +33,7 @@ named_enum! {
         Members = "members" => Layer::Members,
         /// See [`Layer::Snapshots`].
         Snapshots = "snapshots" => Layer::Snapshots,
-        /// Like `Core`, with one message at a time that is delayed, duplicated or lost.
+        /// Like `Core`, with reads, and one message at a time that is delayed, duplicated or lost.
         Messages = "messages" => Layer::Core,
     }
 }
@@ -61,6 +61,7 @@ impl ModelLayer {
             Self::Messages => Settings {
                 terms: 2,
                 entries: 2,
+                has_reads: true,
                 ..base
             },
             _ => base,

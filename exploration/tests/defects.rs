@@ -212,6 +212,28 @@ fn delayed_append_truncates_committed_entry() {
 }
 
 #[test]
+fn delayed_response_confirms_stale_read() {
+    assert_eq!(
+        shortest_counterexample(ModelDefect::StaleReadConfirmation),
+        [
+            "n1 starts an election in term 1",
+            "n2 votes for n1 in term 1; n1 becomes the leader of term 1",
+            "n2 receives the entries up to 1 from n1, the leader of term 1",
+            "n1 transfers leadership to n2, which starts an election in term 2",
+            "n1 sends n3 its empty append of term 1, which stays in flight",
+            "n3 receives n1's empty append of term 1; the response is delayed",
+            "n3 votes for n2 in term 2; n2 becomes the leader of term 2",
+            "n2 syncs its log up to entry 2",
+            "n3 receives the entries up to 2 from n2, the leader of term 2",
+            "n3 syncs its log up to entry 2",
+            "n3 receives a heartbeat from n2, the leader of term 2; n2 commits the entries up to 2",
+            "a client reads through n1, the leader of term 1",
+            "n1 receives n3's heartbeat response of term 1; the read completes or is abandoned",
+        ]
+    );
+}
+
+#[test]
 fn delayed_append_response_commits_without_quorum() {
     assert_eq!(
         shortest_counterexample(ModelDefect::StaleAckCounted),

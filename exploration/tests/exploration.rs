@@ -57,7 +57,7 @@ fn delayed_messages_are_safe_and_become_stale() {
         "{:?}",
         explored.happened
     );
-    assert_eq!(explored.progress.distinct, 473_119);
+    assert_eq!(explored.progress.distinct, 1_082_045);
 }
 
 #[test]

@@ -60,7 +60,8 @@ mod tests {
                 "change-before-commit",
                 "stale-vote-counted",
                 "stale-ack-counted",
-                "stale-append-truncates"
+                "stale-append-truncates",
+                "stale-read-confirmation"
             ]
         );
     }
