@@ -112,8 +112,10 @@ fn fails(workload: &'static str, bug: &str, guarantee: Option<&str>) {
         assert_eq!(first_class(&report), Some(AnomalyClass::LostWrite));
     }
     if bug == "read-then-write" {
-        // This shows within seconds, so `--fail-fast` must have skipped to the final reads.
-        assert_eq!(verdict(&report, "progress-after-heal"), Some(Outcome::Vacuous));
+        // This shows within seconds, so `--fail-fast` must have ended the workload.
+        let results = fs::read(toy.dir.path().join("runs/run/latest/results.json")).expect("results");
+        let results: serde_json::Value = serde_json::from_slice(&results).expect("JSON");
+        assert_eq!(results["course"]["is_cut_short"], true);
         assert_final_reads(workload, &report);
     }
 }

@@ -28,6 +28,8 @@ pub enum Injected<'a> {
     Stall,
     /// The faults of one quorum probe.
     QuorumProbe,
+    /// The links that are cut around a connected majority.
+    PartialPartition,
     /// The crash or the kill that a state of a crash test starts from, with its label in the timeline.
     CrashState(&'a str),
 }
@@ -46,6 +48,7 @@ impl<'a> Injected<'a> {
             Self::Walk => Self::WALK,
             Self::Stall => Self::STALL,
             Self::QuorumProbe => QUORUM_PROBE,
+            Self::PartialPartition => "partial-partition",
         }
     }
 

@@ -11,12 +11,12 @@ use std::time::Duration;
 use itertools::Itertools as _;
 use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{Event, NodeId, Outcome, Property};
+use tribunal_history::{Event, NodeId, Outcome};
 use tribunal_nemesis::links::Pair;
 
 use super::liveness::inconclusive_if_machine_slow;
 use super::run::FinishedRun;
-use crate::verdict::{Assessment, BuiltInProperty};
+use crate::verdict::{Assessed, Assessment, BuiltInProperty};
 
 /// The state of the links between the voters.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl fmt::Display for PartialPartition {
 }
 
 /// Returns the property, and the gap in the coverage if it is untested. A run without the partitions has neither.
-pub(super) fn properties(run: FinishedRun<'_>, events: &[Event]) -> Vec<Property> {
+pub(super) fn properties(run: FinishedRun<'_>, events: &[Event]) -> Vec<Assessed> {
     if !run.spec.config.partial_partitions {
         return Vec::new();
     }
@@ -96,7 +96,7 @@ pub(super) fn properties(run: FinishedRun<'_>, events: &[Event]) -> Vec<Property
         )];
     }
 
-    let gap = (property.verdict == Outcome::Vacuous).then(|| Assessment::untested(&property.detail).fail_if_untested());
+    let gap = (property.verdict() == Outcome::Vacuous).then(|| property.to_gap().fail_if_untested());
     let gap = gap.map(|gap| BuiltInProperty::Exercised.property(gap));
     gap.into_iter().chain([property]).collect()
 }
@@ -105,7 +105,7 @@ fn first_failed(rounds: &[PartitionRound], bound: Duration) -> Option<&Partition
     rounds.iter().find(|round| round.longest_outage() >= bound)
 }
 
-fn decide(rounds: &[PartitionRound], bound: Duration) -> Property {
+fn decide(rounds: &[PartitionRound], bound: Duration) -> Assessed {
     if let Some(round) = first_failed(rounds, bound) {
         return BuiltInProperty::PartialPartitions.property(Assessment::violated(format!(
             "no node completed a write and a read for {:.0} s, from {} on, although {}",
@@ -139,7 +139,7 @@ mod tests {
     use super::*;
     use crate::checks::load::tests::SECOND;
 
-    fn property(rounds: &[(bool, u64)]) -> Property {
+    fn property(rounds: &[(bool, u64)]) -> Assessed {
         let [n1, n2, n3, n4] = [1, 2, 3, 4].map(NodeId);
         let round = |&(is_confirmed, seconds): &(bool, u64)| PartitionRound {
             partition: PartialPartition {
@@ -158,13 +158,13 @@ mod tests {
     fn outage_of_the_bound_fails_and_only_confirmed_partitions_pass() {
         let served = property(&[(true, 14), (false, 3)]);
         assert_eq!(
-            served.detail,
+            served.detail(),
             "some node served under 1 partial partition, after at most 14.0 s"
         );
 
         let blocked = property(&[(true, 2), (true, 15)]);
         let links = "n2, n3 and n4 all reached each other; the leader n1 could send to n2, and receive from n2 and n3";
-        assert!(blocked.detail.ends_with(links), "{blocked:?}");
+        assert!(blocked.detail().ends_with(links), "{blocked:?}");
 
         BuiltInProperty::PartialPartitions.assert_expected_outcomes([served, blocked, property(&[(false, 3)])]);
     }

@@ -29,7 +29,7 @@ fn crashing(output: &str) -> RunRecord {
         NodeId(1),
         Incarnation(0),
         Termination::Code(1),
-        CrashCause::from_output(output),
+        CrashCause::from_output(output, Termination::Code(1)),
     );
     let id = FailureId::of_property("no-crash").with_cause(Some(&Cause::of_exit(&exit)));
     failing(&id.to_string(), Some(exit.cause()))

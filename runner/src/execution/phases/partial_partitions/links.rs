@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
+use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, NemesisAction, NodeId, Select};
 use tribunal_nemesis::links::CUT;
 use tribunal_nemesis::{Effect, FaultError, NemesisRecorder as _, Target};
 
 use crate::checks::partial_partitions::PartialPartition;
 use crate::execution::recorder::Recorder;
-
-/// The name of a partition among the faults of a history.
-const FAULT_NAME: &str = "partial-partition";
 
 /// A search for the effect may inspect the sockets of all nodes.
 const EFFECT_INTERVAL: Duration = Duration::from_millis(250);
@@ -91,9 +89,13 @@ impl<'a, T: Target> CutLinks<'a, T> {
     }
 
     fn record(&self, action: NemesisAction, detail: &str) {
-        let name = FAULT_NAME.to_owned();
         let outsiders = &self.partition.outsiders;
-        self.recorder
-            .nemesis(self.step, action, &Fault::Recorded { name }, outsiders, detail);
+        self.recorder.nemesis(
+            self.step,
+            action,
+            &Injected::PartialPartition.to_fault(),
+            outsiders,
+            detail,
+        );
     }
 }
