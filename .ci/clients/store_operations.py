@@ -127,9 +127,10 @@ def lone_survivor(scratch: Scratch) -> None:
 
     members.kill(survivor)
     members.start(survivor)
-    status, _ = wait_for("a response", lambda: fetch(address, "/v3/maintenance/snapshot", {}, token))
-    require(status == 503, "a member that has not caught up gives a backup")
     wait_for("the end of its log", lambda: "last_index" in (scratch.path / f"n{survivor}.log").read_text())
+    with contextlib.suppress(TimeoutError):
+        response = fetch(address, "/v3/maintenance/snapshot", {}, token, timeout=1)
+        require(False, f"a member that has not caught up responds to a request for a backup: {response}")
 
     flags.append("--force-new-cluster")
     for _ in range(2):
