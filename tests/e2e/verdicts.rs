@@ -282,9 +282,9 @@ fn cpu_starvation_makes_failed_recovery_inconclusive() {
     let Some(store) = Store::new("spins", 1, "", "") else {
         return;
     };
-    // The node shares its CPU with four of these, so it waits most of the time. Each ends when its input is closed.
+    // The node shares its CPU with three of these, so it waits most of the time. Each ends when its input is closed.
     let program = "import os, select\n\
-                   os.setsid(); os.nice(19); os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])\n\
+                   os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])\n\
                    while not select.select([0], [], [], 0)[0]: pass";
     let start = |_| {
         Command::new("python3")
@@ -292,7 +292,7 @@ fn cpu_starvation_makes_failed_recovery_inconclusive() {
             .stdin(Stdio::piped())
             .spawn()
     };
-    let others = Vec::from_iter((0..4).map(start));
+    let others = Vec::from_iter((0..3).map(start));
 
     let (code, text) = store.tribunal(&format!("{RUN} --nemesis none --time-limit 1s --liveness-bound 4s"));
     for other in others {

@@ -35,12 +35,9 @@ elif mode == "stays-joined" and name == "n2" and not is_restart:
     while joined.connect_ex((host, int(port))):
         time.sleep(0.05)
 elif mode == "spins" and os.fork() == 0:
-    # Once it has started to serve, the whole node gives way to other tests.
-    while not Path(data, "log").exists() or record_count() == 0:
-        time.sleep(0.05)
     os.sched_setaffinity(0, [min(os.sched_getaffinity(0))])
     while True:
-        os.setpriority(os.PRIO_PGRP, 0, 19)
+        pass
 
 sys.argv = ["server.py", "register", "one-write" if mode == "spins" else "none", name, *sys.argv[4:], data]
 runpy.run_path("server.py")
