@@ -14,7 +14,7 @@ named_enum! {
     /// A mistake in the protocol. If the bundled store has the same defect, it has the same name.
     #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
     #[non_exhaustive]
-    pub enum ModelDefect: (ModelLayer, Invariant, &'static str) {
+    pub enum ModelDefect[12]: (ModelLayer, Invariant, &'static str) {
         /// A leader responds to a write once its own copy is durable.
         AckBeforeQuorum = "ack-before-quorum" => (
             ModelLayer::Core,
@@ -125,7 +125,7 @@ impl FromStr for ModelDefect {
 
     fn from_str(text: &str) -> Result<Self, UnknownName> {
         let is_named = |defect: &Self| defect.name() == text || defect.old_name() == Some(text);
-        let found = Self::ALL.into_iter().find(is_named);
-        found.ok_or_else(|| UnknownName::new("defect", text, Self::ALL.map(Self::name)))
+        let found = Self::EVERY.iter().copied().find(is_named);
+        found.ok_or_else(|| UnknownName::new("defect", text, Self::EVERY.iter().copied().map(Self::name)))
     }
 }

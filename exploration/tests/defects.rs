@@ -24,7 +24,7 @@ fn shortest_counterexample(defect: ModelDefect) -> Vec<String> {
 
 #[test]
 fn default_bounds_catch_every_defect() {
-    for defect in ModelDefect::ALL {
+    for &defect in ModelDefect::EVERY {
         assert!(ModelLayer::DEFAULT.contains(&defect.layer()), "{defect}");
         assert!(!shortest_counterexample(defect).is_empty(), "{defect}");
     }

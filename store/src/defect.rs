@@ -243,7 +243,7 @@ named_enum! {
     /// [`Defect`], which cannot gain variants.
     #[derive(Clone, Copy, Debug, PartialEq, Eq)]
     #[non_exhaustive]
-    pub enum TimingDefect: &'static str {
+    pub enum TimingDefect[1]: &'static str {
         /// An append is sent in one call with a fixed timeout, and then again from its start. If it takes longer to
         /// transmit, it never succeeds. Acts in `peer::network`.
         FixedAppendDeadline = "fixed-append-deadline" =>
@@ -258,7 +258,7 @@ named_enum! {
 impl TimingDefect {
     /// Returns the defect with this name.
     pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|defect| defect.name() == name)
+        Self::EVERY.iter().copied().find(|defect| defect.name() == name)
     }
 
     /// Describes the defect in one sentence.
@@ -352,7 +352,7 @@ impl fmt::Display for UnknownDefect {
             return write!(f, "the defect {defect} needs real processes or `tribunal simulate`");
         }
         let names = Defect::ALL.map(Defect::name).into_iter();
-        let names = names.chain(TimingDefect::ALL.map(TimingDefect::name));
+        let names = names.chain(TimingDefect::EVERY.iter().copied().map(TimingDefect::name));
         UnknownName::new("defect", &self.0, names).listed_as("defects").fmt(f)
     }
 }

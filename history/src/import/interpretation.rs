@@ -145,7 +145,13 @@ impl Interpretation {
 
     /// Returns the question about an ignored field that may be the outcome in one of these rows.
     #[doc(hidden)]
-    pub fn ignored_outcome(&self, rows: &[Place]) -> Option<Ambiguity> {
+    pub fn ignored_outcome(&self, rows: &[Position]) -> Option<Ambiguity> {
+        self.ignored_outcome_at(&Vec::from_iter(rows.iter().copied().map(Place::from)))
+    }
+
+    /// Like [`Self::ignored_outcome`], for rows in any of the merged files.
+    #[doc(hidden)]
+    pub fn ignored_outcome_at(&self, rows: &[Place]) -> Option<Ambiguity> {
         self.suspects.iter().find_map(|suspect| {
             let at = *suspect.rows.iter().find(|at| rows.contains(at))?;
             Some(Ambiguity {

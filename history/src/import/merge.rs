@@ -28,7 +28,8 @@ impl ReadOptions {
 
     /// Returns the file of a place, and the position within it. `first` is the file that was opened.
     #[doc(hidden)]
-    pub fn locate<'a>(&'a self, first: &'a Path, at: Place) -> (&'a Path, Position) {
+    pub fn locate<'a>(&'a self, first: &'a Path, at: impl Into<Place>) -> (&'a Path, Position) {
+        let at = at.into();
         let merged = at.file.checked_sub(1).and_then(|index| self.merged_files.get(index));
         (merged.map_or(first, |path| path), at.position())
     }

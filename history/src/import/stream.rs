@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 
 use super::client_results::ClientResults;
 use super::encoded::{EncodedEvents, Encoder, EventPositions, OutcomeCounts};
-use super::reading::{ImportMetadata, PlacedError};
+use super::place::Place;
+use super::reading::{ImportMetadata, RowError};
 use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
@@ -286,7 +287,13 @@ impl Stream {
 
     /// Returns the row that leaves open whether the beginning of the history is missing, with the reason.
     #[doc(hidden)]
-    pub fn doubt_about_beginning(&self) -> Option<&PlacedError> {
+    pub fn doubt_about_beginning(&self) -> Option<&RowError> {
+        self.placed_doubt_about_beginning().map(|(_, doubt)| doubt)
+    }
+
+    /// Like [`Self::doubt_about_beginning`], with the file of that row.
+    #[doc(hidden)]
+    pub fn placed_doubt_about_beginning(&self) -> Option<&(Place, RowError)> {
         self.metadata.doubt_about_beginning.as_ref()
     }
 

@@ -156,7 +156,7 @@ mod tests {
     #[test]
     fn defect_is_searched_within_the_bounds_of_the_default_check() {
         let healthy = plan(&[], &NO_FLAGS).expect("within range");
-        for defect in ModelDefect::ALL.map(Some) {
+        for defect in ModelDefect::EVERY.iter().copied().map(Some) {
             let (layer, scope) = plan(&[], &Bounds { defect, ..NO_FLAGS })
                 .expect("within range")
                 .remove(0);

@@ -15,7 +15,7 @@ pub(super) fn model_defect(name: &str) -> Result<ModelDefect, String> {
             "only the bundled store has this defect; use `{} simulate --defect {name}`, \
              or one of the model's defects: {}",
             program(),
-            ModelDefect::ALL.iter().join(", ")
+            ModelDefect::EVERY.iter().join(", ")
         )
     })
 }
@@ -34,14 +34,17 @@ pub fn is_in_store(name: &str) -> bool {
 /// Returns a better message if the name that the store has rejected is one of the model's.
 pub fn explain_model_defect(error: &UnknownDefect) -> Option<String> {
     let is_rejected = |name: &str| name.parse::<Defect>().as_ref() == Err(error);
-    ModelDefect::ALL.into_iter().find_map(|defect| match defect.old_name() {
-        Some(old) if is_rejected(old) => Some(format!("the defect {old} is now called {defect}")),
-        _ if is_rejected(defect.name()) => Some(format!(
-            "only the protocol model has this defect; use `{} explore check --defect {defect}`",
-            program()
-        )),
-        _ => None,
-    })
+    ModelDefect::EVERY
+        .iter()
+        .copied()
+        .find_map(|defect| match defect.old_name() {
+            Some(old) if is_rejected(old) => Some(format!("the defect {old} is now called {defect}")),
+            _ if is_rejected(defect.name()) => Some(format!(
+                "only the protocol model has this defect; use `{} explore check --defect {defect}`",
+                program()
+            )),
+            _ => None,
+        })
 }
 
 #[cfg(test)]
@@ -51,7 +54,7 @@ mod tests {
     /// A new defect of the model takes the store's name for it, or is added to this list.
     #[test]
     fn model_uses_the_defect_names_of_the_store() {
-        let names = ModelDefect::ALL.map(ModelDefect::name).into_iter();
+        let names = ModelDefect::EVERY.iter().copied().map(ModelDefect::name);
         assert_eq!(
             names.filter(|name| !is_in_store(name)).collect_vec(),
             [

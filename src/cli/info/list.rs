@@ -163,14 +163,16 @@ fn defect_rows(world: Option<&str>) -> Vec<Row> {
         row(defect.name(), &format!("{}{note}", defect.summary())).in_group(defect.workload().unwrap_or("register"))
     });
     let renamed = defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name())));
-    let timing = TimingDefect::ALL.map(|defect| row(defect.name(), defect.summary()).in_group("register"));
+    let timing = TimingDefect::EVERY
+        .iter()
+        .map(|defect| row(defect.name(), defect.summary()).in_group("register"));
     let others = model_defect_rows().chain(renamed).filter(|_| world.is_none());
     rows.chain(timing).chain(others).collect()
 }
 
 /// Returns the names that only the model of `tribunal explore` accepts.
 fn model_defect_rows() -> impl Iterator<Item = Row> {
-    let defects = ModelDefect::ALL.into_iter();
+    let defects = ModelDefect::EVERY.iter().copied();
     let own = defects.clone().filter(|defect| !is_in_store(defect.name()));
     own.map(|defect| row(defect.name(), defect.summary()).in_group("model only"))
         .chain(defects.filter_map(|defect| Some(renamed_row(defect.old_name()?, defect.name()))))

@@ -198,7 +198,7 @@ pub(super) struct ImportMetadata {
     /// True if an excerpt was requested, but no row is missing: only the initial state is unknown.
     pub lacks_only_initial_state: bool,
     /// The row that makes `is_excerpt` a guess, with the reason.
-    pub doubt_about_beginning: Option<PlacedError>,
+    pub doubt_about_beginning: Option<(Place, RowError)>,
     /// True for a report of etcd's robustness tests that may have watches.
     pub has_watches: bool,
     /// The mapping that was applied; `None` if the format has a fixed meaning.
@@ -221,7 +221,10 @@ pub(super) fn for_each_event(
         .flatten();
     (metadata.is_excerpt, metadata.doubt_about_beginning) = match options.is_excerpt {
         Some(is_excerpt) => (is_excerpt, None),
-        None => beginning::infer_excerpt(&rows),
+        None => {
+            let (is_excerpt, doubt) = beginning::infer_excerpt(&rows);
+            (is_excerpt, doubt.map(|doubt| (doubt.at, doubt.into())))
+        }
     };
     metadata.lacks_only_initial_state = options.is_excerpt == Some(true)
         && !options.is_for_model

@@ -176,7 +176,7 @@ impl HistoryCheck<'_> {
         let questions = verdict
             .findings
             .iter()
-            .map(|finding| interpretation.ignored_outcome(&history.origin.completion_positions(finding)));
+            .map(|finding| interpretation.ignored_outcome_at(&history.origin.completion_positions(finding)));
         match questions.collect::<Option<Vec<_>>>().as_deref() {
             Some([first, ..]) => Err(self.ask_for_mapping(
                 interpretation,
@@ -204,7 +204,7 @@ impl HistoryCheck<'_> {
     }
 
     fn compare_beginnings(&self, history: &ResolvedHistory<'_>, outcome: Outcome) -> anyhow::Result<()> {
-        let Some(doubt) = history.stream.doubt_about_beginning() else {
+        let Some((place, doubt)) = history.stream.placed_doubt_about_beginning() else {
             return Ok(());
         };
         // An excerpt allows everything that a complete history does.
@@ -225,7 +225,7 @@ impl HistoryCheck<'_> {
 
         let [excerpt, complete] = if is_excerpt { [outcome, other] } else { [other, outcome] }.map(describe);
         let options = self.request.read_options();
-        let (file, at) = options.locate(self.input.path(), doubt.at);
+        let (file, at) = options.locate(self.input.path(), *place);
         bail!(
             "{}:{at}: {doubt}, so the beginning of the history may be missing. If it is, use --initial unknown, and the \
              history {excerpt}. If it is complete, use --initial nil, and it {complete}",

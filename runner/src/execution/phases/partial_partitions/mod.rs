@@ -17,7 +17,6 @@ use rand::SeedableRng as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::{Direction, Fault, NodeId, Select};
-use tribunal_nemesis::walk::INNER_STEPS;
 use tribunal_nemesis::{FaultContext, FaultError, Target as _};
 use tribunal_workload::{Client as _, Recorder as _, Worker};
 use tribunal_world::World;
@@ -31,7 +30,7 @@ use crate::checks::partial_partitions::{PartialPartition, PartitionRound};
 use crate::support::nanos;
 
 /// The step before the first partition: far above those of a schedule, and not one of a walk or a quorum probe.
-const STEP_MIN: u32 = INNER_STEPS.start - 1_000_000;
+const STEP_MIN: u32 = 499_000_000;
 
 /// The pause of a client that has been served.
 const PAUSE: Duration = Duration::from_millis(250);
