@@ -48,6 +48,7 @@ fn key_that_a_serving_node_never_returns_is_a_violation() {
         ids.len() == 1 && ids[0].ends_with("checksum-mismatch/unreadable-key"),
         "{ids:?}"
     );
+    assert!(read(&dir.path().join("runs/run/latest/summary.md")).contains("The last fault before that was kill"));
     assert!(failures(&dir, 0, "slow", RESTART).is_empty());
 }
 
@@ -181,6 +182,10 @@ fn rewording_a_stored_campaign_changes_no_id_status_picture_or_exit_code() {
     );
     fs::write(dir.join("campaign.toml"), campaign).expect("written");
     tribunal(dir, 1, "campaign campaign.toml --out stored");
+
+    // The runs of the other system could not have shown its failures.
+    let summary = read(&dir.join("stored/summary.md"));
+    assert!(summary.contains("in 2 of 2 runs"), "{summary}");
 
     let before = (decisions(dir, "before"), pictures(dir));
     for id in ["no-crash/", "/unreadable-key/", "/stale-read/", "/g-single"] {

@@ -14,6 +14,7 @@ mod terminal;
 use std::io;
 use std::path::Path;
 
+use tribunal_history::Outcome;
 use tribunal_history::campaign::{CampaignSummary, FailureStatus, SeenFailure};
 use tribunal_history::record::replace;
 
@@ -106,11 +107,23 @@ fn failure_groups<'a>(summary: &'a CampaignSummary, notes: &Notes) -> Vec<(&'sta
     groups.filter(|(_, failures)| !failures.is_empty()).collect()
 }
 
+/// Counts the runs of the cases that have checked the failure's property on its system.
+fn runs_that_could_show(failure: &SeenFailure, summary: &CampaignSummary) -> u64 {
+    let has_shown = |name: &str| failure.examples.iter().any(|example| example.case == name);
+    let shown = || summary.cases.iter().filter(|case| has_shown(&case.name));
+    let able = summary.cases.iter().filter(|case| {
+        let mut properties = case.properties.iter();
+        let has_checked = properties.any(|one| one.id == failure.property && one.verdict != Outcome::Vacuous);
+        has_shown(&case.name) || has_checked && shown().any(|other| other.system == case.system)
+    });
+    able.map(|case| case.runs).sum::<u64>().max(failure.runs)
+}
+
 /// Describes where and how often a failure was seen, since when, and whether it is accepted.
 fn describe_occurrences(failure: &SeenFailure, summary: &CampaignSummary) -> String {
     let mut parts = vec![failure.system.clone()];
     if failure.runs > 0 {
-        let runs: u64 = summary.cases.iter().map(|case| case.runs).sum();
+        let runs = runs_that_could_show(failure, summary);
         parts.push(format!(
             "in {} of {}",
             words::grouped(failure.runs),

@@ -238,7 +238,10 @@ impl<'a> FailedRun<'a> {
                 .find(|one| one.ending != Ending::Ok)?
                 .completed_ns
         };
-        let time_ns = began_ns.and_then(first_failure).unwrap_or(healed_ns);
+        // Nodes that had recovered from the other faults can only have failed after the final restart.
+        let restarted_ns = self.faults.iter().map(|fault| fault.start_ns).max();
+        let restarted_ns = restarted_ns.filter(|ns| *ns > healed_ns && stuck.is_empty() && property.id == RECOVERY);
+        let time_ns = began_ns.and_then(first_failure).or(restarted_ns).unwrap_or(healed_ns);
         let (mut finding, returned) = self.build_finding(
             &property.id,
             sentence,
