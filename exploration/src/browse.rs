@@ -48,12 +48,13 @@ mod tests {
     use crate::{Event, Invariant, ModelLayer, Step};
 
     #[test]
-    fn explorer_lists_read_invariants_only_in_layer_with_reads() {
+    fn explorer_lists_read_invariants_only_in_layers_with_reads() {
         for layer in ModelLayer::ALL {
             let properties = layer.scope().browsable_model().properties();
             let lists = |invariant: Invariant| properties.iter().any(|property| property.name == invariant.title());
             assert!(lists(Invariant::OneLeader), "{layer}");
-            assert_eq!(lists(Invariant::ReadIndexFresh), layer == ModelLayer::Reads, "{layer}");
+            let has_reads = [ModelLayer::Reads, ModelLayer::Messages].contains(&layer);
+            assert_eq!(lists(Invariant::ReadIndexFresh), has_reads, "{layer}");
         }
     }
 

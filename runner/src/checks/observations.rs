@@ -5,10 +5,10 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+#[cfg(feature = "bundled")]
 use tribunal_checker::raft::PropertyResult;
 #[cfg(feature = "bundled")]
 use tribunal_history::Outcome;
-#[cfg(feature = "bundled")]
 use tribunal_history::crash::NodeExit;
 use tribunal_history::text::listed;
 use tribunal_history::{Event, Finding, NodeId, Phase, Value};

@@ -14,7 +14,9 @@ use std::path::PathBuf;
 use tribunal_history::{Event, Report, Sequence};
 
 pub(crate) use self::exceptions::SurvivedException;
-pub(crate) use self::render::{RealNodes, Sources, describe_finding, first_line, headline, property, sentence};
+#[cfg(feature = "bundled")]
+pub(crate) use self::render::first_line;
+pub(crate) use self::render::{RealNodes, Sources, describe_finding, headline, property, sentence};
 pub(crate) use self::results::{Course, RenderedTest, TestResults};
 use self::run_dir::{RunDir, RunDirError};
 

@@ -23,6 +23,7 @@ use tribunal_history::{Outcome, PropertyClass};
 use super::Assessed;
 #[doc(hidden)]
 pub use super::sum::PropertySum;
+#[cfg(feature = "bundled")]
 pub(crate) use super::sum::lacks_function;
 use super::{Assessment, BuiltInProperty};
 pub use crate::compat::outcome::outcome;

@@ -246,6 +246,7 @@ impl Assessed {
 }
 
 /// Shortens an error for a summary.
+#[cfg(feature = "bundled")]
 pub(crate) fn first_line(message: &str) -> String {
     message.lines().next().unwrap_or_default().to_owned()
 }
