@@ -234,7 +234,8 @@ impl MachineLoad {
             // One node may spin and starve the others, or the machine may be too small for all of them.
             Some(_) => {
                 let (node, share) = self.highest(span_ns, |load| load.waited_for_others)?;
-                let (percent, is_starved) = (format_percent(share), share >= STARVED_SHARE);
+                let percent = format_percent(share);
+                let is_starved = share >= STARVED_SHARE;
                 is_starved
                     .then(|| format!("the nodes competed for the CPUs, and {node} got none for {percent} of that time"))
             }

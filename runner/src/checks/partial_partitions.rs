@@ -57,7 +57,8 @@ impl PartialPartition {
         };
         let sends_to = others().filter(|to| !self.cut.contains(&(node, **to)));
         let receives_from = others().filter(|from| !self.cut.contains(&(**from, node)));
-        let (sends_to, receives_from) = (sends_to.sorted().collect_vec(), receives_from.sorted().collect_vec());
+        let sends_to = sends_to.sorted().collect_vec();
+        let receives_from = receives_from.sorted().collect_vec();
 
         let role = if self.leader == Some(node) { "the leader " } else { "" };
         let names = |nodes: &[&NodeId]| match nodes {

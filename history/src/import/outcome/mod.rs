@@ -405,7 +405,8 @@ impl OutcomeTable {
     pub fn unknown_errors(&self, fields: &FieldTable) -> Vec<String> {
         let unknown = self.cases.iter().filter_map(|case| {
             let index = case.decisive.filter(|_| case.combined.is_none())?;
-            let (signal, weighted) = (&case.signals[index], case.meanings[index]?);
+            let signal = &case.signals[index];
+            let weighted = case.meanings[index]?;
             let is_unknown = weighted.weight == Precedence::Message
                 && !weighted.is_stated
                 && !matches!(signal.word, Edn::Nil | Edn::Bool(_))
@@ -426,7 +427,8 @@ impl OutcomeTable {
         let deletes = self.cases.iter().filter(|case| case.function.usual == "delete");
         deletes.filter_map(|case| {
             let index = case.decisive?;
-            let (signal, weighted) = (&case.signals[index], case.meanings[index]?);
+            let signal = &case.signals[index];
+            let weighted = case.meanings[index]?;
             (weighted.weight == Precedence::False && !weighted.is_stated && fields[signal.field].has_results())
                 .then_some(())?;
             let word = signal.entry_name(fields);

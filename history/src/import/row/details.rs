@@ -79,7 +79,8 @@ impl RowParser<'_> {
         self.take_versions(parsed, function, cells);
         self.take_result(parsed, function, cells);
 
-        let (first, last) = (&parsed.rows[0].0, &parsed.rows[parsed.rows.len() - 1].0);
+        let first = &parsed.rows[0].0;
+        let last = &parsed.rows[parsed.rows.len() - 1].0;
         let unused = [
             FieldRole::Output,
             FieldRole::Result,

@@ -233,7 +233,8 @@ impl<'a> RowParser<'a> {
                 let moment = cells.time.or(cells.start).or(cells.end);
                 row.function = function.name_in_events(self.options.is_for_model);
                 if is_tracked && row.ending.is_none() {
-                    let (function, input) = (function.clone(), row.value.clone());
+                    let function = function.clone();
+                    let input = row.value.clone();
                     self.requests
                         .begin(&row.who, cells.request_id, OpenRequest { function, input });
                 }
