@@ -56,6 +56,8 @@ pub mod sequence;
 #[doc(hidden)]
 pub mod simulated;
 #[doc(hidden)]
+pub mod status;
+#[doc(hidden)]
 pub mod text;
 #[doc(hidden)]
 pub mod time;

@@ -1,5 +1,6 @@
 //! The interface for recording node states and leaders.
 
+use tribunal_history::status::Status;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
 
 /// Records node states and leaders. The methods are called from several tasks and must not block.
@@ -9,6 +10,9 @@ pub trait ClusterRecorder: Send + Sync + 'static {
 
     /// Records a node that was seen to lead `term` for the first time.
     fn leader(&self, node: NodeId, term: Term);
+
+    /// Records what a node has just reported about itself, even if that has not changed.
+    fn status(&self, _node: NodeId, _incarnation: Incarnation, _status: &Status) {}
 }
 
 /// Records nothing: for a cluster that is only kept running.

@@ -22,6 +22,7 @@ pub mod restored;
 mod scenario_history;
 pub mod scripted;
 pub mod slow_links;
+mod status;
 pub mod swarm;
 pub mod target;
 pub mod wire;
@@ -157,6 +158,7 @@ impl SimulationWorld {
         for (node, member) in &members {
             simulator.add_member(*member, *node);
         }
+        let mut statuses = status::StatusSampler::new(Arc::clone(&recorder));
         let lifecycles = Lifecycles::new(simulator.clone(), recorder);
         let audit = Audit::new(simulator.clone());
         simulator.listen({
@@ -164,6 +166,7 @@ impl SimulationWorld {
             let audit = audit.clone();
             move |recorded| {
                 lifecycles.on_evidence(recorded);
+                statuses.on_evidence(recorded);
                 audit.hear(recorded);
                 if let (Some(also), Host::Node(node)) = (&mut also, recorded.place) {
                     also(recorded, audit.trusts(node));
