@@ -31,6 +31,7 @@ pub mod messages;
 pub mod network;
 mod procfs;
 pub mod ssh;
+mod status_fields;
 #[doc(hidden)]
 pub mod supervisor;
 pub mod system;

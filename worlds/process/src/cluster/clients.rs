@@ -108,7 +108,8 @@ impl ClientFactory {
             .serving_nodes()
             .into_iter()
             .filter_map(|node| Some((node, transport(node)?)));
-        let leader = layout.system_file()?.leader.as_ref().map(|_| self.leader.clone());
+        let names_leader = layout.system_file()?.leader.is_some() || layout.details.status.is_some();
+        let leader = names_leader.then(|| self.leader.clone());
         Some(client.with_routing(transports.collect(), leader, number))
     }
 

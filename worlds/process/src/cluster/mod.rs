@@ -10,7 +10,7 @@
 //! | `Supervisor` | the processes of the nodes, and whether an exit is a crash |
 //! | `ClusterNetwork` | the links and their faults |
 //! | `PortGuard` | the proof that the servers on the nodes' ports are the nodes |
-//! | `Monitor` | readiness and leaders, from etcd's API or from `ProbeRunner` |
+//! | `Monitor` | readiness, statuses and leaders, from etcd's API or from `ProbeRunner` |
 //! | `CommandRunner`, `ClientFactory` | the commands and the client processes of a system file |
 //! | `DiskFaults`, `ClockFaults` and so on | the faults of one kind that are in effect |
 //!
@@ -42,6 +42,7 @@ mod port_in_use;
 mod probes;
 mod recorded;
 mod restarts;
+mod sampling;
 mod single_node;
 mod slow_process;
 mod start_options;
@@ -62,6 +63,7 @@ use std::time::{Duration, Instant};
 use tokio::task::JoinHandle;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::crash::NodeExit;
+use tribunal_history::status::Status;
 use tribunal_history::{MemberId, NodeId};
 use tribunal_nemesis::FaultError;
 use tribunal_world::operator::Membership;
@@ -78,9 +80,6 @@ pub(crate) use self::layout::node_directory;
 use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::{UnexpectedExit, log_tail};
-#[doc(hidden)]
-#[doc(hidden)]
-pub use self::probes::LeaderAnswer;
 use self::probes::ProbeRunner;
 pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
@@ -96,6 +95,8 @@ use crate::harness::Harness;
 use crate::host;
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::network::{Dialer, NetworkMode};
+#[doc(hidden)]
+pub use crate::status_fields::LeaderAnswer;
 use crate::system::{DiskMode, Snapshots, System};
 #[doc(hidden)]
 pub use tribunal_agent::ThreadTimes;
@@ -358,6 +359,13 @@ impl Cluster {
     pub async fn ask_for_leader(&self, file: &crate::SystemFile, node: NodeId) -> LeaderAnswer {
         let answer = self.target.monitor.probes.ask_for_leader(file, node).await;
         answer.unwrap_or_else(|error| LeaderAnswer::Unknown(error.to_string()))
+    }
+
+    /// Runs the system file's `status` on one node. The error is human-readable.
+    #[doc(hidden)]
+    pub async fn ask_for_status(&self, file: &crate::SystemFile, node: NodeId) -> Result<Status, String> {
+        let status = self.target.monitor.fetch_status(file, node).await;
+        status.map_err(|error| error.to_string())
     }
 
     /// Returns the cuts between clients and nodes.

@@ -1,6 +1,7 @@
 //! Polls the nodes, and records when they become ready and when the leader changes.
 //!
-//! Nodes of etcd and of the bundled store report their status over etcd's API. Nodes of a system file are probed.
+//! Nodes of etcd and of the bundled store report their status over etcd's API. Nodes of a system file are probed, and
+//! `sampling` reads their status.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,16 +19,13 @@ use super::log_summary::log_summary;
 use super::named_leaders::ReportedLeaders;
 use super::node::{Lifecycle, Node, NodeProcess};
 use super::probes::{Probe, ProbeError, ProbeRunner};
-use super::status::{self, NodeStatus, StatusError, Statuses};
+use super::status::{self, EtcdStatus, NodeStatus, StatusError, Statuses};
 use super::supervisor::Supervisor;
 use crate::error::WorldError;
-use crate::system::file::{ClientKind, SystemFile};
+use crate::system::file::SystemFile;
 
 /// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.
 pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// Interval at which a system file's `leader` is probed. A command costs more than a request.
-const LEADER_PROBE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Time within which the nemesis needs the leader. After 2 seconds it would choose another node.
 pub(super) const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
@@ -45,7 +43,9 @@ pub(super) struct Monitor {
     pub(super) has_started: AtomicBool,
     pub(super) channels: BTreeMap<NodeId, Channel>,
     leaders: Mutex<LeaderTracker>,
-    named_leaders: Mutex<ReportedLeaders>,
+    pub(super) named_leaders: Mutex<ReportedLeaders>,
+    /// The time at which each node was asked for the status that was recorded last.
+    pub(super) sampled_at: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Monitor {
@@ -67,6 +67,7 @@ impl Monitor {
             has_started: AtomicBool::new(false),
             leaders: Mutex::default(),
             named_leaders: Mutex::default(),
+            sampled_at: Mutex::default(),
         }
     }
 
@@ -87,14 +88,14 @@ impl Monitor {
                 tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
-        let ((), (), ()) = tokio::join!(nodes, ports, self.track_reported_leader());
+        let ((), (), ()) = tokio::join!(nodes, ports, self.sample_repeatedly());
     }
 
     /// Returns the current leader, as far as the nodes that respond know.
     pub(super) async fn leader(&self) -> Option<NodeId> {
         match self.supervisor.layout.system_file() {
             Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
-                self.probe_and_record_leader(file).await
+                self.sample_leader(file).await
             }
             Some(_) => self.probes.clients.leader.get(),
             None => {
@@ -108,6 +109,10 @@ impl Monitor {
 
     /// Requests the status of a node, whatever its state.
     pub(super) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
+        Ok(self.etcd_status(node).await?.member)
+    }
+
+    pub(super) async fn etcd_status(&self, node: NodeId) -> Result<EtcdStatus, StatusError> {
         let channel = self.channels.get(&node).ok_or(StatusError::UnknownNode(node))?;
         status::fetch(channel.clone(), self.supervisor.layout.addresses.local_client(node)).await
     }
@@ -116,7 +121,13 @@ impl Monitor {
     async fn poll_statuses(&self) -> Statuses {
         let running = |node: &Node| node.process()?.is_running().then_some((node.id, node.incarnation));
         let running: Vec<_> = self.supervisor.lock_and_reap().nodes().filter_map(running).collect();
-        let responses = join_all(running.iter().map(|(node, _)| self.status(*node))).await;
+        let responses = running.iter().map(|&(node, incarnation)| async move {
+            let asked = Instant::now();
+            let response = self.etcd_status(node).await?;
+            self.record_status(node, incarnation, asked, &response.to_status());
+            Ok(response.member)
+        });
+        let responses = join_all(responses).await;
         let mut table = self.supervisor.lock();
         let mut statuses = Statuses::new();
         for ((id, incarnation), response) in running.into_iter().zip(responses) {
@@ -163,74 +174,6 @@ impl Monitor {
             }
         }
         unready
-    }
-
-    async fn probe_and_record_leader(&self, file: &SystemFile) -> Option<NodeId> {
-        let leader = self.probe_leader(file).await;
-        self.probes.clients.leader.set(leader);
-
-        let mut table = self.supervisor.lock();
-        let term = lock(&self.named_leaders).observe(leader.map(|node| (node, table.node(node).incarnation)));
-        if let Some((node, term)) = leader.zip(term) {
-            self.supervisor.record_leader(&table, node, term);
-        }
-        leader
-    }
-
-    /// Returns the leader that the nodes name, if the system file has a `leader` probe.
-    async fn probe_leader(&self, file: &SystemFile) -> Option<NodeId> {
-        file.leader.as_ref()?;
-        let layout = &self.supervisor.layout;
-        let running = match layout.config.system.is_running() {
-            true => layout.nodes.clone(),
-            false => self
-                .supervisor
-                .lock()
-                .filter_up_nodes(&layout.nodes, NodeProcess::is_running),
-        };
-        let asked = layout.serving_nodes(running);
-        let named = join_all(asked.iter().map(|node| self.leader_reported_by(file, *node))).await;
-        let mut votes: BTreeMap<NodeId, usize> = BTreeMap::new();
-        for leader in named.iter().flatten() {
-            *votes.entry(*leader).or_default() += 1;
-        }
-
-        // After a quick restart, the others still name a leader that no longer claims to be one.
-        let restarted = self.supervisor.lock().restarted;
-        let mut responses = asked.iter().zip(&named);
-        if let Some((node, _)) = responses.find(|(node, leader)| Some(**node) == restarted && **leader != restarted) {
-            votes.remove(node);
-        }
-        lock(&self.named_leaders).leader_from_votes(&votes)
-    }
-
-    /// Returns the leader as one node sees it.
-    pub(super) async fn leader_reported_by(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
-        match (&file.client, &file.leader) {
-            (ClientKind::Etcd(_), Some(probe)) if probe.is_client() => {
-                self.status(node).await.ok()?.leads().then_some(node)
-            }
-            _ => self.probes.leader_reported_by(file, node).await,
-        }
-    }
-
-    /// Records changes of the leader until the future is dropped, if the system file has a `leader` probe.
-    pub(super) async fn track_reported_leader(&self) {
-        let Some(file) = self
-            .supervisor
-            .layout
-            .system_file()
-            .filter(|file| file.leader.is_some())
-        else {
-            return;
-        };
-        while !self.has_started.load(Ordering::SeqCst) {
-            tokio::time::sleep(Duration::from_millis(20)).await;
-        }
-        loop {
-            self.probe_and_record_leader(file).await;
-            tokio::time::sleep(LEADER_PROBE_INTERVAL).await;
-        }
     }
 
     /// Waits until the members respond and agree on a leader. While the cluster `is_starting`, an exit is an error.

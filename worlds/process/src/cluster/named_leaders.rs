@@ -16,8 +16,10 @@ pub(super) struct ReportedLeaders {
     since: BTreeMap<NodeId, u64>,
     /// The last recorded leader.
     recorded: Option<(NodeId, Incarnation)>,
-    /// Number of recorded leaders, used in place of a term.
+    /// The last recorded term. Without terms, it is the number of recorded leaders.
     terms: u64,
+    /// True once a leader has reported its term.
+    has_terms: bool,
 }
 
 impl ReportedLeaders {
@@ -35,10 +37,20 @@ impl ReportedLeaders {
     /// Records the leader with its incarnation. Returns a new term if the leader has changed. A poll in which no
     /// node names a leader, as when all are paused, changes nothing.
     pub(super) fn observe(&mut self, leader: Option<(NodeId, Incarnation)>) -> Option<Term> {
-        let is_new = leader.is_some() && leader != self.recorded;
+        let is_new = leader.is_some() && leader != self.recorded && !self.has_terms;
         self.recorded = leader.or(self.recorded);
         self.terms += u64::from(is_new);
         is_new.then_some(Term(self.terms))
+    }
+
+    /// Records that a node claims to lead `term`, and returns that if it is later than all others.
+    pub(super) fn observe_term(&mut self, term: Term) -> Option<Term> {
+        let is_new = term.0 > self.terms || !self.has_terms;
+        self.has_terms = true;
+        if is_new {
+            self.terms = term.0;
+        }
+        is_new.then_some(term)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The commands that report the state of a node: `ready`, `leader` and `holds`.
+//! The commands that report the state of a node: `ready`, `status`, `leader` and `holds`.
 //!
 //! Each is a program, or `@client`: a request to a client process that is kept for the node. That process is separate
 //! from the workload's clients, and nothing that it does is part of the history.
@@ -13,15 +13,17 @@ use std::time::{Duration, Instant};
 use futures_util::future::join_all;
 use serde_json::Value;
 use tribunal_history::NodeId;
-use tribunal_maelstrom::{Body, ErrorCode, excerpt};
+use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::clients::ClientFactory;
 use super::commands::{CommandError, CommandRunner};
 use super::lock;
 use crate::harness::Harness;
 use crate::messages::MessageClient;
+use crate::status_fields::{FieldError, LeaderAnswer, json_to_text, parse_leader, parse_status};
 use crate::system::file::{ClientKind, SystemFile};
 use crate::system::template::Template;
+use tribunal_history::status::Status;
 
 /// Timeout for connecting to a node.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(300);
@@ -32,20 +34,15 @@ const PORT_PATIENCE: Duration = Duration::from_secs(10);
 /// Maximum size of the output of `holds`, in bytes.
 const DUMP_BYTES_MAX: usize = 64 << 20;
 
-/// The words that `leader` may print on the leader itself, in place of a name.
-const IS_LEADER: [&str; 5] = ["true", "t", "leader", "primary", "master"];
-
-/// The usual outputs of `leader` on a node that does not lead, and names no other.
-const NAMES_NO_NODE: [&str; 6] = ["", "false", "f", "null", "follower", "candidate"];
-
-/// Maximum number of different errors of `leader` that are logged.
-const LEADER_ERRORS_MAX: usize = 20;
+/// Maximum number of different errors of `leader` and `status` that are logged.
+const LOGGED_ERRORS_MAX: usize = 20;
 
 /// A request of the client protocol that is not part of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Probe {
     Ready,
     Leader,
+    Status,
     Holds,
     Setup,
 }
@@ -55,23 +52,11 @@ impl Probe {
         match self {
             Self::Ready => "ready",
             Self::Leader => "leader",
+            Self::Status => "status",
             Self::Holds => "holds",
             Self::Setup => "setup",
         }
     }
-}
-
-/// What one node says about the leader.
-#[doc(hidden)]
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum LeaderAnswer {
-    /// It says that it leads, without a name.
-    Itself,
-    /// It names this node.
-    Names(NodeId),
-    /// It names no node, for this reason.
-    Unknown(String),
 }
 
 /// The failure of a probe.
@@ -97,8 +82,8 @@ pub(super) enum ProbeError {
     Rejected(ErrorCode, String),
     #[error("the response to `holds` has no list in its field `value`")]
     NoList,
-    #[error("\"{0}\" is not the name or address of a node")]
-    UnknownNode(String),
+    #[error(transparent)]
+    Field(#[from] FieldError),
 }
 
 /// Runs the probes of a system file.
@@ -108,8 +93,8 @@ pub(super) struct ProbeRunner {
     pub(super) clients: ClientFactory,
     /// The client that is kept for each node, once a probe has needed it.
     kept: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
-    /// The errors of `leader` that have been logged.
-    leader_errors: Mutex<BTreeSet<String>>,
+    /// The errors of `leader` and `status` that have been logged.
+    logged_errors: Mutex<BTreeSet<String>>,
 }
 
 impl ProbeRunner {
@@ -118,7 +103,7 @@ impl ProbeRunner {
             commands,
             clients,
             kept: Mutex::default(),
-            leader_errors: Mutex::default(),
+            logged_errors: Mutex::default(),
         }
     }
 
@@ -138,6 +123,7 @@ impl ProbeRunner {
                 (role.ready.as_ref().or(common), timeouts.probe)
             }
             Probe::Leader => (file.leader.as_ref(), timeouts.leader),
+            Probe::Status => (details.status.as_ref(), timeouts.leader),
             Probe::Holds => (file.holds.as_ref(), timeouts.holds),
             Probe::Setup => (None, timeouts.start),
         };
@@ -235,6 +221,7 @@ impl ProbeRunner {
             (Some((ErrorCode::NOT_SUPPORTED, _)), _) => Err(fatal(ProbeError::Unsupported(probe.name()))),
             (Some((code, text)), _) => Err(ProbeError::Rejected(code, text.to_owned())),
             (None, Probe::Leader) => Ok(response.get("leader").map(json_to_text).unwrap_or_default()),
+            (None, Probe::Status) => Ok(response.get("value").map(json_to_text).unwrap_or_default()),
             (None, Probe::Holds) => {
                 let items = response
                     .get("value")
@@ -254,43 +241,29 @@ impl ProbeRunner {
         Some(join_all(layout.serving_nodes(layout.members()).into_iter().map(dump)).await)
     }
 
-    /// Runs `leader` on a node, and returns the node that the output names, by its name or by one of its addresses.
-    pub(super) async fn leader_reported_by(&self, file: &SystemFile, asked: NodeId) -> Option<NodeId> {
-        let named = self.ask_for_leader(file, asked).await;
-        match named.inspect_err(|error| self.log_leader_error(asked, error)).ok()? {
-            LeaderAnswer::Itself => Some(asked),
-            LeaderAnswer::Names(node) => Some(node),
-            LeaderAnswer::Unknown(_) => None,
-        }
+    /// Runs `leader` on a node.
+    pub(super) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
+        let output = self.run(file, Probe::Leader, asked).await;
+        let answer = output.and_then(|output| Ok(parse_leader(&output, |name| self.node_named(name))?));
+        answer.inspect_err(|error| self.log_error(Probe::Leader, asked, error))
     }
 
-    /// Like [`ProbeRunner::leader_reported_by`], but says why there is no answer.
-    pub(super) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
-        let output = self.run(file, Probe::Leader, asked).await?;
-        let word = output.split_whitespace().next().unwrap_or_default();
-        let lowercase = word.to_ascii_lowercase();
-        if IS_LEADER.contains(&lowercase.as_str()) {
-            return Ok(LeaderAnswer::Itself);
-        }
+    /// Runs `status` on a node.
+    pub(super) async fn ask_for_status(&self, file: &SystemFile, asked: NodeId) -> Result<Status, ProbeError> {
+        let output = self.run(file, Probe::Status, asked).await;
+        let status = output.and_then(|output| Ok(parse_status(&output, asked, |name| self.node_named(name))?));
+        status.inspect_err(|error| self.log_error(Probe::Status, asked, error))
+    }
 
-        match self.commands.launcher.node_named(word) {
-            None if !NAMES_NO_NODE.contains(&lowercase.as_str()) => {
-                Err(ProbeError::UnknownNode(excerpt(word.as_bytes())))
-            }
-            None => Ok(LeaderAnswer::Unknown(format!("its answer is {word:?}"))),
-            Some(node) => Ok(LeaderAnswer::Names(node)),
-        }
+    fn node_named(&self, name: &str) -> Option<NodeId> {
+        self.commands.launcher.node_named(name)
     }
 
     /// Logs each error once. They are normal during faults, but they also explain a leader that was never seen.
-    fn log_leader_error(&self, node: NodeId, error: &ProbeError) {
-        let mut logged = lock(&self.leader_errors);
-        if logged.len() < LEADER_ERRORS_MAX && logged.insert(error.to_string()) {
-            Harness::current().log(|| tracing::info!("`leader` failed on {node}: {error}"));
+    fn log_error(&self, probe: Probe, node: NodeId, error: &ProbeError) {
+        let mut logged = lock(&self.logged_errors);
+        if logged.len() < LOGGED_ERRORS_MAX && logged.insert(error.to_string()) {
+            Harness::current().log(|| tracing::info!("`{}` failed on {node}: {error}", probe.name()));
         }
     }
-}
-
-fn json_to_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }

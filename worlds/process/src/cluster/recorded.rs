@@ -48,7 +48,7 @@ impl RecordedCluster {
         let routing = (!is_alone && follows_leader).then(|| Arc::clone(&monitor));
         let monitor_task = monitor.supervisor.harness.spawn("the cluster's monitor", async move {
             if let Some(monitor) = routing {
-                monitor.track_reported_leader().await;
+                monitor.sample_repeatedly().await;
             }
         });
         Ok(Self(Cluster {

@@ -121,7 +121,8 @@ async fn wait_for_first_election(
 }
 
 async fn no_leader_error(monitor: &Monitor, file: &SystemFile, node: NodeId, timeout: Duration) -> WorldError {
-    let output = match monitor.probes.run(file, Probe::Leader, node).await {
+    let probe = file.leader.as_ref().map_or(Probe::Status, |_| Probe::Leader);
+    let output = match monitor.probes.run(file, probe, node).await {
         Ok(text) if monitor.probes.clients.declared.is_some() => {
             format!("selected {text:?}; if that is a node, set `client.node_id`")
         }

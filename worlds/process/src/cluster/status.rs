@@ -12,6 +12,7 @@ use hyper_util::rt::TokioIo;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tonic::transport::{Channel, Endpoint};
+use tribunal_history::status::{NodeRole, Status};
 use tribunal_history::{MemberId, NodeId, Revision, Term};
 use tribunal_proto::etcdserverpb::maintenance_client::MaintenanceClient;
 use tribunal_proto::etcdserverpb::watch_client::WatchClient;
@@ -55,6 +56,27 @@ impl NodeStatus {
     }
 }
 
+/// A response to `Status`, with the indexes for which the released [`NodeStatus`] has no fields.
+pub(super) struct EtcdStatus {
+    pub member: NodeStatus,
+    commit: u64,
+    applied: u64,
+}
+
+impl EtcdStatus {
+    pub(super) fn to_status(&self) -> Status {
+        let mut status = Status::default();
+        status.role = self.member.leader.map(|_| match self.member.leads() {
+            true => NodeRole::Leader,
+            false => NodeRole::Follower,
+        });
+        // Old releases, and other stores with this API, leave some of these out.
+        [status.term, status.commit, status.applied] =
+            [self.member.term.0, self.commit, self.applied].map(|number| (number > 0).then_some(number));
+        status
+    }
+}
+
 /// The failure of a status request.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum StatusError {
@@ -86,7 +108,7 @@ pub(super) fn lazy_channel(dialer: &Dialer, node: NodeId, client: SocketAddr) ->
 }
 
 /// Requests the status of a node.
-pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
+pub(super) async fn fetch(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
     let status = tokio::time::timeout(STATUS_TIMEOUT, request_status(channel, client)).await;
     status.map_err(|_| StatusError::TimedOut)?
 }
@@ -102,7 +124,7 @@ pub(super) fn infer_missing_leaders(statuses: &mut Statuses) {
     }
 }
 
-async fn request_status(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
+async fn request_status(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
     let response = match MaintenanceClient::new(channel.clone())
         .status(StatusRequest::default())
         .await
@@ -112,17 +134,22 @@ async fn request_status(channel: Channel, client: SocketAddr) -> Result<NodeStat
         Err(error) => return Err(error.into()),
     };
     let header = response.header.ok_or(StatusError::NoHeader)?;
-    Ok(NodeStatus {
+    let member = NodeStatus {
         member: MemberId(header.member_id),
         leader: Some(response.leader).filter(|leader| *leader != 0).map(MemberId),
         term: Term(response.raft_term),
         revision: Revision(header.revision),
         version: response.version,
+    };
+    Ok(EtcdStatus {
+        member,
+        commit: response.raft_index,
+        applied: response.raft_applied_index,
     })
 }
 
 /// Takes the node's role from its metrics, and the rest from the header of a watch that it rejects.
-async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<NodeStatus, StatusError> {
+async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<EtcdStatus, StatusError> {
     let (header, metrics) = tokio::join!(fetch_watch_header(channel), fetch_metrics(client));
     let header = header?.ok_or(StatusError::NoHeader)?;
     let metrics = metrics?;
@@ -134,12 +161,17 @@ async fn request_anonymously(channel: Channel, client: SocketAddr) -> Result<Nod
         _ => None,
     };
     let version = after("etcd_server_version{server_version=\"").and_then(|rest| rest.split('"').next());
-    Ok(NodeStatus {
+    let member = NodeStatus {
         member,
         leader,
         term: Term(header.raft_term),
         revision: Revision(header.revision),
         version: version.unwrap_or_default().to_owned(),
+    };
+    Ok(EtcdStatus {
+        member,
+        commit: 0,
+        applied: 0,
     })
 }
 

@@ -26,6 +26,7 @@ use super::{lock, wait_until};
 use crate::error::WorldError;
 use crate::harness::Harness;
 use crate::host::RunningProgram;
+use tribunal_history::status::Status;
 
 /// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.
 const REAP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -317,6 +318,15 @@ impl Supervisor {
     pub(super) fn record_leader(&self, table: &NodeTable, node: NodeId, term: Term) {
         if !table.is_closed {
             self.recorder.leader(node, term);
+        }
+    }
+
+    /// Records the status of a process, unless it has ended since it was asked.
+    pub(super) fn record_status(&self, id: NodeId, incarnation: Incarnation, status: &Status) {
+        let mut table = self.lock();
+        let is_current = table.node(id).incarnation == incarnation && table.node(id).is_up();
+        if !table.is_closed && (is_current || self.layout.config.system.is_running()) {
+            self.recorder.status(id, incarnation, status);
         }
     }
 

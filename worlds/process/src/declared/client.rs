@@ -144,6 +144,20 @@ impl DeclaredCluster {
         tls.connect(&name, socket).await
     }
 
+    /// Returns the fields of a status, with the leader under Tribunal's name for it. Without any, returns the response.
+    fn select_status(&self, selected: &Selection, response: &Response, arguments: &Arguments) -> Selection {
+        let mut fields = self.declaration.status_fields.select(selected, response, arguments);
+        if let Some(leader) = fields.get_mut("leader")
+            && let Some(node) = self.node_named(&Selection::Json(leader.clone()))
+        {
+            *leader = node.to_string().into();
+        }
+        match fields.as_object().is_some_and(|fields| fields.is_empty()) {
+            true => Selection::Json(response.to_string().into()),
+            false => Selection::Json(fields),
+        }
+    }
+
     /// Returns the node that a response names. Clients connect only to its known address, never to one in a response.
     fn node_named(&self, name: &Selection) -> Option<NodeId> {
         let name = json_to_text(&name.clone().into_value());
@@ -274,6 +288,9 @@ impl DeclaredClient {
                 && let Some(leader) = cluster.node_named(&selected)
             {
                 selected = Selection::Text(leader.to_string());
+            }
+            if function.signature.output == OutputKind::Status {
+                selected = cluster.select_status(&selected, &response, &arguments);
             }
             return Ok(function.to_reply_body(kind, selected, &response));
         }

@@ -26,6 +26,9 @@ pub(super) enum OutputKind {
     List,
     Id,
     Leader,
+    Status,
+    /// All data of one node.
+    Dump,
 }
 
 /// A function of the client protocol.
@@ -79,6 +82,8 @@ pub(super) const SIGNATURES: &[Signature] = &[
     workload_signature("listing", "remove", &["value"], OutputKind::Nothing),
     workload_signature("listing", "list", &[], OutputKind::List),
     probe_signature("leader", OutputKind::Leader),
+    probe_signature("status", OutputKind::Status),
+    probe_signature("holds", OutputKind::Dump),
     probe_signature("ready", OutputKind::Nothing),
 ];
 
@@ -271,6 +276,8 @@ impl DeclaredFunction {
             OutputKind::List => success.with("value", selected.into_elements()),
             OutputKind::Id => success.with("id", selected.into_identifier()),
             OutputKind::Leader => success.with("leader", selected.into_value()),
+            OutputKind::Status => success.with("value", selected.unquote()),
+            OutputKind::Dump => success.with("value", selected.into_lines()),
         }
     }
 }

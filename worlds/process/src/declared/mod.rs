@@ -20,6 +20,7 @@ mod redirect;
 mod request;
 mod resp;
 mod rule;
+mod status;
 mod table;
 mod template;
 #[cfg(test)]
@@ -38,6 +39,8 @@ use self::function::DeclaredFunction;
 pub(crate) use self::request::Headers;
 use self::request::RequestTemplate;
 pub(crate) use self::rule::RuleValue;
+use self::status::FieldRules;
+pub(crate) use self::status::{StatusRequest, StatusTable};
 pub(crate) use self::table::{RequestTable, RequestTables, TlsTable};
 use self::template::TextTemplate;
 
@@ -69,6 +72,7 @@ impl Protocol {
 pub(crate) struct ClientDeclaration {
     pub(crate) protocol: Protocol,
     functions: Vec<DeclaredFunction>,
+    status_fields: FieldRules,
     tls: Option<TlsOptions>,
     /// The name in the nodes' certificates, unless it is their address.
     server_name: Option<TextTemplate>,

@@ -11,6 +11,7 @@ use tribunal_clients::net::{TlsOptions, Verification};
 use super::function::{DeclaredFunction, OutputKind, RuleKind, SIGNATURES, Signature};
 use super::request::{Headers, RequestTemplate};
 use super::rule::{ResponseRule, RuleValue, compile_pattern};
+use super::status::FieldRules;
 use super::template::{DERIVED_PLACEHOLDERS, NODE_PLACEHOLDERS, TextTemplate};
 use super::{ClientDeclaration, Protocol};
 use crate::system::file::Spanned;
@@ -31,7 +32,7 @@ pub(crate) struct RequestTable {
     /// Further HTTP headers for this request.
     #[serde(default)]
     headers: Headers,
-    /// The request succeeded. This rule also selects the returned value. It is required, except for reads with `resp`.
+    /// The request succeeded. This rule also selects the returned value. It is required, except for `holds` and for reads with `resp`.
     ok: Option<Spanned<RuleValue>>,
     /// The key has no value, or the collection is empty.
     absent: Option<Spanned<RuleValue>>,
@@ -99,6 +100,10 @@ impl ClientDeclaration {
         Ok(Some(Self {
             protocol,
             functions,
+            status_fields: match &table.status {
+                Some(status) => FieldRules::parse(status, protocol)?,
+                None => FieldRules::default(),
+            },
             on_connect: on_connect.collect::<Result<_, _>>()?,
             tls: tls.map(|tls| tls.to_tls_options(directory)).transpose()?,
             server_name: tls.and_then(|tls| tls.server_name.as_ref()).map(of_node).transpose()?,
@@ -126,7 +131,17 @@ impl ClientTable {
 
     fn requests(&self) -> impl Iterator<Item = &RequestTable> {
         let of_workloads = self.workloads().into_iter().flat_map(|(_, requests)| requests.values());
-        of_workloads.chain(&self.leader).chain(&self.ready)
+        of_workloads.chain(SIGNATURES.iter().filter_map(|signature| self.probe_request(signature)))
+    }
+
+    fn probe_request(&self, signature: &Signature) -> Option<&RequestTable> {
+        match signature.output {
+            _ if signature.workload.is_some() => None,
+            OutputKind::Leader => self.leader.as_ref(),
+            OutputKind::Status => self.status.as_ref().map(|status| &status.request),
+            OutputKind::Dump => self.holds.as_ref(),
+            _ => self.ready.as_ref(),
+        }
     }
 
     fn first_declared_key(&self) -> Option<Range<usize>> {
@@ -208,16 +223,12 @@ impl ClientTable {
         for (name, send, ok) in [("read", "GET {key}", ""), ("write", "SET {key} {value}", "^OK$")] {
             self.register
                 .entry(Spanned::new(span.clone(), name.to_owned()))
-                .or_insert(RequestTable {
-                    send: Spanned::new(span.clone(), send.to_owned()),
-                    body: None,
-                    headers: Headers::new(),
-                    ok: Some(Spanned::new(span.clone(), RuleValue(ok.into()))),
-                    absent: None,
-                    mismatch: None,
-                    rejected: None,
-                    version: None,
-                });
+                .or_insert(RequestTable::new(
+                    Spanned::new(span.clone(), send.to_owned()),
+                    None,
+                    Headers::new(),
+                    Some(Spanned::new(span.clone(), RuleValue(ok.into()))),
+                ));
         }
     }
 
@@ -259,13 +270,8 @@ impl ClientTable {
             }
         }
 
-        for signature in SIGNATURES.iter().filter(|signature| signature.workload.is_none()) {
-            let request = if signature.output == OutputKind::Leader {
-                &self.leader
-            } else {
-                &self.ready
-            };
-            if let Some(request) = request {
+        for signature in SIGNATURES {
+            if let Some(request) = self.probe_request(signature) {
                 functions.push(request.to_function(signature, self, protocol)?);
             }
         }
@@ -274,6 +280,25 @@ impl ClientTable {
 }
 
 impl RequestTable {
+    /// Creates a request that has no other rule than `ok`.
+    pub(super) fn new(
+        send: Spanned<String>,
+        body: Option<Spanned<String>>,
+        headers: Headers,
+        ok: Option<Spanned<RuleValue>>,
+    ) -> Self {
+        Self {
+            send,
+            body,
+            headers,
+            ok,
+            absent: None,
+            mismatch: None,
+            rejected: None,
+            version: None,
+        }
+    }
+
     fn to_function(
         &self,
         signature: &'static Signature,
@@ -359,9 +384,10 @@ impl RequestTable {
         }
 
         let is_resp_read = protocol == Protocol::Resp && signature.returns_data();
-        let default = |pattern: &str| is_resp_read.then(|| Spanned::new(self.send.span(), RuleValue(pattern.into())));
-        let nil = default(r"^\(nil\)$");
-        let ok = self.ok.clone().or(default(""));
+        let accepts_any = is_resp_read || matches!(signature.output, OutputKind::Status | OutputKind::Dump);
+        let default = |pattern: &str| Spanned::new(self.send.span(), RuleValue(pattern.into()));
+        let nil = is_resp_read.then(|| default(r"^\(nil\)$"));
+        let ok = self.ok.clone().or(accepts_any.then(|| default("")));
         if ok.is_none() {
             let example = if protocol == Protocol::Http { "200" } else { "'^OK$'" };
             return Err((

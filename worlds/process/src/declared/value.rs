@@ -7,6 +7,8 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::Value;
 
+pub(super) use crate::status_fields::json_to_text;
+
 /// The part of a response that a rule selects.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Selection {
@@ -58,6 +60,16 @@ impl Selection {
         }
     }
 
+    /// Returns the elements of a JSON array, the entries of an object, or the lines of a text.
+    pub(super) fn into_lines(self) -> Vec<String> {
+        match self.into_value() {
+            Value::Null => Vec::new(),
+            Value::Array(items) => items.iter().map(json_to_text).collect(),
+            Value::Object(entries) => entries.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            other => json_to_text(&other).lines().map(str::to_owned).collect(),
+        }
+    }
+
     /// Returns an identifier, whose spelling matters: `1e3` and `1000` are different hexadecimal IDs.
     pub(super) fn into_identifier(self) -> Value {
         match self.unquote() {
@@ -96,11 +108,6 @@ pub(super) fn integer_or_text(text: &str) -> Value {
         .ok()
         .filter(|number| !number.is_f64());
     number.map_or_else(|| text.into(), Value::Number)
-}
-
-/// Returns a string as it is, and anything else as JSON.
-pub(super) fn json_to_text(value: &Value) -> String {
-    value.as_str().map_or_else(|| value.to_string(), str::to_owned)
 }
 
 /// Parses JSON. Integers of more than 64 bits become strings, because a float would lose their last digits.

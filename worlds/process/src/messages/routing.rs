@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 
 use tribunal_history::NodeId;
 
@@ -14,15 +14,20 @@ use super::{MessageClient, Transport};
 
 /// The leader that the cluster has seen last.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct KnownLeader(Arc<AtomicU16>);
+pub(crate) struct KnownLeader {
+    current: Arc<AtomicU16>,
+    /// False until there has been one. A status need not name the leader at all.
+    was_known: Arc<AtomicBool>,
+}
 
 impl KnownLeader {
     pub(crate) fn get(&self) -> Option<NodeId> {
-        Some(NodeId(self.0.load(Ordering::Relaxed))).filter(|node| node.0 != 0)
+        Some(NodeId(self.current.load(Ordering::Relaxed))).filter(|node| node.0 != 0)
     }
 
     pub(crate) fn set(&self, leader: Option<NodeId>) {
-        self.0.store(leader.map_or(0, |node| node.0), Ordering::Relaxed);
+        self.current.store(leader.map_or(0, |node| node.0), Ordering::Relaxed);
+        self.was_known.fetch_or(leader.is_some(), Ordering::Relaxed);
     }
 }
 
@@ -56,7 +61,8 @@ impl MessageClient {
     /// Moves to the node that should get the next request.
     pub(super) fn select_next_node(&mut self) {
         let Some(router) = &mut self.router else { return };
-        let next = match &router.leader {
+        let known = router.leader.as_ref();
+        let next = match known.filter(|leader| leader.was_known.load(Ordering::Relaxed)) {
             Some(leader) => leader
                 .get()
                 .filter(|_| router.must_choose || router.follows_leader_at_once),

@@ -14,7 +14,9 @@ use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
 use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
-use crate::declared::{ClientDeclaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, TlsTable};
+use crate::declared::{
+    ClientDeclaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest, StatusTable, TlsTable,
+};
 use crate::system::template::{Template, Values};
 
 /// The client through which workloads reach the system.
@@ -75,13 +77,18 @@ pub(crate) struct ClientTable {
     pub listing: RequestTables,
     /// A declared request in place of the top-level `leader`.
     pub leader: Option<RequestTable>,
+    /// A declared request in place of the top-level `status`.
+    #[schemars(with = "Option<StatusTable>")]
+    pub status: Option<StatusRequest>,
+    /// A declared request in place of the top-level `holds`. It returns lines, a JSON array or a JSON object.
+    pub holds: Option<RequestTable>,
     /// A declared request in place of the top-level `ready`.
     pub ready: Option<RequestTable>,
     /// The responses to any declared function after which it certainly has no effect.
     pub rejected: Option<Spanned<RuleValue>>,
     /// Like `rejected`, but the request then goes to the node that the response names.
     pub redirect: Option<Spanned<RuleValue>>,
-    /// How the store names a node in `leader` and `redirect`, such as `"node{number}"`. Default: by `{name}` or an address.
+    /// How the store names a node in `leader`, `status` and `redirect`, such as `"node{number}"`. Default: by `{name}` or an address.
     pub node_id: Option<Spanned<String>>,
     /// HTTP headers for every declared request.
     #[serde(default)]
@@ -167,14 +174,14 @@ impl ClientTable {
         Ok(kind)
     }
 
-    /// Checks that clients can avoid stale followers. `has_leader_command` is true if the file has `leader` at its top.
+    /// Checks that clients can avoid stale followers. `has_leader_command` is true if the file has `leader` or `status` at its top.
     pub(super) fn check_stale_followers(&self, has_leader_command: bool) -> Result<(), SpannedError> {
         let Some(key) = self.stale_followers.as_ref().filter(|key| *key.get_ref()) else {
             return Ok(());
         };
         let problem = if self.route != Route::Leader {
             "clients would still read from followers; add route = \"leader\", or weaken `guarantees` instead"
-        } else if !has_leader_command && self.leader.is_none() {
+        } else if !has_leader_command && self.leader.is_none() && self.status.is_none() {
             "clients must know which nodes are followers; add `leader`"
         } else {
             return Ok(());

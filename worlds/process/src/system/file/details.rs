@@ -51,6 +51,9 @@ pub struct Details {
     pub(super) more_functions: super::FunctionsByName,
     /// The time limits.
     pub timeouts: Timeouts,
+    /// The command that prints the status of a node.
+    pub(crate) status: Option<Template>,
+    pub(super) status_checks: super::StatusChecks,
     /// The commands that run once, after all nodes are ready.
     pub(crate) setup: Vec<Template>,
     /// The command that checks the files of a stopped node in a crash test.
@@ -94,6 +97,21 @@ impl Details {
     /// Returns true if the declared compare-and-set sends the version from an earlier read.
     pub fn has_versions(&self) -> bool {
         self.declared.as_ref().is_some_and(|declared| declared.has_versions())
+    }
+
+    /// Returns true if the file has `status`.
+    pub fn has_status(&self) -> bool {
+        self.status.is_some()
+    }
+
+    /// Returns true if that is a command, and no request of the client.
+    pub fn has_status_command(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| !status.is_client())
+    }
+
+    /// Returns `status_checks`.
+    pub fn status_checks(&self) -> super::StatusChecks {
+        self.status_checks
     }
 
     /// Returns `quorum`.

@@ -19,7 +19,7 @@ use super::quorum::{DeclaredQuorum, QuorumKey};
 use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
-use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, SystemFile};
+use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, StatusChecks, SystemFile};
 use crate::NetworkMode;
 use crate::compose::{EngineKind, MountMode};
 use crate::host::HostKind;
@@ -86,8 +86,13 @@ pub struct Document {
     /// A command that prints the name or address of the leader as one node sees it, or `true` if that node is the
     /// leader; or `@client`, which with `api = "etcd"` requests the node's status.
     leader: Option<Spanned<Words>>,
+    /// A command that prints the state of one node, or `@client`: a JSON object or words such as `term=3`, with any of the
+    /// fields `role`, `leader`, `term`, `last`, `commit`, `applied` and `digest`. It replaces `leader`.
+    status: Option<Spanned<Words>>,
+    #[serde(default)]
+    status_checks: StatusChecks,
     /// A command that prints the data of one node, one element or key per line, or `@client`. The outputs
-    /// are compared at the end.
+    /// are compared after restarts, during a walk and at the end.
     holds: Option<Spanned<Words>>,
     /// A command that exits 0 if the files in `{data}` are intact. `tribunal crash-test` runs it on each crash state,
     /// after the node has recovered and was killed.
@@ -236,7 +241,9 @@ impl Document {
         let client = match self.client {
             Some(table) => {
                 let span = table.span();
-                table.get_ref().check_stale_followers(self.leader.is_some())?;
+                table
+                    .get_ref()
+                    .check_stale_followers(self.leader.is_some() || self.status.is_some())?;
                 table
                     .into_inner()
                     .into_client_kind(span, &nodes, &folder, &mut of_client)?
@@ -264,6 +271,8 @@ impl Document {
             .map(|table| faults::validate_membership_table(table, &nodes));
 
         let details = Details {
+            status: command_or_request("status", self.status, &of_client)?,
+            status_checks: self.status_checks,
             quorum: self
                 .quorum
                 .map(|key| DeclaredQuorum::parse(key, &roles))
@@ -299,7 +308,7 @@ impl Document {
             nodes,
             ready: command_or_request("ready", self.ready, &details)?,
             leader: command_or_request("leader", self.leader, &details)?,
-            holds: self.holds.map(parse_probe).transpose()?,
+            holds: command_or_request("holds", self.holds, &details)?,
             client,
             guarantees,
             faults,

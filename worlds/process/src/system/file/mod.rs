@@ -20,6 +20,7 @@ mod requires;
 mod roles;
 mod spanned;
 mod ssh;
+mod status_checks;
 mod timeouts;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -43,6 +44,8 @@ pub(crate) use roles::Role;
 pub use roles::Roles;
 pub use spanned::Spanned;
 pub(crate) use ssh::SshHosts;
+#[doc(hidden)]
+pub use status_checks::StatusChecks;
 pub use timeouts::Timeouts;
 
 /// Maximum size of a system file; usual ones have a kilobyte or two.

@@ -21,13 +21,18 @@ pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details)
     }
 
     let declared = details.declared.as_ref().map(|client| client.function_names(None));
-    let probes = [("ready", &file.ready), ("leader", &file.leader), ("holds", &file.holds)];
+    let probes = [
+        ("ready", &file.ready),
+        ("leader", &file.leader),
+        ("status", &details.status),
+        ("holds", &file.holds),
+    ];
     let probes = probes.into_iter().chain(roles().map(|role| ("ready", &role.ready)));
     let probes = probes.filter_map(|(name, command)| Some((name, command.as_ref()?)));
     for (name, command) in probes.chain(details.setup.iter().map(|step| ("setup", step))) {
         let is_supported = match (&file.client, &declared) {
             (_, Some(declared)) => declared.contains(name),
-            (ClientKind::Etcd(_), None) => name == "leader",
+            (ClientKind::Etcd(_), None) => name == "leader" || name == "status",
             (ClientKind::Command(..), None) => true,
         };
         if command.is_client() && !is_supported {
@@ -39,7 +44,7 @@ pub(super) fn check_references(text: &str, file: &SystemFile, details: &Details)
         }
     }
 
-    if file.leader.is_none() && roles().any(|role| role.waits_for_leader) {
+    if file.leader.is_none() && details.status.is_none() && roles().any(|role| role.waits_for_leader) {
         let start = text.rfind("wait_for_leader").unwrap_or(0);
         return Err((
             start..start,

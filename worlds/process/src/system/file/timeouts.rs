@@ -22,7 +22,7 @@ pub(crate) struct TimeoutsTable {
     start: Option<Spanned<String>>,
     /// Time limit for one run of `ready`, or of a fault's `check`. Default: 5 seconds.
     probe: Option<Spanned<String>>,
-    /// Time limit for one run of `leader`. Default: 1.8 seconds.
+    /// Time limit for one run of `leader` or `status`. Default: 1.8 seconds.
     leader: Option<Spanned<String>>,
     /// Time limit for one run of `holds`. Default: 10 seconds.
     holds: Option<Spanned<String>>,
