@@ -144,6 +144,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         let before = self.now();
         self.finish_step(index).await;
         let now = self.now();
+        self.comparisons.note_end_of(kind, now);
 
         if let Some(timing) = &mut self.timing {
             timing.last_fault_end = now;

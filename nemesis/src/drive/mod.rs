@@ -32,6 +32,7 @@
 //! If a future of [`drive()`] is dropped halfway, nothing is undone. The caller must then heal the target.
 
 mod adapt;
+mod compare;
 mod requested;
 mod walk;
 
@@ -160,6 +161,7 @@ pub async fn drive_with_walks<E: Env, T: Target, R: NemesisRecorder>(
         scheduled_count: u32::try_from(schedule.steps.len()).unwrap_or(u32::MAX),
         seed: schedule.seed,
         inner_steps: 0,
+        comparisons: compare::Comparisons::default(),
         waiting_since: None,
         timing,
         stop,
@@ -191,6 +193,7 @@ struct Driver<'a, 't, E, T, R> {
     seed: u64,
     /// Number of faults that walks have started.
     inner_steps: u32,
+    comparisons: compare::Comparisons,
     /// The time since which the next step has been waiting for its event.
     waiting_since: Option<Duration>,
     timing: Option<&'a mut AdaptiveTiming<'t>>,
@@ -280,6 +283,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
                     // A step whose event did not occur is only dropped, so it needs no recovery.
                     if self.waiting_since.is_none() {
                         self.await_recovery(number).await;
+                    }
+                    if let Some(link) = link {
+                        self.compare_after_restart(link).await;
+                        if link.has_found_violation() {
+                            break;
+                        }
                     }
                     // The run may have been stopped during the wait for recovery.
                     let was_stopped = self.timing.is_some() && self.is_run_over();

@@ -13,7 +13,7 @@
 //! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk/` makes them, and the clients of
 //! the run follow the orders in a [`WalkLink`].
 
-pub(crate) mod plan;
+pub mod plan;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::ops::Range;
@@ -23,6 +23,7 @@ use std::time::Duration;
 use tribunal_history::fault::Injected;
 use tribunal_history::{Fault, NodeId, Schedule, Step};
 
+use self::plan::Move;
 use crate::drive::StoreObserver;
 use crate::schedule::{WARM_UP, millis};
 
@@ -86,6 +87,8 @@ pub enum Order {
     Audit(Option<NodeId>),
     /// Compare the replicas. All nodes are connected, and there is no load.
     Compare,
+    /// Wait until the followers have caught up. All nodes are connected, and the load goes on.
+    AwaitFollowers,
     /// Return to the ordinary workload.
     End,
 }
@@ -100,6 +103,12 @@ pub struct WalkRules {
     pub may_restart: bool,
     /// True if the replicas can be compared.
     pub can_compare: bool,
+    /// True if they are also compared after the restarts of the schedule.
+    pub compares_after_restarts: bool,
+    /// True if the nodes report how far they have come, and must catch up.
+    pub can_await_followers: bool,
+    /// The moves of every round. If there are none, the seed chooses them.
+    pub moves: Vec<Move>,
     /// The time within which any majority must acknowledge a write, if the store promises that.
     pub failover_bound: Option<Duration>,
 }
@@ -114,6 +123,17 @@ pub struct WalkResult {
     pub outage: Option<(Vec<NodeId>, Duration)>,
     /// True if the replicas have diverged.
     pub has_diverged: bool,
+    /// True if a connected follower has not caught up.
+    pub has_stuck_follower: bool,
+    /// The latest moves, each with its start.
+    pub moves: VecDeque<(Duration, Move)>,
+}
+
+impl WalkResult {
+    /// Returns true if the walk has found a violation.
+    pub fn has_violation(&self) -> bool {
+        self.outage.is_some() || self.has_diverged || self.has_stuck_follower
+    }
 }
 
 /// Connects the nemesis with the clients, which run beside it.
@@ -150,10 +170,9 @@ impl<'a> WalkLink<'a> {
         self.result.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Returns true if the walk has ended at an outage or a divergence.
+    /// Returns true if the walk has ended at an outage, a divergence or a stuck follower.
     pub fn has_found_violation(&self) -> bool {
-        let result = self.result();
-        result.outage.is_some() || result.has_diverged
+        self.result().has_violation()
     }
 
     pub(crate) fn orders(&self) -> MutexGuard<'_, VecDeque<Order>> {

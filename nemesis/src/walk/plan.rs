@@ -37,7 +37,9 @@ enum Opening {
 
 /// A change of the connected nodes, and what happens until the next one.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Move {
+#[non_exhaustive]
+pub struct Move {
+    /// The nodes to connect.
     pub connect: Connect,
     /// The preferred way to cut off the other nodes.
     pub cut: FaultKind,
@@ -51,7 +53,9 @@ pub(crate) struct Move {
     pub impairment: Option<FaultKind>,
     /// The number of writes for a leader that the move cuts off.
     pub burst: u32,
+    /// The requests for the connected nodes.
     pub load: Load,
+    /// The event that the move waits for.
     pub until: Until,
     /// The time for which the move lasts after that event.
     pub linger: f64,
@@ -59,10 +63,34 @@ pub(crate) struct Move {
     pub rush: f64,
 }
 
+impl Move {
+    /// Creates a move that isolates the other nodes, and lasts until a write succeeds.
+    pub fn new(connect: Connect) -> Self {
+        Self {
+            connect,
+            cut: FaultKind::Isolate,
+            is_one_way: false,
+            pauses: false,
+            restarts: false,
+            impairment: None,
+            burst: 0,
+            load: Load::Mixed,
+            until: Until::Write,
+            linger: 0.0,
+            rush: 0.0,
+        }
+    }
+}
+
+/// The nodes that a move connects, by their roles.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Connect {
+#[non_exhaustive]
+pub enum Connect {
+    /// All nodes.
     All,
+    /// No two nodes.
     None,
+    /// The same nodes as before.
     Same,
     /// A majority that shares a follower with the last one.
     WithoutLeader,
@@ -72,11 +100,15 @@ pub(crate) enum Connect {
     SameSharedNode,
 }
 
+/// The event that a move waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Until {
+#[non_exhaustive]
+pub enum Until {
     /// Only the time to linger counts.
     Time,
+    /// A new leader.
     Election,
+    /// An acknowledged write.
     Write,
 }
 

@@ -37,6 +37,12 @@ const RUSH_UNIT_MAX: Duration = Duration::from_millis(400);
 /// The number of moves that a walk makes even if a slow failover has used up its time.
 const MOVES_MIN: u32 = 2;
 
+/// The number of moves that are remembered. A walk makes a few each second.
+const REMEMBERED_MOVES_MAX: usize = 20_000;
+
+/// The number of rounds after which the followers must catch up, unless every round ends with all nodes connected anyway.
+const ROUNDS_PER_CATCH_UP: u32 = 2;
+
 impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
     /// Performs the step that stands for a walk, and the maintenance that is scheduled within it. Returns the next step.
     pub(super) async fn walk(&mut self, number: u32, link: &WalkLink<'_>) -> u32 {
@@ -142,14 +148,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         self.measure_failover().await;
         let mut plan = WalkPlan::new(self.driver.seed, label, self.members.clone(), self.protected_nodes());
+        let mut rounds = 0;
         while !self.is_over() {
-            for next in plan.next_round() {
+            let written = Some(self.link.rules.moves.clone()).filter(|moves| !moves.is_empty());
+            for next in written.unwrap_or_else(|| plan.next_round()) {
                 // A majority that does not serve is audited before another move can help it.
                 if self.is_over() || !self.make_move(&mut plan, &next).await {
                     break;
                 }
             }
-            self.audit(&mut plan).await;
+            rounds += 1;
+            self.audit(&mut plan, rounds % ROUNDS_PER_CATCH_UP == 0).await;
         }
 
         self.connect_all().await;
@@ -189,6 +198,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     /// Returns false if the move has waited for a write in vain.
     async fn make_move(&mut self, plan: &mut WalkPlan, next: &Move) -> bool {
         self.moves += 1;
+        self.remember(next);
         self.start_due_maintenance().await;
 
         let known_leader = self.leader;
@@ -236,6 +246,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         true
     }
 
+    fn remember(&self, next: &Move) {
+        let moves = &mut self.link.result().moves;
+        if moves.len() == REMEMBERED_MOVES_MAX {
+            moves.pop_front();
+        }
+        moves.push_back((self.now(), next.clone()));
+    }
+
     /// The next move should come right after an acknowledgment, or after a late message, before another one can repair it.
     async fn await_moment_to_leave(&mut self, current: &Move, leader: NodeId) {
         let has_late_messages = current.impairment == Some(FaultKind::LinkReorder);
@@ -253,7 +271,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     /// Looks for damage before later elections, restarts and snapshots repair it.
-    async fn audit(&mut self, plan: &mut WalkPlan) {
+    async fn audit(&mut self, plan: &mut WalkPlan, is_catch_up_due: bool) {
         self.driver.finish_active_steps().await;
         self.end_impairment().await;
 
@@ -269,10 +287,16 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         // A store that needs more than a bare majority would otherwise never get a write.
-        if !has_served || self.link.rules.can_compare {
+        let rules = &self.link.rules;
+        if !has_served || rules.can_compare || rules.can_await_followers && is_catch_up_due {
             plan.advance(Connect::All, None);
             self.connect_all().await;
-            if self.await_service(self.scaled(PATIENCE)).await && self.link.rules.can_compare {
+            let serves = self.await_service(self.scaled(PATIENCE)).await;
+            if serves && rules.can_await_followers {
+                self.find_leader().await;
+                self.order_and_wait(Order::AwaitFollowers).await;
+            }
+            if serves && rules.can_compare && !self.is_stopped() {
                 self.set_load(Load::Quiet);
                 self.order_and_wait(Order::Compare).await;
             }
