@@ -181,6 +181,15 @@ impl HistoryVerdict {
             ..self
         }
     }
+
+    /// Keeps the first findings. The earliest violation is always among them, since it may have caused the others.
+    pub(crate) fn limit_findings(&mut self, count: usize) {
+        let earliest = (0..self.findings.len()).min_by_key(|index| self.findings[*index].time_ns);
+        if let Some(earliest) = earliest.filter(|earliest| (1..=*earliest).contains(&count)) {
+            self.findings.swap(count - 1, earliest);
+        }
+        self.findings.truncate(count);
+    }
 }
 
 /// Reasons why a history cannot be checked.

@@ -112,7 +112,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         verdict.detail = format!("{why}, so leases were not tested");
     }
     verdict.partitions = leases.len();
-    verdict.findings.truncate(options.findings_max);
+    verdict.limit_findings(options.findings_max);
     Ok(verdict)
 }
 

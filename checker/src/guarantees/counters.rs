@@ -196,7 +196,8 @@ fn check_reads_within_bounds(
             first_out_of_bounds_read(partition, operations).or_else(unexplained)?,
         ))
     });
-    let violations: Vec<_> = violations.collect();
+    let mut violations: Vec<_> = violations.collect();
+    violations.sort_by_key(|(_, anomaly)| anomaly.end(operations));
     let count = violations.len();
     for (partition, anomaly) in violations.into_iter().take(options.findings_max) {
         let finding = anomaly.into_finding(model.name(), events, partition.entries.len(), |id| {

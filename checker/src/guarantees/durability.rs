@@ -105,7 +105,7 @@ pub fn check(specification: &str, events: &[Event]) -> Option<Durability> {
             ),
         ),
     };
-    shown.sort_by_key(|anomaly| anomaly.shown.first().copied());
+    shown.sort_by_key(|anomaly| (anomaly.end(&operations), anomaly.shown.first().copied()));
     let findings = shown.into_iter().take(FINDINGS_MAX).map(|anomaly| {
         let draw = |index: usize| labelled(&operations[index], operation_label(&operations[index]));
         anomaly

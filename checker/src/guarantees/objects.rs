@@ -15,13 +15,16 @@ use crate::engines::entries::{Entries, entries, parse_erased_entries};
 use crate::engines::linearizability::rounds::{Decision, Decisions, Engine, decide};
 use crate::engines::linearizability::{HardSpot, Partition};
 use crate::explanations::explain::{self, ErasedCase, phrase_if_nonzero};
-use crate::explanations::minimise::{Minimal, minimise_erased};
+use crate::explanations::minimise::{Minimal, minimise_erased, violation_end};
 use crate::guarantees::weaker;
 use crate::spec::erased::{self, Reader, erase};
 use crate::spec::{CasRegister, Erased, Kv, ParseOperation, Recorded, Register, Spec};
 use crate::support::budget::{Budget, Limit};
 use crate::support::sort::sort_by_number;
 use crate::verdict::{CheckError, HistoryVerdict, NOTHING_OBSERVED, Options, ensure_supported_model, format_key_count};
+
+/// Steps for finding the time of an object's violation, which takes a binary search over its prefixes.
+const ORDERING_STEPS_PER_OPERATION: u64 = 300;
 
 /// Checks a history of objects against linearizability or a weaker model.
 pub(crate) fn check_objects(
@@ -99,6 +102,18 @@ pub(crate) fn verdict_with_findings(
         }
     }
     let shown = illegal.len().min(options.findings_max);
+    if (1..illegal.len()).contains(&shown) {
+        // The earliest violation may have caused the others, so the limit must not drop it.
+        let share = options.minimise_steps / illegal.len() as u64;
+        illegal.sort_by_cached_key(|object| {
+            let steps = share.saturating_add(ORDERING_STEPS_PER_OPERATION * object.entries.len() as u64);
+            let has_time = clock.time_left() != Some(Duration::ZERO);
+            has_time
+                .then(|| violation_end(&object.entries, steps))
+                .flatten()
+                .unwrap_or(u64::MAX)
+        });
+    }
     for (index, object) in illegal.iter().take(shown).enumerate() {
         let time = match (options.time, clock.time_left()) {
             (Some(_), Some(Duration::ZERO)) if index > 0 => break,
@@ -123,11 +138,7 @@ pub(crate) fn verdict_with_findings(
             reader,
         }));
     }
-    // A finding with a narrow name says most, so it comes before those without one.
     sort_by_number(&mut verdict.findings, |finding| finding.time_ns);
-    sort_by_number(&mut verdict.findings, |finding| {
-        u64::from(finding.class == AnomalyClass::NotLinearizable)
-    });
     set_outcome_and_detail(&mut verdict, illegal.len(), &open, &errors);
     verdict
 }

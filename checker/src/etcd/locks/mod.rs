@@ -126,7 +126,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         verdict.outcome = open.outcome;
         verdict.detail = open.detail;
     }
-    verdict.findings.truncate(options.findings_max);
+    verdict.limit_findings(options.findings_max);
     Ok(verdict)
 }
 

@@ -216,7 +216,7 @@ pub fn check(events: &[Event], options: &Options) -> Result<HistoryVerdict, Chec
         _ => {}
     }
     verdict.partitions = watches.len();
-    verdict.findings.truncate(options.findings_max);
+    verdict.limit_findings(options.findings_max);
     Ok(verdict)
 }
 

@@ -1,7 +1,7 @@
 //! Anomalies that a few operations show without a search, and their findings.
 
 use itertools::Itertools;
-use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised};
+use tribunal_history::{AnomalyClass, Blocked, DrawnOperation, Event, Finding, Minimised, Operation, Seq};
 
 use super::fault_context;
 
@@ -19,6 +19,12 @@ pub struct Anomaly {
 }
 
 impl Anomaly {
+    /// Returns a key that orders anomalies by the moment at which they were complete.
+    pub fn end(&self, operations: &[Operation]) -> Option<Seq> {
+        let shown = self.shown.iter().map(|index| &operations[*index]);
+        shown.map(|one| one.completed.unwrap_or(one.invoked)).max()
+    }
+
     /// Creates an anomaly that the operations with these indexes show.
     pub fn new(class: AnomalyClass, shown: impl IntoIterator<Item = usize>, sentence: String) -> Self {
         Self {

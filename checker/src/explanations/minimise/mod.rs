@@ -100,14 +100,7 @@ pub(crate) fn minimise_erased(recorded: &[Entry], steps_max: u64, time_max: Dura
             steps: recorded.len() as u64,
         };
     }
-    let mut prover = IllegalityProver {
-        start: fresh.clone(),
-        fresh: fresh.clone(),
-        begins_with: None,
-        steps: 0,
-        steps_max,
-        budget: Budget::new(steps_max, Some(TIME_MAX.min(time_max)), u64::MAX),
-    };
+    let mut prover = IllegalityProver::new(recorded, steps_max, time_max);
     let of_set = chain::decide_grow_only_set(&Partition::new(None, recorded).entries).and_then(Result::err);
     let few = of_set.or_else(|| shrink_queue_history(&mut prover, recorded));
     let recorded = few.as_deref().unwrap_or(recorded);
@@ -176,6 +169,17 @@ struct IllegalityProver {
 }
 
 impl IllegalityProver {
+    fn new(entries: &[Entry], steps_max: u64, time_max: Duration) -> Self {
+        Self {
+            start: initial(entries),
+            fresh: initial(entries),
+            begins_with: None,
+            steps: 0,
+            steps_max,
+            budget: Budget::new(steps_max, Some(TIME_MAX.min(time_max)), u64::MAX),
+        }
+    }
+
     /// Returns whether `entries` are proved to be illegal. An undecided search counts as no, and so do entries without
     /// the write `begins_with`.
     fn proves_illegal(&mut self, entries: &[Entry]) -> bool {
@@ -280,6 +284,11 @@ fn shrink_queue_history(prover: &mut IllegalityProver, entries: &[Entry]) -> Opt
     let values = repeated.map_or_else(|| seen.collect(), |value| vec![value]);
     (passages.contains(&Passage::OutUnseen) && prover.proves_illegal(&only(&values)))
         .then(|| prover.smallest_illegal_subset(values, only))
+}
+
+/// Returns the completion at which the operations on an illegal object become illegal, or a later one if `steps_max` run out.
+pub(crate) fn violation_end(entries: &[Entry], steps_max: u64) -> Option<u64> {
+    shortest_illegal_prefix_end(&mut IllegalityProver::new(entries, steps_max, TIME_MAX), entries)
 }
 
 /// Step 1. Returns the completion that ends the shortest illegal prefix; every longer prefix is illegal too. None if no

@@ -69,7 +69,8 @@ pub(crate) fn check_invariant<I: Invariant>(events: &[Event], options: &Options)
     let model = Consistency::Invariant;
     ensure_supported_model(&[model], I::NAME, options)?;
     let operations = pair(events)?;
-    let (found, by_key) = check_each_key::<I>(&operations)?;
+    let (mut found, by_key) = check_each_key::<I>(&operations)?;
+    found.violations.sort_by_key(|anomaly| anomaly.end(&operations));
     let findings = found.violations.iter().take(options.findings_max).map(|anomaly| {
         let from = by_key[&anomaly.key.as_deref()].len();
         let draw = |id| labelled(&operations[id], describe_with_result(&operations[id]));

@@ -50,7 +50,7 @@ pub(crate) fn check_set_history(events: &[Event], options: &Options) -> Result<H
         .findings
         .retain(|other| other.key != finding.key || other.class != AnomalyClass::PhantomValue);
     verdict.findings.insert(0, finding);
-    verdict.findings.truncate(options.findings_max);
+    verdict.limit_findings(options.findings_max);
     verdict.detail = verdict.describe_counts();
     verdict.set_outcome(Outcome::Fail, "a read returned an element more than once");
     Ok(verdict)

@@ -60,21 +60,20 @@ pub(super) fn check_session_guarantee(
         ..HistoryVerdict::from_counts(Set::NAME, model, &operations)
     };
     verdict.detail = verdict.describe_counts();
-    let mut violated = 0;
-    for (key, all) in &by_key {
-        let Some(anomaly) = invented.remove(key).or_else(|| find_violation(all, model)) else {
-            continue;
-        };
-        violated += 1;
-        if verdict.findings.len() < options.findings_max {
-            let anomaly = anomaly
-                .with_key(Some(key).filter(|key| !key.is_empty()))
-                .with_confirmation(true);
-            let draw = |id: usize| to_drawn_operation(reader::<Set>(), &operations[id]);
-            verdict
-                .findings
-                .push(anomaly.into_finding(model.name(), events, all.len(), draw));
-        }
+    let violations = by_key.iter().filter_map(|(key, all)| {
+        let anomaly = invented.remove(key).or_else(|| find_violation(all, model))?;
+        Some((anomaly.with_key(Some(key).filter(|key| !key.is_empty())), all.len()))
+    });
+    let mut violations = Vec::from_iter(violations);
+    violations.sort_by_key(|(anomaly, _)| anomaly.end(&operations));
+
+    let violated = violations.len();
+    for (anomaly, from) in violations.into_iter().take(options.findings_max) {
+        let draw = |id: usize| to_drawn_operation(reader::<Set>(), &operations[id]);
+        let finding = anomaly
+            .with_confirmation(true)
+            .into_finding(model.name(), events, from, draw);
+        verdict.findings.push(finding);
     }
 
     // Only the guarantees about writes need to know which addition a read saw.
