@@ -41,6 +41,8 @@ pub use collect::{Counting, FaultSuccesses, fault_summaries, function_counts, le
 pub use findings::finding_lines;
 #[doc(hidden)]
 pub use findings::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow, TraceNode, TraceState, TraceStates};
+#[doc(hidden)]
+pub use findings::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 pub use html::{Annotate, Annotation, ORIGIN_FILE, brief, html, html_with};
 pub use junit::{JunitError, junit};
 pub use summary::{SUMMARY_BYTES_MAX, summary};
@@ -49,6 +51,8 @@ pub use svg::timeline::timeline_svg;
 pub use terminal::{SERVER_PROPERTY, Verbosity, closing_lines, last_lines};
 pub use text::{fenced, json, markdown, printed, shell_word, visible};
 pub use tribunal_history::Report;
+#[doc(hidden)]
+pub use words::fault as describe_fault;
 pub use words::{failure, grouped, plural, run_outcome, verdict};
 pub use write::{RebuildError, rebuild, rebuild_annotated, write, write_annotated, write_with};
 

@@ -1,6 +1,7 @@
 //! The lines of the nodes' logs that belong into a bug report.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::path::Path;
 
 pub use tribunal_history::log::is_routine;
@@ -8,6 +9,7 @@ use tribunal_history::log::{self, LogLine};
 use tribunal_history::{Finding, NodeId};
 
 use crate::html::log_text::{Level, ShortLine};
+use crate::html::logs::NEW_LEADER;
 pub use crate::html::logs::node_log;
 use crate::outage::{add_excerpt, clip_to_one_line};
 use crate::words::{moment, plural};
@@ -37,6 +39,34 @@ pub fn version_line(dir: &Path) -> Option<String> {
         .take(BANNER_LINES_MAX)
         .map(|line| clip_to_one_line(&ShortLine::parse(&line.text).text));
     lines.find(has_version)
+}
+
+/// The beginnings of the words in lines about an election, or about the repair of a log after one.
+const ELECTION_WORDS: [&str; 16] = [
+    "leader", "leads", "leading", "elect", "vot", "prevot", "candida", "campaign", "ballot", "promis", "master",
+    "primary", "failover", "stepp", "truncat", "install",
+];
+
+/// Returns the lines of a node's log within a period that concern an election, without their timestamps.
+pub fn election_lines(dir: &Path, node: NodeId, period_ns: RangeInclusive<u64>) -> impl Iterator<Item = LogLine> {
+    let end_ns = *period_ns.end();
+    let lines = node_log(dir, node).take_while(move |line| line.time_ns <= end_ns);
+    lines
+        .filter(move |line| period_ns.contains(&line.time_ns))
+        .filter_map(move |line| {
+            let short = ShortLine::parse(&line.text);
+            let message = short.message().to_lowercase();
+            let mut words = message.split(|c: char| !c.is_alphabetic());
+            let is_election =
+                words.any(|word| word == "term" || ELECTION_WORDS.iter().any(|start| word.starts_with(start)));
+            is_election.then(|| LogLine::new(node, line.time_ns, clip_to_one_line(&short.text)))
+        })
+}
+
+/// Returns true if a line of a log reports a new leader.
+pub fn announces_leader(text: &str) -> bool {
+    let text = text.to_lowercase();
+    NEW_LEADER.iter().any(|phrase| text.contains(phrase))
 }
 
 /// The warnings and errors in the logs of a run: for each kind its first line, its level and its count.

@@ -16,7 +16,7 @@ use tribunal_history::{
 };
 
 use crate::html::{self, Annotate, NO_ANNOTATIONS};
-use crate::{JunitError, TraceStates, campaign, junit, summary, svg};
+use crate::{JunitError, NodeLanes, TraceStates, campaign, junit, summary, svg};
 
 /// Writes `report.html`, `junit.xml`, `summary.md`, `findings/<n>/…` (n from 1) and `report.json` into the run
 /// directory `dir`, and returns their relative paths. They are added to the report's `files`. Findings of an earlier
@@ -214,10 +214,11 @@ fn remove_findings_from(dir: &Path, n: usize) -> io::Result<()> {
         if !dir.join("finding.json").exists() {
             break;
         }
-        for name in FINDING_FILES
-            .into_iter()
-            .chain(TRACE_FILES)
-            .chain([STATEMENTS_FILE, TraceStates::FILE])
+        for name in
+            FINDING_FILES
+                .into_iter()
+                .chain(TRACE_FILES)
+                .chain([STATEMENTS_FILE, TraceStates::FILE, NodeLanes::FILE])
         {
             match fs::remove_file(dir.join(name)) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),

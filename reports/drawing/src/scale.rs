@@ -172,6 +172,20 @@ impl BrokenAxis {
         })
     }
 
+    /// Returns true if a gap hides one of the `events`, or makes an interval look shorter than a much shorter one.
+    pub(crate) fn is_misleading(&self, intervals: &[(u64, Option<u64>)], events: &[u64]) -> bool {
+        let mut gaps = self.segments.iter().filter(|segment| segment.gap);
+        let hides_event = gaps.any(|gap| events.iter().any(|ns| (gap.from_ns..gap.to_ns).contains(ns)));
+
+        let ended = intervals.iter().filter_map(|(from, to)| Some((*from, (*to)?)));
+        let sizes = Vec::from_iter(ended.map(|(from, to)| (to - from, self.x(to) - self.x(from))));
+        let is_dwarfed = |&(length, width): &(u64, f64)| {
+            let mut others = sizes.iter();
+            others.any(|&(other, other_width)| other < length / 2 && other_width > width)
+        };
+        hides_event || sizes.iter().any(is_dwarfed)
+    }
+
     /// Returns false for an axis that only keeps the order.
     pub(crate) fn is_to_scale(&self) -> bool {
         !self.units_per_ns.is_nan()

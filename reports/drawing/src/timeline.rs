@@ -69,6 +69,9 @@ const ROW: f64 = 16.0;
 /// Number of rows of labels in a lane beyond which the axis is evenly spaced.
 const LABEL_ROWS_MAX: f64 = 2.0;
 
+/// Maximum number of leader changes that get space of their own on an evenly spaced axis.
+const SPACED_ELECTIONS_MAX: usize = 12;
+
 /// Maximum number of steps that a line connects. A longer line crosses too many labels, and the numbers suffice.
 const CONNECTED_STEPS_MAX: usize = 4;
 
@@ -171,10 +174,20 @@ fn draw(
     let lanes = group_into_lanes(shown);
     let arrange = |drawing: &TimelineDrawing<'_>| Vec::from_iter(lanes.iter().map(|lane| drawing.lane_labels(lane)));
     let mut texts = arrange(&drawing);
-    if texts
-        .iter()
-        .any(|texts| LaneLabels::row_count(&texts.labels) > LABEL_ROWS_MAX)
-        && let Some(axis) = BrokenAxis::evenly_spaced(&intervals, layout.left + 12.0, layout.end - 38.0)
+
+    // Space goes to what happened, and a change of the leader is such an event.
+    let span_ns = drawing.axis.first_ns()..drawing.axis.last_ns();
+    let elections = Vec::from_iter(
+        leaders
+            .iter()
+            .map(|span| span.start_ns)
+            .filter(|ns| span_ns.contains(ns)),
+    );
+    let is_crowded = |texts: &LaneLabels| LaneLabels::row_count(&texts.labels) > LABEL_ROWS_MAX;
+    let spaced = elections.iter().take(SPACED_ELECTIONS_MAX).map(|ns| (*ns, None));
+    let events = Vec::from_iter(intervals.iter().copied().chain(spaced));
+    if (texts.iter().any(is_crowded) || drawing.axis.is_misleading(&intervals, &elections))
+        && let Some(axis) = BrokenAxis::evenly_spaced(&events, layout.left + 12.0, layout.end - 38.0)
     {
         drawing.axis = axis;
         texts = arrange(&drawing);

@@ -10,6 +10,7 @@
 //! | crash state | [`disk`]: the file operations, with the lost ones marked |
 //! | write without a quorum | [`quorum`]: each node at the response |
 //! | lock | [`lock`]: the holders over time |
+//! | any other on a cluster | [`lanes`]: each node's links, process and status after each step |
 //! | trace of the model | [`states`]: each node's term, role and log after each step |
 //!
 //! Pictures are drawn from the finding and the history, so they also appear when a report is rebuilt. Those with a time
@@ -28,6 +29,7 @@ use crate::{cluster_state, words};
 mod chart;
 mod cycle;
 mod disk;
+mod lanes;
 mod lock;
 mod prose;
 pub(crate) mod quorum;
@@ -36,6 +38,7 @@ mod states;
 mod watch;
 
 pub use disk::{FILE_OPERATIONS_FILE, FileOperationMark, FileOperationRow};
+pub use lanes::{LaneNode, LaneStep, NodeLanes, ProcessState, StepKind};
 pub use prose::finding_lines;
 pub use states::{TraceNode, TraceState, TraceStates};
 
@@ -104,11 +107,22 @@ pub(crate) fn render(report: &Report, events: &[Event], index: usize, extras: Fi
     let messages =
         messages.map(|sent| draw_wide_and_narrow("messages", |name, width| messages::inline_svg(name, &sent, width)));
     let states = extras.dir.zip(extras.trace).filter(|_| is_drawn);
+    let lanes = extras
+        .dir
+        .filter(|_| is_drawn)
+        .and_then(|dir| lanes::view(dir, index + 1));
+    let excerpts = crate::outage::split_context(finding).1;
+    let (story, mut excerpts): (Vec<_>, Vec<_>) = excerpts
+        .into_iter()
+        .partition(|(heading, _)| *heading == NodeLanes::STORY);
+    excerpts.retain(|(heading, _)| lanes.is_none() || *heading != NodeLanes::STEPS);
     let data = context! {
+        story => TemplateValue::from_iter(story.iter().flat_map(|(_, text)| text.lines()).map(sanitize_text)),
+        lanes => lanes.map(|lanes| context! { stepper => lanes.stepper, picture => lanes.picture }),
         states => states.and_then(|(dir, trace)| states::trace_states(dir, index + 1, trace)),
         sentence => TemplateValue::from_iter(prose::split_sentence_at_labels(finding).into_iter().map(sanitize_text)),
         context => extras.trace.is_none().then(|| sanitize_text(&prose::describe_faults_and_leaders(finding, report))),
-        excerpts => TemplateValue::from_iter(crate::outage::split_context(finding).1.into_iter().map(excerpt_view)),
+        excerpts => TemplateValue::from_iter(excerpts.into_iter().map(excerpt_view)),
         figure => figure.flatten().map(|figure| context! {
             html => TemplateValue::from_safe_string(figure.html),
             caption => sanitize_text(&figure.caption),

@@ -4,6 +4,7 @@
 
 use std::path::Path;
 
+use itertools::Itertools as _;
 use minijinja::{Value as TemplateValue, context};
 use serde::{Deserialize, Serialize};
 use tribunal_history::{Record, Sequence};
@@ -87,11 +88,13 @@ pub(super) fn trace_states(dir: &Path, number: usize, trace: &Sequence) -> Optio
                     Some(before) => before.nodes.get(position) != Some(node),
                     None => *id == step.from,
                 };
+                let cell = |text: String, is_leader: bool| context! { text, is_leader };
                 context! {
                     name => id.to_string(),
-                    term => node.term,
-                    role => sanitize_text(&node.role),
-                    is_leader => step.leaders.contains(id),
+                    cells => [
+                        cell(node.term.to_string(), false),
+                        cell(sanitize_text(&node.role), step.leaders.contains(id)),
+                    ],
                     is_changed,
                     log => log_view(node),
                 }
@@ -99,10 +102,15 @@ pub(super) fn trace_states(dir: &Path, number: usize, trace: &Sequence) -> Optio
             context! {
                 text => sanitize_text(&step.text),
                 nodes => TemplateValue::from_iter(nodes),
-                notes => TemplateValue::from_iter(state.notes.iter().take(ITEMS_MAX).map(|note| sanitize_text(note))),
+                notes => state.notes.iter().take(ITEMS_MAX).map(|note| sanitize_text(note)).join(" "),
             }
         });
-    Some(TemplateValue::from_iter(steps))
+    Some(context! {
+        heads => ["Term", "Role"],
+        steps => TemplateValue::from_iter(steps),
+        start => states.len(),
+        has_logs => true,
+    })
 }
 
 fn log_view(node: &TraceNode) -> TemplateValue {

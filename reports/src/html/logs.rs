@@ -38,7 +38,7 @@ const NEAR_NS: u64 = 3 * SECOND_NS;
 const LEADER_WORDS: [&str; 5] = ["leader", "master", "primary", "election", "failover"];
 
 /// Phrases with which well-known systems report a new leader.
-const NEW_LEADER: [&str; 8] = [
+pub const NEW_LEADER: [&str; 8] = [
     "became leader",
     "elected leader",
     "new leader",
