@@ -118,6 +118,8 @@ const REAL_WORLD: &[&str] = &[
     "runner/src/commands/quorum/",
     "runner/src/commands/search/",
     "runner/src/commands/shrink/processes.rs",
+    "runner/src/commands/shrink/tries.rs",
+    "runner/src/commands/shrink/walk.rs",
     "runner/src/commands/sweep/",
     "runner/src/execution/tour/",
     "runner/src/execution/triggers/live_tour.rs",

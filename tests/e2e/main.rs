@@ -49,6 +49,7 @@ mod setup;
 mod simulation_world;
 mod sql;
 mod ssh;
+mod status;
 #[path = "../support.rs"]
 mod support;
 mod trees;

@@ -2,11 +2,15 @@
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::process::Command;
 
+use tribunal_history::fault::FaultRole;
 use tribunal_history::operation::pair;
-use tribunal_history::{Ending, Event, Outcome, Phase, Record as _, Report, jsonl};
+use tribunal_history::{Ending, Event, FaultKind, Outcome, Phase, Record as _, Report, Schedule, jsonl};
 
 use crate::reference_store::{copy_store, edit_system_file, tribunal};
+use crate::support::program;
 
 const WALK: &str = "run --nemesis majority-walk --rate 60 --concurrency 1n --seed 1 --no-sensitivity";
 
@@ -32,8 +36,59 @@ fn vote_by_length_fails_with_the_moves_before_it() {
     let run = format!("{WALK} --system store.toml:bug=vote-by-length --time-limit 4m --liveness-bound 8s --fail-fast");
     let output = tribunal(dir.path(), 1, &run);
     assert!(
-        output.contains("The walk before the violation") && output.contains("cut off"),
+        output.contains("The steps before the violation") && output.contains("cut off"),
         "{output}"
+    );
+}
+
+#[test]
+fn shrink_cuts_a_long_walk_to_its_budget() {
+    let Some(dir) = copy_store("") else { return };
+    // A leader that the walk has cut off goes on serving reads.
+    let run = format!("{WALK} --system store.toml:bug=local-reads --time-limit 1h --fail-fast");
+    tribunal(dir.path(), 1, &run);
+
+    // A try with the original time limit would not end. Whether the failure recurs in so short a time is luck.
+    let output = Command::new(program())
+        .args(["shrink", "--trust", "--budget=15s"])
+        .current_dir(dir.path())
+        .output();
+    let output = output.expect("the binary runs");
+    assert!(matches!(output.status.code(), Some(0 | 2)), "{output:?}");
+    for entry in fs::read_dir(dir.path().join("runs/shrink")).expect("tries") {
+        let schedule = Schedule::load(&entry.expect("an entry").path().join("schedule.json"));
+        assert!(
+            schedule
+                .iter()
+                .flat_map(|one| &one.steps)
+                .all(|step| step.duration_ms <= 15_000)
+        );
+    }
+}
+
+#[test]
+fn walk_repeats_the_moves_of_a_sequence() {
+    let Some(dir) = copy_store("") else { return };
+    let moves = r#"
+        rest = "1h"
+        steps = [{ fault = "majority-walk", for = "5s" }]
+        moves = [{ connect = "with-leader", cut = "link-hold", until = "nothing", linger = 0.5 }]
+    "#;
+    fs::write(dir.path().join("moves.toml"), moves).expect("written");
+    let run = WALK.replace("majority-walk", "moves.toml");
+    let run = format!("{run} --system store.toml --time-limit 8s --min-ok 1 --liveness-bound 1m --json");
+    let report = Report::from_json(&tribunal(dir.path(), 0, &run)).expect("a report");
+
+    // The walk begins with a kill of the leader.
+    let inner = report.faults.iter().filter(|fault| fault.role() == FaultRole::WalkMove);
+    let kinds = Vec::from_iter(
+        inner
+            .map(|fault| fault.kind)
+            .skip_while(|kind| *kind == FaultKind::Kill),
+    );
+    assert!(
+        kinds.len() > 1 && kinds.iter().all(|kind| *kind == FaultKind::LinkHold),
+        "{kinds:?}"
     );
 }
 
@@ -45,7 +100,7 @@ fn store_without_failover_passes_only_if_it_promises_none() {
         "if self.role is Role.LEADER:\n            self._postpone_election()\n        elif",
         "if self.role is Role.LEADER or self.name != 'n1':\n            self._postpone_election()\n        elif",
     );
-    std::fs::write(dir.path().join("raft.py"), raft).expect("written");
+    fs::write(dir.path().join("raft.py"), raft).expect("written");
 
     let walk = format!("{WALK} --system store.toml --time-limit 4s --min-ok 1");
     let pause = walk.replace("majority-walk", "pause");

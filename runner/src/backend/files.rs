@@ -14,15 +14,19 @@ use tribunal_world_process::{own_executable, sha256_file};
 
 use crate::backend::{Test, recording};
 use crate::checks::history::CheckedHistory;
+use crate::checks::observations::Measurements;
 use crate::checks::observations::Observations;
 use crate::checks::run::FinishedRun;
 use crate::config::RunConfig;
+use crate::config::nemesis::moves::MadeMoves;
 use crate::config::spec::RunSpec;
 use crate::execution::recorder::Recorder;
 use crate::execution::{Progress, Stage};
+use crate::output::ClusterTraces;
 use crate::output::run_dir::RunDir;
 use crate::output::{RealNodes, RunError, Sources, evidence};
 use crate::verdict::outcome::ExitPolicy;
+use tribunal_history::status;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
 pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
@@ -146,6 +150,7 @@ pub(crate) fn check_and_report(
         remove_node_data(dir);
     }
     write_panics(dir, seen)?;
+    write_statuses_and_moves(dir, finished.measured, results.outcome())?;
     if let Some((probes, promise)) = finished.measured.quorum.as_ref().zip(spec.config.quorum) {
         let path = dir.path().join(ProbeTable::FILE);
         let table = probes.table(spec.clients.workload.name(), promise);
@@ -166,12 +171,37 @@ pub(crate) fn check_and_report(
         policy,
         Sources {
             real_nodes,
+            cluster: Some(ClusterTraces {
+                events: &events,
+                statuses: &finished.measured.statuses,
+                checks: spec.system.status_checks,
+            }),
             ..test.report_sources()
         },
     );
     test.backend.driver().attach(spec, dir.path(), &rendered.report, seen)?;
     rendered.write(dir, &events, &[])?;
     Ok(rendered.report)
+}
+
+/// Writes the changes of the nodes' statuses, and the moves from which `tribunal shrink` chooses.
+fn write_statuses_and_moves(dir: &RunDir, measured: &Measurements, outcome: RunOutcome) -> Result<(), RunError> {
+    let changes = measured.statuses.changes();
+    if !changes.is_empty() {
+        let path = dir.path().join(status::FILE);
+        let lines = status::to_json_lines(changes).map_err(io::Error::from);
+        lines
+            .and_then(|lines| replace(&path, &lines))
+            .map_err(RunError::write(path))?;
+    }
+
+    if outcome == RunOutcome::Violation && !measured.walk_moves.is_empty() {
+        let path = dir.path().join(MadeMoves::FILE);
+        MadeMoves::new(&measured.walk_moves)
+            .save(&path)
+            .map_err(RunError::write(path))?;
+    }
+    Ok(())
 }
 
 /// Writes the backtraces of the panics, if there were any.

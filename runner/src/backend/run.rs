@@ -41,7 +41,7 @@ use crate::execution::built_in_client::ActiveClient;
 use crate::execution::fail_fast::PeriodicCheck;
 use crate::execution::recorder::Recorder;
 use crate::execution::{ActiveRun, Progress, triggers};
-use crate::output::RunError;
+use crate::output::{RunError, describe_finding};
 use crate::support::waiting::{unless_stopped, with_timeout};
 use crate::verdict::outcome::ExitPolicy;
 
@@ -107,6 +107,7 @@ pub(crate) async fn run_test(
     let ((mut seen, mut measured), stall_max) = harness.scope(supervise(run, driver.run_cluster(run))).await;
     drop(logs);
 
+    measured.statuses = recorder.with_statuses(std::mem::take);
     measured.output = spec.checks.extensions.read_node_output(dir.path());
     measured.properties.extend(triggers::record::properties(dir.path()));
     if let Some(client) = &built_in {
@@ -185,6 +186,7 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
     let mut periodic = start_online_checks(run);
     let mut running = std::pin::pin!(running);
     let mut stall_max = Duration::ZERO;
+    let mut has_status_conflict = false;
     let end_workload = || run.ends_workload.store(true, Ordering::SeqCst);
 
     loop {
@@ -212,6 +214,15 @@ async fn supervise<T>(run: ActiveRun<'_>, running: impl Future<Output = T>) -> (
         // `--fail-fast` ends only the workload, so that the final reads still happen.
         for violation in recorder.violations() {
             progress.violated(&violation);
+            if run.spec.config.fail_fast {
+                end_workload();
+            }
+        }
+
+        let conflict = recorder.with_statuses(|log| log.safety_findings(run.spec.system.status_checks).next());
+        if let Some(finding) = conflict.filter(|_| !has_status_conflict) {
+            has_status_conflict = true;
+            progress.notice(&format!("VIOLATED: {}", describe_finding(&finding)));
             if run.spec.config.fail_fast {
                 end_workload();
             }

@@ -122,6 +122,7 @@ impl Test {
             file: self.backend.system_file(),
             node_names: &self.spec.system.node_names,
             real_nodes: None,
+            cluster: None,
         }
     }
 

@@ -20,6 +20,7 @@ pub mod replica_dumps;
 pub(crate) mod responses;
 pub(crate) mod run;
 pub(crate) mod servers;
+pub(crate) mod status;
 pub mod streamed;
 #[cfg(test)]
 pub(crate) mod tests;

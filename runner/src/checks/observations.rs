@@ -27,10 +27,12 @@ use crate::checks::load::{MachineLoad, format_percent};
 use crate::checks::partial_partitions::PartitionRound;
 use crate::checks::quorum::QuorumProbes;
 use crate::checks::replica_dumps::NodeDumps;
+use crate::checks::status::StatusLog;
 use crate::config::extensions::NodeOutput;
 use crate::support::counted;
 use crate::verdict::Assessed;
 use crate::verdict::{Assessment, BuiltInProperty, Cause, harness_status};
+use tribunal_nemesis::walk::plan::Move;
 
 /// Observations of the runner that are not in the history.
 #[derive(Clone, Debug, Default)]
@@ -127,6 +129,9 @@ pub(crate) struct Measurements {
     pub unreadable_keys: BTreeMap<NodeId, BTreeSet<String>>,
     /// True if all nodes were restarted at the end.
     pub has_final_restart: bool,
+    pub statuses: StatusLog,
+    /// The latest moves of the walks, each with its time in the history.
+    pub walk_moves: Vec<(u64, Move)>,
 }
 
 /// The result of making a majority depend on each follower.

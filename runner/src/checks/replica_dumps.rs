@@ -1,4 +1,4 @@
-//! Compares the contents of the nodes at the end, for systems that a file describes.
+//! Compares the contents of the nodes while there are no writes, for systems that a file describes.
 //!
 //! Clients of such a system may all be answered by the leader. The system's command `holds` asks each node alone, which
 //! shows replicas that differ, and which of them still has an element that no client can read any more.
@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 use itertools::Itertools as _;
 use tribunal_env::AsyncRuntime as _;
 use tribunal_history::text::listed;
+use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, Ending, Event, Finding, NodeId};
 use tribunal_reports::outage::add_excerpt;
 use tribunal_world_process::{Cluster, ToolRuntime};
@@ -38,6 +39,8 @@ pub struct NodeDumps {
     held: BTreeMap<NodeId, BTreeSet<String>>,
     /// Why the nodes could not be compared, for people.
     trouble: Option<String>,
+    /// The start of the comparison, if that was before the end of the run.
+    began_ns: Option<u64>,
 }
 
 impl NodeDumps {
@@ -64,6 +67,14 @@ impl NodeDumps {
                 return Some(found);
             }
             ToolRuntime::sleep(LOOK).await;
+        }
+    }
+
+    /// Marks the dumps as those of a comparison between two faults.
+    pub(crate) fn compared_from(self, time_ns: u64) -> Self {
+        Self {
+            began_ns: Some(time_ns),
+            ..self
         }
     }
 
@@ -112,12 +123,16 @@ impl NodeDumps {
         })
     }
 
-    /// Returns the finding that the nodes differ at the end of the run.
+    /// Returns the finding that the nodes differ. `time_ns` is the end of the run.
     pub fn finding(&self, time_ns: u64) -> Option<Finding> {
         let difference = self.describe_divergence().filter(|_| self.trouble.is_none())?;
-        let sentence = format!("The replicas diverged. At the end of the run, {difference}.");
+        let when = self.began_ns.map_or_else(
+            || "At the end of the run".to_owned(),
+            |ns| format!("From {} on", moment(ns)),
+        );
+        let sentence = format!("The replicas diverged. {when}, {difference}.");
         let mut finding = Finding::new("members-agree", AnomalyClass::MembersDiffer, sentence);
-        finding.time_ns = time_ns;
+        finding.time_ns = self.began_ns.unwrap_or(time_ns);
         self.add_differences(&mut finding);
         Some(finding)
     }
@@ -200,7 +215,7 @@ pub(crate) mod tests {
         let lines = held.map(|lines| lines.iter().map(|line| (*line).to_owned()).collect());
         NodeDumps {
             held: (1..).map(NodeId).zip(lines).collect(),
-            trouble: None,
+            ..NodeDumps::default()
         }
     }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use tribunal_history::{FaultKind, Schedule};
 use tribunal_workload::Mix;
 use tribunal_workload::definition::Protocol;
-use tribunal_world_process::system::file::Timeouts;
+use tribunal_world_process::system::file::{StatusChecks, Timeouts};
 use tribunal_world_process::{NetworkMode, System};
 
 use crate::config::client::ClientChoice;
@@ -213,6 +213,10 @@ pub(crate) struct SystemTraits {
     pub value_bytes: Option<u32>,
     /// The network that the system file asks for.
     pub network: Option<NetworkMode>,
+    /// True if the system file has `status`.
+    pub has_status: bool,
+    /// The checks that the statuses of the nodes must pass. A simulation has an auditor instead.
+    pub status_checks: StatusChecks,
     /// True if the system file has `holds`.
     pub can_dump_replicas: bool,
     pub replica_comparison: ReplicaComparison,
@@ -269,6 +273,8 @@ impl SystemTraits {
             takes_catchup_entries: false,
             value_bytes: None,
             network: None,
+            has_status: false,
+            status_checks: StatusChecks::NONE,
             can_dump_replicas: false,
             replica_comparison: ReplicaComparison::Continuous,
             disk: DiskModel::Real,

@@ -17,6 +17,7 @@ use crate::config::capabilities::{DiskModel, SystemTraits};
 use crate::config::extensions::Extensions;
 use crate::config::nemesis::trigger_set::{KILL, TriggerSet};
 use crate::config::{Check, ClientFactory, Entries, Fault, RunConfig};
+use tribunal_nemesis::walk::plan::Move;
 
 /// A run with every name looked up and every default filled in.
 #[derive(Clone)]
@@ -115,6 +116,8 @@ pub(crate) struct NemesisSpec {
     pub exclusions: Vec<Exclusion>,
     /// The user's sequence, from which `fixed_schedule` was drawn.
     pub sequence: Option<DrawnSequence>,
+    /// The moves of each round of a walk. If there are none, the seed chooses them.
+    pub walk_moves: Vec<Move>,
     pub triggers: TriggerSet,
     /// Present if the faults wait for the store, which extends the time limit.
     pub adaptive_timing: Option<TimingBounds>,
@@ -374,6 +377,7 @@ impl NemesisSpec {
             overlap: 1,
             exclusions: Vec::new(),
             sequence: None,
+            walk_moves: Vec::new(),
             triggers: TriggerSet::default(),
             adaptive_timing: None,
         }

@@ -26,8 +26,10 @@ use tribunal_nemesis::NemesisRecorder;
 use tribunal_workload::{Completion, Recorder as WorkloadRecorder};
 use tribunal_world::ClusterRecorder;
 
+use crate::checks::status::StatusLog;
 use crate::support::nanos;
 use crate::support::threads::lock;
+use tribunal_history::status::{Status, StatusSample};
 
 /// The first number for faults that the nemesis does not inject, far above those that it uses.
 const UNSCHEDULED_STEP_MIN: u32 = 1_000_000_000;
@@ -75,6 +77,7 @@ struct RecordingState {
     /// The kind of each active fault, by its step.
     active_faults: BTreeMap<u32, FaultKind>,
     unscheduled_steps: u32,
+    statuses: StatusLog,
 }
 
 /// Checks the history while it is recorded.
@@ -247,6 +250,11 @@ impl Recorder {
         listeners.retain(|(_, earlier)| !earlier.is_closed());
         listeners.push((node, sender));
         receiver
+    }
+
+    /// Calls `inspect` with the statuses so far. It must not use the recorder.
+    pub(crate) fn with_statuses<T>(&self, inspect: impl FnOnce(&mut StatusLog) -> T) -> T {
+        inspect(&mut self.lock().statuses)
     }
 
     pub(crate) fn invocation_count(&self) -> u64 {
@@ -465,6 +473,12 @@ impl ClusterRecorder for Recorder {
                 detail: detail.to_owned(),
             })
         });
+    }
+
+    fn status(&self, node: NodeId, incarnation: Incarnation, status: &Status) {
+        let mut state = self.lock();
+        let sample = StatusSample::new(nanos(self.elapsed()), node, incarnation, status.clone());
+        state.statuses.add(sample);
     }
 
     fn leader(&self, node: NodeId, term: Term) {

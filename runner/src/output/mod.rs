@@ -16,7 +16,7 @@ use tribunal_history::{Event, Report, Sequence};
 pub(crate) use self::exceptions::SurvivedException;
 #[cfg(feature = "bundled")]
 pub(crate) use self::render::first_line;
-pub(crate) use self::render::{RealNodes, Sources, describe_finding, headline, property, sentence};
+pub(crate) use self::render::{ClusterTraces, RealNodes, Sources, describe_finding, headline, property, sentence};
 pub(crate) use self::results::{Course, RenderedTest, TestResults};
 use self::run_dir::{RunDir, RunDirError};
 

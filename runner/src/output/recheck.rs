@@ -11,10 +11,12 @@ use tribunal_history::{Event, Manifest, Record as _, Report, Value};
 use tribunal_reports::{FaultSuccesses, plural, shell_word};
 
 use crate::checks::evaluate::{Evaluation, ObservedTest, StoredHistory};
+use crate::checks::status::StatusLog;
 use crate::checks::streamed::HistoryCounts;
 use crate::config::CheckResult;
 use crate::config::model::ModelResult;
 use crate::config::settings::CoverageFlags;
+use crate::output::ClusterTraces;
 use crate::output::run_dir::RunDir;
 use crate::output::{Sources, TestResults};
 use crate::support::program::program;
@@ -23,6 +25,7 @@ use crate::verdict::Assessed;
 use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::untested::CoverageGap;
 use crate::verdict::{caveat_property, enough_operations_property, sensitivity, unseen};
+use tribunal_world_process::system::file::StatusChecks;
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
 pub(crate) const SHORT_HISTORY: u64 = 20;
@@ -246,7 +249,17 @@ pub fn write_with(
         _ => super::report::annotate,
     };
     let shown = extras.timeline.map_or(events, |part| &part.events);
-    let mut rendered = draft.render(policy, Sources::default());
+    let statuses = StatusLog::default();
+    let sources = Sources {
+        // Only a run of Tribunal has recorded what its faults did to the nodes.
+        cluster: source.manifest.map(|_| ClusterTraces {
+            events: shown,
+            statuses: &statuses,
+            checks: StatusChecks::NONE,
+        }),
+        ..Sources::default()
+    };
+    let mut rendered = draft.render(policy, sources);
     rendered
         .write_annotated(&dir, (shown, annotate), &[])
         .with_context(|| format!("cannot write the report of {} operations", grouped(operations)))?;

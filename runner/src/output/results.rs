@@ -8,13 +8,14 @@ use tribunal_history::crash::NodeExit;
 use tribunal_history::reason::{Reasons, StoredReasons};
 use tribunal_history::report::{FaultSummary, FunctionCounts, LeaderSpan, RunOutcome, RunSummary};
 use tribunal_history::{Event, FaultKind, Finding, Record, Report, Sequence};
-use tribunal_reports::Annotate;
+use tribunal_reports::{Annotate, NodeLanes};
 
 use super::exceptions::SurvivedException;
 use super::run_dir::RunDir;
 use super::{RunError, write_annotated_report};
 use crate::verdict::outcome::decide;
 use crate::verdict::{Assessed, Cause, StoredAssessment, TestFailure};
+use tribunal_history::file::replace;
 
 /// Everything that a test has found. [`TestResults::render`] turns it into a report.
 #[derive(Clone, Debug)]
@@ -83,6 +84,8 @@ pub(crate) struct RenderedTest {
     /// In the order of the report's.
     pub properties: Vec<Assessed>,
     pub failures: Vec<TestFailure>,
+    /// The lanes of the first findings, until they are written.
+    pub lanes: Vec<Option<NodeLanes>>,
     pub course: Course,
 }
 
@@ -110,6 +113,7 @@ impl RenderedTest {
             report,
             properties,
             failures: file.failures,
+            lanes: Vec::new(),
             course: file.course,
         })
     }
@@ -133,6 +137,14 @@ impl RenderedTest {
         };
         let path = dir.path().join(StoredReasons::FILE);
         file.save(&path).map_err(RunError::write(path))?;
+        for (number, lanes) in (1..).zip(std::mem::take(&mut self.lanes)) {
+            let Some(lanes) = lanes else { continue };
+            let directory = dir.path().join(format!("findings/{number}"));
+            let path = directory.join(NodeLanes::FILE);
+            let written =
+                std::fs::create_dir_all(&directory).and_then(|()| replace(&path, lanes.to_json_line().as_bytes()));
+            written.map_err(RunError::write(path))?;
+        }
         write_annotated_report(&mut self.report, dir, timeline, traces)
     }
 }

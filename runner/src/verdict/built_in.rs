@@ -32,6 +32,7 @@ built_in! {
     Durability: Safety, "durability", "Acknowledged writes are present at the end";
     Conditions: Safety, "conditions", "Conditional requests are decided by their condition";
     MembersAgree: Safety, "members-agree", "All replicas have the same data";
+    OneLeader: Safety, "one-leader", "At most one node leads each term";
     Quorum: Safety, "acknowledged-on-quorum", "Writes commit only on a quorum";
     QuorumDurability: Safety, "acknowledged-writes-proved", "Each acknowledged write was durable on a majority";
     ProtocolInvariant: Safety, "", "";
@@ -39,6 +40,7 @@ built_in! {
     NoPanic: Safety, "no-panic", "No task of the store panics";
     Recovery: Liveness, "progress-after-heal", "Every node recovers after the faults end";
     Followers: Liveness, "followers", "The followers can take over";
+    FollowersCatchUp: Liveness, "followers-catch-up", "Connected followers catch up with the leader";
     MaxOutage: Liveness, "max-outage", "The cluster serves while a minority is faulty";
     SlowLinks: Liveness, "slow-links", "The cluster makes progress on slow links";
     PartialPartitions: Liveness, "partial-partitions", "A connected majority serves";
@@ -53,6 +55,7 @@ built_in! {
     Swaps: Coverage, "swaps", "Conditional writes succeeded";
     Ranges: Coverage, "ranges", "Ranges were read";
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
+    Replicas: Coverage, "replicas", "The replicas were compared";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FollowerReads: Coverage, "follower-reads", "Reads reached the followers";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
@@ -159,7 +162,7 @@ impl BuiltInProperty {
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
             (_, [Vacuous]) => matches!(
                 self,
-                Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster | Self::WithinLimits
+                Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster | Self::WithinLimits | Self::Replicas
             ),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
             (_, outcomes) => outcomes == [Pass, Fail, Vacuous],

@@ -164,8 +164,12 @@ pub(crate) fn identify_failures(
     let own = findings.iter().enumerate().filter(|(_, finding)| !is_example(finding));
     let own = own.sorted_by_key(|(_, finding)| match finding.class {
         // The probes come last, and must not rename what a baseline knows from the run before them.
-        AnomalyClass::BrokenPromise if !is_from_probe(finding) => (false, finding.time_ns),
-        _ => (true, 0),
+        AnomalyClass::BrokenPromise if !is_from_probe(finding) => (0, finding.time_ns),
+        // Whether a sample shows a divergence before a client does is luck.
+        AnomalyClass::MembersDiffer if finding.operations.is_empty() => (3, 0),
+        // A finding with a narrow name says most.
+        AnomalyClass::NotLinearizable if finding.key.is_some() && finding.property == findings[0].property => (2, 0),
+        _ => (1, 0),
     });
 
     let mut failures = Vec::new();
@@ -222,6 +226,21 @@ pub(crate) fn identify_failures(
         .into_iter()
         .unique_by(|failure| failure.id.to_string())
         .collect()
+}
+
+/// Returns the properties whose violation shows the same bug as one of `property`. With a status, a run ends at whichever
+/// of them a sample or a client happens to see first.
+#[cfg(feature = "bundled")]
+pub(crate) fn equivalent_properties(property: &str, has_status: bool) -> Vec<&str> {
+    let symptoms = [
+        "linearizable",
+        BuiltInProperty::MembersAgree.id(),
+        BuiltInProperty::OneLeader.id(),
+    ];
+    match has_status && symptoms.contains(&property) {
+        true => symptoms.into(),
+        false => vec![property],
+    }
 }
 
 /// Returns true for the finding of a quorum probe. Unlike the auditor of a simulation, a probe knows no log entry.

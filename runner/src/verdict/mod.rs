@@ -19,6 +19,8 @@ pub(crate) use self::assessed::{Assessed, StoredAssessment};
 pub(crate) use self::assessment::{Assessment, Excuse, Gap, caveat_property, harness_status, measurement_property};
 pub(crate) use self::built_in::BuiltInProperty;
 pub(crate) use self::cause::{Cause, NO_ERROR, WORDS_SHOWN, stable_words};
+#[cfg(feature = "bundled")]
+pub(crate) use self::failure::equivalent_properties;
 pub(crate) use self::failure::{FailureId, TestFailure, identify_failures, is_from_probe};
 pub(crate) use self::judgement::{consistency_property, enough_operations_property};
 pub use self::judgement::{strongest, unseen};

@@ -4,23 +4,32 @@ use tribunal_history::{AnomalyClass, Finding};
 
 use super::BuiltInProperty;
 
-/// Orders findings from cause to symptom. The first is a violated invariant of the protocol, if one precedes everything
-/// that clients saw. Findings with operations follow in the checker's order, which is the simplest first,
-/// except for a lost update under a lock.
+/// Orders findings from cause to symptom. The first is a violated invariant of the protocol or a divergence, if one precedes
+/// everything that clients saw. Findings with operations follow in the checker's order, which is the earliest or the
+/// smallest first, except for a lost update under a lock.
 pub(crate) fn sort_causes_first(findings: &mut [Finding]) {
     let is_internal = |finding: &Finding| finding.operations.is_empty() || finding.picture.is_some();
     let seen_by_clients = findings.iter().filter(|finding| !is_internal(finding));
+    let first_request = seen_by_clients
+        .clone()
+        .next()
+        .and_then(|finding| finding.operations.iter().map(|one| one.invoked_ns).min());
     let first_seen_ns = seen_by_clients.map(|finding| finding.time_ns).min();
     // An update under a lock is lost because two clients held it.
     let is_symptom = |finding: &Finding| finding.property == "lock" && finding.class == AnomalyClass::LostUpdate;
+    let is_early = |finding: &Finding| first_seen_ns.is_none_or(|ns| finding.time_ns <= ns);
+    // A later divergence is a part of that finding's story.
+    let precedes_requests =
+        |finding: &Finding| is_early(finding) && first_request.is_none_or(|ns| finding.time_ns < ns);
     findings.sort_by_key(|finding| match (is_internal(finding), finding.class) {
         // Saved tests and baselines know such a failure by what its clients saw.
-        _ if finding.property == BuiltInProperty::QuorumDurability.id() => 5,
-        (true, AnomalyClass::BrokenPromise) if first_seen_ns.is_none_or(|ns| finding.time_ns <= ns) => 0,
-        (false, _) if is_symptom(finding) => 2,
-        (false, _) => 1,
-        (true, AnomalyClass::BrokenPromise) => 3,
-        (true, _) => 4,
+        _ if finding.property == BuiltInProperty::QuorumDurability.id() => (5, 0),
+        (true, AnomalyClass::BrokenPromise) if is_early(finding) => (0, finding.time_ns),
+        (true, AnomalyClass::MembersDiffer) if precedes_requests(finding) => (0, finding.time_ns),
+        (false, _) if is_symptom(finding) => (2, 0),
+        (false, _) => (1, 0),
+        (true, AnomalyClass::BrokenPromise) => (3, 0),
+        (true, _) => (4, 0),
     });
 }
 

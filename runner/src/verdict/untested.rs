@@ -94,6 +94,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Ass
         (BuiltInProperty::BareQuorum, "recovery by a bare quorum"),
         (BuiltInProperty::Followers, "the followers"),
         (BuiltInProperty::FollowerReads, "reads on followers"),
+        (BuiltInProperty::Replicas, "the replicas' data"),
         (BuiltInProperty::WithinLimits, "defaults that exceed your limits"),
         (BuiltInProperty::PrivateNetwork, "the private network"),
         (BuiltInProperty::CrashTests, "crash states"),

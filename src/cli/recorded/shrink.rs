@@ -113,13 +113,29 @@ pub fn run(args: ShrinkArgs) -> CommandResult {
     let failed = shrunk.confirmed;
     let of = shrunk.confirmations;
     let rate = (of > 0).then(|| format!("; the smaller test failed {failed} of {of} times"));
-    answer!("from {before} to {after} in {runs}{}", rate.unwrap_or_default());
+    match shrunk.walk() {
+        Some(_) if before == after => answer!("shortened the walk in {runs}"),
+        _ => answer!("from {before} to {after} in {runs}{}", rate.unwrap_or_default()),
+    }
     print_faults(&shrunk.steps);
     for trigger in &shrunk.triggers {
         answer!("  --trigger {}", tribunal_reports::shell_word(trigger));
     }
     if shrunk.steps.is_empty() && shrunk.triggers.is_empty() {
         answer!("{NEEDS_NO_FAULTS}");
+    } else if let Some(walk) = shrunk.walk() {
+        let rate = format!(
+            "{} in {} s",
+            counted(walk.failures as usize, "time"),
+            walk.walked.as_secs().max(1)
+        );
+        match walk.moves {
+            0 => answer!("no few moves failed sooner than the whole walk, which failed {rate}"),
+            moves => answer!(
+                "the walk repeats {} in rounds, which failed {rate}",
+                counted(moves, "move")
+            ),
+        }
     } else if is_interrupted && shrunk.ran_out_of_time() {
         answer!("some of these faults may be unnecessary");
     } else if shrunk.ran_out_of_time() {

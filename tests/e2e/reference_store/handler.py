@@ -2,6 +2,7 @@
 
 import os
 import threading
+import zlib
 
 from bugs import Bug
 from machine import READS, WRITES
@@ -28,6 +29,9 @@ class Handler:
                     return node.on_request(request)
             case "leader":
                 return {"type": "leader_ok", "leader": node.leader}
+            case "status":
+                with node.lock:
+                    return {"type": "status_ok", "value": self._status()}
             case "holds":
                 with node.lock:
                     return {"type": "holds_ok", "value": node.machine.dump()}
@@ -40,6 +44,11 @@ class Handler:
                 return self._route(request, may_forward=True)
             case _:
                 return Error.MALFORMED.response()
+
+    def _status(self) -> Message:
+        node = self._node
+        digest = zlib.crc32(repr(sorted(node.machine.values.items())).encode())
+        return {"role": node.role.name, "term": node.term, "applied": node.machine.applied[1], "digest": digest}
 
     def _route(self, request: Message, may_forward: bool) -> Message:
         if Bug.UNLOCKED_COMPARE.is_on and self._node.role is Role.LEADER and request["type"] in WRITES:

@@ -17,7 +17,7 @@ use tribunal_reports::shell_word;
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::cluster::observer::keep_all_writes;
 use tribunal_world_process::network::PRIVATE_FAULTS;
-use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route};
+use tribunal_world_process::system::file::{ApiSettings, ClientKind, Nodes, Route, StatusChecks};
 use tribunal_world_process::{ClusterConfig, DiskMode, NetworkMode, System, SystemFile, helper};
 
 #[cfg(feature = "bundled")]
@@ -73,6 +73,7 @@ impl BackendDriver for System {
         traits.takes_catchup_entries = self.keeps_entries();
         traits.network = NetworkMode::of(self);
         traits.can_probe_quorum = true;
+        traits.status_checks = StatusChecks::default().for_etcd_api();
         traits.quorum = Some(QuorumPromise::Durable);
         traits.program = Some(self.program().to_owned());
         match self {
@@ -325,6 +326,12 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     traits.has_versions = details.has_versions();
     traits.start_timeout = details.timeouts.start;
     traits.is_embedded = details.is_embedded();
+    traits.has_status = details.has_status();
+    traits.status_checks = match file.client {
+        ClientKind::Etcd(_) if !details.has_status_command() => details.status_checks().for_etcd_api(),
+        _ if details.has_status() => details.status_checks(),
+        _ => StatusChecks::NONE,
+    };
     let more_guarantees = details.more_guarantees().to_vec();
     traits.value_bytes = details.value_bytes();
     traits.node_names = details.compose.map(|compose| compose.services).unwrap_or_default();
@@ -336,9 +343,9 @@ fn fill_traits_from_file(file: &SystemFile, traits: &mut SystemTraits) {
     }
     traits.guarantees.extend(more_guarantees);
     traits.read_share = details.read_share;
-    traits.leadership = match file.leader {
-        Some(_) => Leadership::Named,
-        None => Leadership::Unknown,
+    traits.leadership = match file.leader.is_some() || traits.has_status {
+        true => Leadership::Named,
+        false => Leadership::Unknown,
     };
     traits.replica_comparison = ReplicaComparison::Never;
     if let Nodes::Running(_) = file.nodes {

@@ -27,7 +27,7 @@ use crate::config::planted;
 use crate::execution::phases::{PhaseRunner, partial_partitions};
 use crate::execution::recorder::{ClosedRecording, Recorder};
 use crate::execution::{Progress, Quiet, Stage};
-use crate::output::{RenderedTest, RunError, Sources};
+use crate::output::{ClusterTraces, RenderedTest, RunError, Sources};
 use crate::support::nanos;
 use crate::verdict::Cause;
 use crate::verdict::outcome::ExitPolicy;
@@ -144,7 +144,15 @@ pub(crate) fn render_in_memory(
         load: &MachineLoad::default(),
     };
     let results = test.evaluate(Path::new(""), finished, checked);
-    (results.render(policy, Sources::default()), events, clients, ended)
+    let sources = Sources {
+        cluster: Some(ClusterTraces {
+            events: &events,
+            statuses: &measured.statuses,
+            checks: test.spec.system.status_checks,
+        }),
+        ..Sources::default()
+    };
+    (results.render(policy, sources), events, clients, ended)
 }
 
 /// Runs a test in virtual time, and passes every event that its nodes record to `observer`. It checks nothing.
@@ -338,6 +346,7 @@ fn simulate(
     };
     let measured = Measurements {
         exits: world.crashes(),
+        statuses: recorder.with_statuses(std::mem::take),
         panic_cause: simulator.findings().0.first().map(panic_cause),
         ..measured.take()
     };

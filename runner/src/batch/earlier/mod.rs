@@ -83,6 +83,7 @@ pub fn failures(report: &Report, nemesis: &str) -> Vec<Failure> {
     }
 
     let test = RenderedTest {
+        lanes: Vec::new(),
         failures: identify_failures(&properties, &report.findings, &[]),
         report: report.clone(),
         properties,

@@ -8,7 +8,7 @@ use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
 use crate::checks::liveness::{Recovery, STALL_MAX};
 use crate::checks::run::FinishedRun;
-use crate::checks::{exercised, observations, quorum};
+use crate::checks::{exercised, observations, quorum, status};
 use crate::config::CheckResult;
 use crate::config::check::with_distinct_ids;
 use crate::verdict::Assessed;
@@ -162,6 +162,9 @@ fn replicas(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> {
     if let Some(dumps) = &seen.holdings {
         properties.push(dumps.assess());
         findings.extend(dumps.finding(events.last().map_or(0, Event::time_ns)));
+    }
+    if let Ok(live) = test.live_run {
+        status::add_properties(live.run, events, properties, findings);
     }
     properties.extend(seen.acknowledged.as_ref().map(Assessed::from));
     Ok(())

@@ -19,7 +19,7 @@ use crate::config::quorum::QuorumPromise;
 use crate::config::resolve::crash_test::{CLUSTER_TIME_LIMIT, chosen_flags};
 use crate::config::settings::is_switch;
 use crate::config::{Registry, RunConfig};
-use crate::verdict::BuiltInProperty;
+use crate::verdict::{BuiltInProperty, equivalent_properties};
 
 /// The accepted probability that all repetitions miss the failure.
 const MISS_PROBABILITY: f64 = 0.01;
@@ -82,6 +82,7 @@ pub struct Regression {
     headline: String,
     /// The property whose violation counts as the same failure.
     property: String,
+    has_status: bool,
     flags: BTreeMap<String, String>,
     /// The system with its secrets, which `flags` lack.
     system: Option<String>,
@@ -152,6 +153,7 @@ impl Regression {
                 .take(HEADLINE_CHARS_MAX)
                 .collect(),
             property,
+            has_status: test.spec.system.has_status,
             flags,
             system: settings.system,
             runs_dir: settings.runs_dir,
@@ -187,6 +189,7 @@ impl Regression {
             ..saved.with_limits(limits)
         };
 
+        let symptoms = equivalent_properties(&self.property, self.has_status);
         let mut rate = FailureRate::default();
         for _ in 0..runs.saturating_mul(2) {
             if rate.runs >= runs || rate.is_deterministic {
@@ -209,7 +212,8 @@ impl Regression {
                     .iter()
                     .any(|one| one.id == self.property && one.verdict == verdict)
             };
-            let is_violated = has(Outcome::Fail);
+            let mut failed = report.properties.iter().filter(|one| one.verdict == Outcome::Fail);
+            let is_violated = failed.any(|one| symptoms.contains(&one.id.as_str()));
             if !is_violated && (has(Outcome::Unknown) || has(Outcome::Vacuous)) {
                 continue;
             }
@@ -227,7 +231,8 @@ impl Regression {
 
     /// A run that ends at its first anomaly has no final phases, in which other kinds of failure show.
     fn fails_fast(&self) -> bool {
-        ["linearizable", "crash-recovery"].contains(&self.property.as_str())
+        self.property == "crash-recovery"
+            || equivalent_properties(&self.property, self.has_status).contains(&"linearizable")
     }
 
     /// Appends the table to the campaign file.
@@ -317,6 +322,7 @@ mod tests {
             ("final-restart", "true"),
         ];
         let mut regression = Regression {
+            has_status: false,
             campaign: directory.path().join("c.toml"),
             name: "stale-read-7".to_owned(),
             headline: "stale read".to_owned(),

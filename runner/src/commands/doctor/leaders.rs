@@ -2,6 +2,7 @@
 
 use itertools::Itertools as _;
 use tribunal_history::NodeId;
+use tribunal_history::status::Status;
 use tribunal_history::text::listed;
 use tribunal_world_process::cluster::LeaderAnswer;
 
@@ -18,6 +19,8 @@ pub(super) enum LeaderProblem {
         "{0} may never have joined the cluster: `leader` names no node there ({1}); check the logs, and set `node.wait_for_leader` if a join came too early"
     )]
     NotJoined(String, String),
+    #[error("`status` fails on {0}: {1}")]
+    NoStatus(NodeId, String),
 }
 
 /// Returns the leader. In a sharded store, several nodes may say that they lead, unless it `has_one_leader`.
@@ -51,6 +54,44 @@ pub(super) fn agreed_leader(answers: &[(NodeId, LeaderAnswer)], has_one_leader: 
         return Err(LeaderProblem::NotJoined(listed(silent), reason));
     }
     Ok(leader)
+}
+
+/// Says which fields the nodes report, and returns whether they have named a leader.
+pub(super) fn describe_statuses(
+    responses: &[(NodeId, Result<Status, String>)],
+) -> Result<(String, bool), LeaderProblem> {
+    let statuses = responses.iter().map(|(node, response)| match response {
+        Ok(status) => Ok((*node, status)),
+        Err(error) => Err(LeaderProblem::NoStatus(*node, error.clone())),
+    });
+    let statuses: Vec<_> = statuses.try_collect()?;
+    let has = |field: fn(&Status) -> bool| statuses.iter().any(|(_, status)| field(status));
+
+    let answers = statuses.iter().map(|(node, status)| match status.leader {
+        Some(leader) if leader != *node => (*node, LeaderAnswer::Names(leader)),
+        _ if status.leads(*node) => (*node, LeaderAnswer::Itself),
+        _ => (*node, LeaderAnswer::Unknown("its `status` names none".to_owned())),
+    });
+    // A status whose only field is a leader is empty until there is one.
+    let expects_leader = has(|status| status.role.is_some()) || !has(|status| status.progress().is_some());
+    let leader = expects_leader
+        .then(|| agreed_leader(&answers.collect_vec(), true))
+        .transpose()?;
+
+    let fields = [
+        ("a leader", leader.is_some()),
+        ("`term`", has(|status| status.term.is_some())),
+        ("`last`", has(|status| status.last.is_some())),
+        ("`commit`", has(|status| status.commit.is_some())),
+        ("`applied`", has(|status| status.applied.is_some())),
+        ("`digest`", has(|status| status.digest.is_some())),
+    ];
+    let named = |wanted: bool| listed(fields.iter().filter(|(_, has)| *has == wanted).map(|(name, _)| name));
+    let description = match fields.iter().all(|(_, has)| *has) {
+        true => format!("`status` has {}", named(true)),
+        false => format!("`status` has {}, and lacks {}", named(true), named(false)),
+    };
+    Ok((description, leader.is_some()))
 }
 
 #[cfg(test)]

@@ -27,7 +27,7 @@ use super::functions::{
     FailedRequest, advice_for_client_kind, allowed_staleness, check_functions, read_contains, stale_read_remedy,
     written_value,
 };
-use super::leaders::{LeaderProblem, agreed_leader};
+use super::leaders::{LeaderProblem, agreed_leader, describe_statuses};
 use super::test_client::{OpResult, TRIES, TestClient, recovery_timeout};
 use crate::backend::process::start_notices::with_notices;
 use crate::config::extensions::Extensions;
@@ -37,6 +37,9 @@ use crate::execution::recorder::Recorder;
 use crate::output::run_dir::RunDir;
 use crate::support::threads::block_on_until;
 use crate::support::{STAMP, counted};
+
+/// The time for which a `status` without a leader is asked again.
+const FIRST_ELECTION_WAIT: Duration = Duration::from_secs(4);
 
 /// Time in which a restarted node that has kept a write is expected to show it.
 const REPLAY_TIME: Duration = Duration::from_secs(5);
@@ -170,7 +173,7 @@ pub fn check_system(
             bypass_before_restart: None,
         };
         let ready_at = SystemTime::now();
-        let is_one_cluster = check.check_leader_agreement().await;
+        let is_one_cluster = check.check_leader_agreement().await && check.check_status().await;
 
         // A built-in client is set up for one workload.
         let only = file.details()?.api.map(|api| api.options.workload);
@@ -313,6 +316,41 @@ impl SystemCheck<'_> {
             Err(problem) => self.report_problem(&problem.to_string()),
         }
         matches!(result, Ok(_) | Err(LeaderProblem::NoLeader(_)))
+    }
+
+    /// Checks that every node returns a status, if the file has one. Returns false if the nodes are not one cluster.
+    async fn check_status(&mut self) -> bool {
+        if !self.file.details().is_ok_and(|details| details.has_status()) {
+            return true;
+        }
+
+        let began = Instant::now();
+        let result = loop {
+            let mut statuses = Vec::new();
+            for node in self.serving_nodes() {
+                statuses.push((node, self.cluster.ask_for_status(self.file, node).await));
+            }
+            let result = describe_statuses(&statuses);
+            let patience = match result {
+                Ok((_, true)) => Duration::ZERO,
+                // The status may have no such field, or the first election may not be over.
+                Ok((_, false)) => FIRST_ELECTION_WAIT,
+                Err(_) => recovery_timeout(&self.timeouts),
+            };
+            if began.elapsed() >= patience {
+                break result;
+            }
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        };
+
+        match &result {
+            Ok((description, _)) => self.report_step(Status::Ok, description),
+            Err(problem) => self.report_problem(&problem.to_string()),
+        }
+        !matches!(
+            result,
+            Err(LeaderProblem::Disagreement(_) | LeaderProblem::NotJoined(..))
+        )
     }
 
     async fn ask_for_leader(&self) -> Result<NodeId, LeaderProblem> {

@@ -32,6 +32,8 @@ mod issued;
 pub mod processes;
 mod random_subsets;
 pub(crate) mod sequence;
+mod tries;
+mod walk;
 
 /// Sizes at which a run is small enough to be read; a larger one is worth many runs.
 const OPERATIONS_GOAL: usize = 10;

@@ -5,7 +5,8 @@
 //! and how often each run without one of its faults did not.
 //!
 //! Triggers are shrunk like faults. A search for crash points is first replaced by the triggers of its last scenario
-//! before the finding, and if those do not fail, by a trigger for each point that it tried.
+//! before the finding, and if those do not fail, by a trigger for each point that it tried. A walk has a
+//! search of its own, in `walk`.
 #![expect(clippy::disallowed_methods, reason = "the budget is real time")]
 
 use std::path::{Path, PathBuf};
@@ -14,10 +15,13 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 use itertools::Itertools as _;
 use tribunal_checker::minimise::smallest;
-use tribunal_history::report::RunOutcome;
 use tribunal_history::{Manifest, Record as _, Report, Schedule, Step};
-use tribunal_nemesis::walk;
+use tribunal_nemesis::walk::is_walk;
 
+use super::tries::{AFTERMATH, FaultSource, Reproduction, Tries, failure_time, split_steps_and_triggers};
+use super::walk::FailedWalk;
+#[doc(hidden)]
+pub use super::walk::WalkSummary;
 use crate::backend::Test;
 use crate::backend::simulation::record;
 use crate::commands::TestRunner;
@@ -28,15 +32,13 @@ use crate::config::{Registry, RunConfig};
 use crate::execution::triggers::record as trigger_record;
 use crate::execution::triggers::record::TriggerRecord;
 use crate::support::counted;
+use tribunal_nemesis::walk::plan::Move;
 
 /// Number of runs without a failure after which a schedule counts as passing.
 pub const TRIES: u32 = 3;
 
 /// Number of runs of the smaller schedule at the end.
 const CONFIRMATIONS: u32 = 5;
-
-/// Time between the last fault and the end of a run, in which its effects show.
-pub(super) const AFTERMATH: Duration = Duration::from_secs(3);
 
 /// The result of [`shrink`].
 #[derive(Clone, Debug)]
@@ -61,6 +63,7 @@ pub struct ShrinkResult {
     pub failure: Option<(String, PathBuf)>,
     command: String,
     ran_out_of_time: bool,
+    walk: Option<WalkSummary>,
 }
 
 impl ShrinkResult {
@@ -68,6 +71,12 @@ impl ShrinkResult {
     #[doc(hidden)]
     pub fn ran_out_of_time(&self) -> bool {
         self.ran_out_of_time
+    }
+
+    /// Returns how the walk has shrunk, if the smaller test is one.
+    #[doc(hidden)]
+    pub fn walk(&self) -> Option<WalkSummary> {
+        self.walk
     }
 
     /// Returns the command that runs the smaller test. Its faults are in a sequence file in the directory of `failure`.
@@ -126,99 +135,205 @@ pub fn shrink_until_interrupted(
             report.verdict.headline
         );
     };
-    let config = RunConfig {
+    let selection = CallerOptions {
+        outlasts_crashes: true,
+        ..CallerOptions::default()
+    };
+    let test = Test::new(
+        &settings_of_tries(settings, &report, &steps),
+        &Registry::default(),
+        &selection,
+    )?;
+    runner.status(&format!("it failed: {}", report.verdict.headline));
+
+    let began = Instant::now();
+    let nemesis = test.spec.nemesis.clone();
+    let mut tries = Tries::new(test, runner, &property, budget);
+    tries.length_max = tries
+        .length_max
+        .min(failure_time(&report, &steps) * 3 / 2 + AFTERMATH * 2);
+
+    let candidates = candidate_fault_sets(dir, &report, &steps, &nemesis, tries.length_max);
+    let trigger_counts = candidates.iter().map(|causes| split_steps_and_triggers(causes).1.len());
+    let mut result = ShrinkResult {
+        faults_before: steps.len(),
+        steps: Vec::new(),
+        triggers_before: trigger_counts.max().unwrap_or(0),
+        triggers: Vec::new(),
+        runs: 0,
+        confirmations: 0,
+        confirmed: 0,
+        failure: None,
+        command: tries.test.command(),
+        ran_out_of_time: false,
+        walk: None,
+    };
+
+    // A walk rarely needs the faults before it, and is much shorter without their time.
+    let mut smallest = None;
+    if let Some(walk) = FailedWalk::new(dir, &report, &steps, &nemesis.walk_moves) {
+        let has_alternative = !is_walk(&steps[0].fault) || !nemesis.triggers.is_empty();
+        tries.stage_end = began + if has_alternative { budget / 2 } else { budget };
+        smallest = shrink_walk(walk, &mut tries, &mut result)?;
+    }
+    if smallest.is_none() {
+        tries.stage_end = Instant::now() + tries.time_left() * 2 / 3;
+        smallest = shrink_faults(candidates, &mut tries, &mut result)?;
+    }
+
+    if let Some(SmallestTest { causes, moves, failure }) = smallest {
+        let (steps, triggers) = split_steps_and_triggers(&causes);
+        // The next command must take this run, and not a later try.
+        crate::output::run_dir::mark_as_newest(&failure.dir)?;
+        let spec = tries.test.spec.with_walk_moves(moves);
+        result.command = super::sequence::save(&spec, &steps, &triggers, &failure.dir)?;
+        result.command.extend(result.walk.map(|_| " --fail-fast"));
+        result.steps = steps;
+        result.triggers = triggers.iter().map(ToString::to_string).collect();
+        result.failure = Some((failure.report.verdict.headline, failure.dir));
+    }
+    result.runs = tries.runs;
+    Ok((result, tries.is_interrupted))
+}
+
+/// The smallest test that has failed.
+struct SmallestTest {
+    causes: Vec<FaultSource>,
+    moves: Vec<Move>,
+    failure: Reproduction,
+}
+
+/// Leaves out the later phases of the run, if it had failed before them.
+fn settings_of_tries(settings: &RunConfig, report: &Report, steps: &[Step]) -> RunConfig {
+    let mut config = RunConfig {
         name: "shrink".to_owned(),
         fail_fast: true,
         no_sensitivity: true,
         ..settings.clone()
     };
-    let selection = CallerOptions {
-        outlasts_crashes: true,
-        ..CallerOptions::default()
+
+    let found_ns = report.findings.first().map_or(u64::MAX, |finding| finding.time_ns);
+    let scheduled = report.faults.iter().filter(|fault| (fault.step as usize) < steps.len());
+    if scheduled
+        .filter_map(|fault| fault.stop_ns)
+        .any(|stop_ns| found_ns <= stop_ns)
+    {
+        config.final_restart = false;
+        config.quorum = None;
+    }
+    config
+}
+
+fn shrink_walk(
+    walk: FailedWalk,
+    tries: &mut Tries<'_>,
+    result: &mut ShrinkResult,
+) -> anyhow::Result<Option<SmallestTest>> {
+    let Some(shrunk) = walk.shrink(tries)? else {
+        return Ok(None);
     };
-    let test = Test::new(&config, &Registry::default(), &selection)?;
-    runner.status(&format!("it failed: {}", report.verdict.headline));
-    runner.status(&format!("each try is a run of up to {} s", test.time_limit().as_secs()));
-    let began = Instant::now();
-    let faults_before = steps.len();
-    let candidates = candidate_fault_sets(dir, &report, &steps, &test.spec.nemesis);
-    let triggers_before = candidates
-        .iter()
-        .map(|causes| split_steps_and_triggers(causes).1.len())
-        .max()
-        .unwrap_or(0);
-    let mut shrinker = Shrinker {
-        test,
-        runner,
-        property,
-        deadline: began + budget * 2 / 3,
-        runs: 0,
-        is_interrupted: false,
-    };
-    let mut causes = Vec::new();
-    let mut failure = None;
-    for candidate in candidates {
-        failure = shrinker.try_reproduce(&candidate)?;
-        causes = candidate;
-        if failure.is_some() {
+
+    // Every walk fails on a store that fails by itself.
+    tries.length_max = tries
+        .length_max
+        .min(shrunk.summary.walked / shrunk.summary.failures + AFTERMATH);
+    if tries.admits(&[])
+        && let Some(failure) = tries.run(&[], &[])?
+    {
+        return Ok(Some(SmallestTest {
+            causes: Vec::new(),
+            moves: Vec::new(),
+            failure,
+        }));
+    }
+
+    result.walk = Some(shrunk.summary);
+    Ok(Some(SmallestTest {
+        causes: shrunk.causes,
+        moves: shrunk.moves,
+        failure: shrunk.failure,
+    }))
+}
+
+/// Finds the first candidate that fails, leaves out faults as long as it still does, and measures how reliably.
+fn shrink_faults(
+    candidates: Vec<Vec<FaultSource>>,
+    tries: &mut Tries<'_>,
+    result: &mut ShrinkResult,
+) -> anyhow::Result<Option<SmallestTest>> {
+    let moves = tries.test.spec.nemesis.walk_moves.clone();
+    tries
+        .runner
+        .status(&format!("each try is a run of up to {} s", tries.length_max.as_secs()));
+
+    let mut reproduced = None;
+    for causes in candidates {
+        if let Some(failure) = reproduce(tries, &causes, &moves)? {
+            reproduced = Some((causes, failure));
             break;
         }
     }
-    let mut confirmed = 0;
-    let mut confirmations = 0;
-    let mut ran_out_of_time = false;
-    if let Some(failure) = &mut failure {
-        causes = shrinker.remove_unneeded_faults(causes, failure)?;
-        ran_out_of_time = shrinker.is_over();
+    let Some((causes, mut failure)) = reproduced else {
+        return Ok(None);
+    };
 
-        // The remaining time is spent on measuring how reliably it fails.
-        shrinker.deadline = began + budget;
-        (confirmed, confirmations) = shrinker.measure_failure_rate(&causes)?;
-    }
-    let (steps, triggers) = split_steps_and_triggers(&causes);
-    let command = match &failure {
-        Some((_, dir)) => {
-            // The next command must take this run, and not a later try.
-            crate::output::run_dir::mark_as_newest(dir)?;
-            super::sequence::save(&shrinker.test.spec, &steps, &triggers, dir)?
+    let mut broken = Ok(());
+    tries.has_skipped = false;
+    let causes = smallest(causes, |fewer| {
+        if tries.is_stage_over() {
+            return None;
         }
-        None => shrinker.test.command(),
-    };
-    let result = ShrinkResult {
-        faults_before,
-        steps,
-        triggers_before,
-        triggers: triggers.iter().map(ToString::to_string).collect(),
-        runs: shrinker.runs,
-        confirmations,
-        confirmed,
-        failure,
-        command,
-        ran_out_of_time,
-    };
-    Ok((result, shrinker.is_interrupted))
+        let again = reproduce(tries, fewer, &moves)
+            .map_err(|error| broken = Err(error))
+            .ok()?;
+        Some(again.is_some_and(|again| {
+            failure = again;
+            tries.runner.status(&format!("{} left", counted(fewer.len(), "fault")));
+            true
+        }))
+    });
+    broken?;
+    result.ran_out_of_time = tries.is_stage_over() || tries.has_skipped;
+
+    while result.confirmations < CONFIRMATIONS && tries.admits(&causes) {
+        let has_failed = tries.run(&causes, &moves)?.is_some();
+        result.confirmed += u32::from(has_failed);
+        result.confirmations += u32::from(has_failed || !tries.is_interrupted);
+    }
+    Ok(Some(SmallestTest { causes, moves, failure }))
 }
 
-/// A part of a run that may be needed for its failure.
-#[derive(Clone, Debug)]
-enum FaultSource {
-    Step(Step),
-    Trigger(Trigger),
+/// Repeats a run with these faults until it fails in the same way, a few times at most.
+fn reproduce(tries: &mut Tries<'_>, causes: &[FaultSource], moves: &[Move]) -> anyhow::Result<Option<Reproduction>> {
+    for _ in 0..TRIES {
+        if tries.is_stage_over() || !tries.admits(causes) {
+            break;
+        }
+        if let Some(failure) = tries.run(causes, moves)? {
+            return Ok(Some(failure));
+        }
+    }
+    Ok(None)
 }
 
-fn split_steps_and_triggers(causes: &[FaultSource]) -> (Vec<Step>, Vec<Trigger>) {
-    causes.iter().cloned().partition_map(|cause| match cause {
-        FaultSource::Step(step) => itertools::Either::Left(step),
-        FaultSource::Trigger(trigger) => itertools::Either::Right(trigger),
-    })
-}
-
-/// Returns the sets of causes to start from, the most promising first. The last one is the original run.
-fn candidate_fault_sets(dir: &Path, report: &Report, steps: &[Step], nemesis: &NemesisSpec) -> Vec<Vec<FaultSource>> {
+/// Returns the sets of causes to start from, the most promising first. None of them lasts beyond `length_max`.
+fn candidate_fault_sets(
+    dir: &Path,
+    report: &Report,
+    steps: &[Step],
+    nemesis: &NemesisSpec,
+    length_max: Duration,
+) -> Vec<Vec<FaultSource>> {
     let triggers = &nemesis.triggers.triggers;
     let custom = nemesis.custom_names();
     let with = |steps: &[Step], triggers: Vec<Trigger>| {
-        let steps = steps.iter().cloned().map(FaultSource::Step);
+        let end_ms = length_max.as_millis() as u64;
+        let steps = steps.iter().filter(|step| step.at_ms < end_ms).map(|step| {
+            FaultSource::Step(Step {
+                duration_ms: step.duration_ms.min(end_ms - step.at_ms),
+                ..step.clone()
+            })
+        });
         steps
             .chain(triggers.into_iter().map(FaultSource::Trigger))
             .collect_vec()
@@ -233,13 +348,7 @@ fn candidate_fault_sets(dir: &Path, report: &Report, steps: &[Step], nemesis: &N
         .max();
     let earlier = &steps[..last.map_or(0, |last| last + 1)];
 
-    // A walk rarely needs the faults before it, and is much shorter without their time.
     let mut candidates = Vec::new();
-    if let Some(step) = earlier.iter().skip(1).rfind(|step| walk::is_walk(&step.fault)) {
-        let mut alone = Schedule::default();
-        walk::add_to(&mut alone, Duration::ZERO..Duration::from_millis(step.duration_ms));
-        candidates.push(with(&alone.steps, Vec::new()));
-    }
     if triggers.iter().any(Trigger::is_crash_point_search)
         && let Ok(record) = TriggerRecord::load_within(dir, trigger_record::FILE)
     {
@@ -254,94 +363,6 @@ fn candidate_fault_sets(dir: &Path, report: &Report, steps: &[Step], nemesis: &N
     candidates.extend((earlier.len() < steps.len()).then(|| with(earlier, triggers.clone())));
     candidates.push(with(steps, triggers.clone()));
     candidates
-}
-
-/// The headline and the directory of a run that failed in the same way.
-type ReproducedFailure = (String, PathBuf);
-
-struct Shrinker<'a> {
-    test: Test,
-    runner: &'a mut dyn TestRunner,
-    /// Any violation of this property counts as the same failure. One bug shows as a lost write in one run, and as a
-    /// stale read in the next.
-    property: String,
-    deadline: Instant,
-    runs: u32,
-    is_interrupted: bool,
-}
-
-impl Shrinker<'_> {
-    /// Leaves out faults as long as the others still cause the failure, which is replaced by the newest one.
-    fn remove_unneeded_faults(
-        &mut self,
-        causes: Vec<FaultSource>,
-        failure: &mut ReproducedFailure,
-    ) -> anyhow::Result<Vec<FaultSource>> {
-        let mut broken = Ok(());
-        let causes = smallest(causes, |fewer| {
-            if self.is_over() {
-                return None;
-            }
-            let again = self.try_reproduce(fewer).map_err(|error| broken = Err(error)).ok()?;
-            Some(again.is_some_and(|again| {
-                *failure = again;
-                self.runner.status(&format!("{} left", counted(fewer.len(), "fault")));
-                true
-            }))
-        });
-        broken.map(|()| causes)
-    }
-
-    /// Repeats a run with these faults until it fails in the same way, a few times at most.
-    fn try_reproduce(&mut self, causes: &[FaultSource]) -> anyhow::Result<Option<ReproducedFailure>> {
-        for _ in 0..TRIES {
-            if self.is_over() {
-                return Ok(None);
-            }
-            if let Some(failure) = self.run_with_faults(causes)? {
-                return Ok(Some(failure));
-            }
-        }
-        Ok(None)
-    }
-
-    /// Repeats a run with these faults, and returns how many runs failed, and how many there were.
-    fn measure_failure_rate(&mut self, causes: &[FaultSource]) -> anyhow::Result<(u32, u32)> {
-        let mut failed = 0;
-        let mut of = 0;
-        while of < CONFIRMATIONS && !self.is_interrupted && (of == 0 || !self.is_over()) {
-            let has_failed = self.run_with_faults(causes)?.is_some();
-            failed += u32::from(has_failed);
-            of += u32::from(has_failed || !self.is_interrupted);
-        }
-        Ok((failed, of))
-    }
-
-    fn is_over(&self) -> bool {
-        self.is_interrupted || Instant::now() >= self.deadline
-    }
-
-    fn run_with_faults(&mut self, causes: &[FaultSource]) -> anyhow::Result<Option<ReproducedFailure>> {
-        self.runs += 1;
-        let (steps, triggers) = split_steps_and_triggers(causes);
-        let spec = self.test.spec.with_triggers(triggers);
-        let last = steps.iter().map(|step| step.at_ms + step.duration_ms).max();
-        let time_limit = match last.filter(|_| spec.nemesis.triggers.is_empty()) {
-            Some(last) => spec.time_limit.min(Duration::from_millis(last) + AFTERMATH),
-            None => spec.time_limit,
-        };
-        let schedule = Schedule {
-            seed: spec.seed,
-            steps,
-            not_tried: Vec::new(),
-        };
-
-        let test = self.test.with_spec(spec.with_schedule(schedule, time_limit));
-        let (report, dir) = self.runner.run(test)?;
-        self.is_interrupted = report.verdict.outcome == RunOutcome::Interrupted || self.runner.is_interrupted();
-        let is_same = report.findings.iter().any(|finding| finding.property == self.property);
-        Ok(is_same.then_some((report.verdict.headline, dir)))
-    }
 }
 
 /// Returns true if the run directory belongs to a run on processes.

@@ -6,19 +6,25 @@ use std::path::Path;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use tribunal_history::{Fault, Record as _, RecordError, Schedule, Select, Step};
+use tribunal_history::{Fault, Select, Step};
 use tribunal_nemesis::fault_name;
 use tribunal_nemesis::sequence::SequenceStep;
 
 use crate::config::RunConfig;
+use crate::config::nemesis::moves::MoveTable;
+use crate::config::nemesis::tables::SequenceFile;
 use crate::config::nemesis::trigger::Trigger;
 use crate::config::spec::RunSpec;
 use crate::output::RunError;
+use tribunal_nemesis::walk::is_walk;
 
 pub(crate) const FILE: &str = "faults.toml";
 
 /// Time at which the first round of a sequence starts.
 const FIRST_ROUND_MS: u64 = 1_000;
+
+/// The time that a saved test lasts beyond what its sequence needs.
+const MARGIN: Duration = Duration::from_secs(2);
 
 /// Writes the sequence into `dir`, and returns the command that runs `spec` with only these faults and triggers.
 pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &Path) -> Result<String, RunError> {
@@ -31,7 +37,8 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
     match seconds_needed(steps) {
         None => record.set_flag("nemesis", "none"),
         Some(seconds) => {
-            std::fs::write(&path, format_sequence(steps)).map_err(RunError::write(&path))?;
+            std::fs::write(&path, format_sequence(steps) + &format_moves(&spec, steps))
+                .map_err(RunError::write(&path))?;
             record.set_flag("nemesis", &path.to_string_lossy());
             if triggers.is_empty() || seconds > spec.time_limit.as_secs() {
                 record.set_flag("time-limit", &format!("{seconds}s"));
@@ -47,17 +54,17 @@ pub(super) fn save(spec: &RunSpec, steps: &[Step], triggers: &[Trigger], dir: &P
 /// Returns the length of a run with these faults, or `None` if there are none.
 fn seconds_needed(steps: &[Step]) -> Option<u64> {
     let end_ms = steps.iter().map(|step| step.at_ms + step.duration_ms).max()?;
-    Some(end_ms.div_ceil(1_000) + super::processes::AFTERMATH.as_secs())
+    Some(end_ms.div_ceil(1_000) + super::tries::AFTERMATH.as_secs())
 }
 
 /// Changes the `settings` of the run in `dir` to the faults that shrinking has left there, if it has.
-pub(crate) fn apply_shrunk_faults(settings: &mut RunConfig, dir: &Path) -> Result<(), RecordError> {
+pub(crate) fn apply_shrunk_faults(settings: &mut RunConfig, dir: &Path) -> anyhow::Result<()> {
     let path = dir.join(FILE);
     if !path.exists() {
         return Ok(());
     }
 
-    let needed = seconds_needed(&Schedule::load_within(dir, "schedule.json")?.steps).map(Duration::from_secs);
+    let needed = Some(SequenceFile::load(&path)?.sequence.time_limit_min() + MARGIN);
     let has_triggers = settings.trigger.iter().any(|trigger| trigger != "none");
     settings.time_limit = needed.max(settings.time_limit.filter(|_| has_triggers));
     settings.nemesis = Some(path.display().to_string());
@@ -75,6 +82,17 @@ fn format_sequence(steps: &[Step]) -> String {
         format!("    {{ fault = {name:?},{target} at = \"{at_ms}ms\", for = \"{for_ms}ms\" }},\n")
     });
     format!("rest = \"1h\"\nsteps = [\n{}]\n", lines.join(""))
+}
+
+fn format_moves(spec: &RunSpec, steps: &[Step]) -> String {
+    let moves = &spec.nemesis.walk_moves;
+    if moves.is_empty() || !steps.iter().any(|step| is_walk(&step.fault)) {
+        return String::new();
+    }
+    let mut lines = moves
+        .iter()
+        .map(|one| format!("    {},\n", MoveTable::new(one).to_toml()));
+    format!("moves = [\n{}]\n", lines.join(""))
 }
 
 /// Returns the target as a step names it. A user's own fault chooses its target.

@@ -1,5 +1,6 @@
 //! The faults that a run plans: its schedule, sequences, exclusions and triggers.
 
+pub(crate) mod moves;
 pub(crate) mod pauses;
 pub(crate) mod schedule;
 pub(crate) mod tables;

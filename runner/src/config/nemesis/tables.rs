@@ -15,7 +15,9 @@ use tribunal_nemesis::sequence::{Parameter, Role, Sequence, SequenceStep};
 use tribunal_nemesis::{Exclusion, OVERLAP_MAX, Plan, Script};
 use tribunal_world_process::system::file::{Spanned, SystemFileError};
 
+use crate::config::nemesis::moves::MoveTable;
 use crate::config::nemesis::trigger::{Event, Trigger};
+use tribunal_nemesis::walk::{self, plan::Move};
 
 /// Largest size of a sequence file, in bytes.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -76,6 +78,9 @@ pub(crate) struct SequenceTable {
     steps: Spanned<Vec<StepTable>>,
     /// The time without faults between two rounds, or a range such as `1s..3s`. Default: `2s`.
     rest: Option<Spanned<String>>,
+    /// The moves that a `majority-walk` step repeats, with an audit after the last one. Default: the seed chooses them.
+    #[serde(default)]
+    moves: Vec<Spanned<MoveTable>>,
 }
 
 /// One fault of a sequence. The seed chooses the parameters that you leave out.
@@ -124,6 +129,7 @@ pub(crate) struct NemesisTables {
 #[derive(Clone, Debug)]
 pub(crate) struct SequenceFile {
     pub sequence: Sequence,
+    pub moves: Vec<Move>,
     path: PathBuf,
     text: Arc<str>,
     /// The byte offset of each step.
@@ -271,8 +277,21 @@ impl SequenceTable {
         if let Some(rest) = &self.rest {
             sequence.rest_ms = parse_spanned(rest, parse_duration_range_ms)?;
         }
+        if let Some(first) = self
+            .moves
+            .first()
+            .filter(|_| !sequence.steps.iter().any(|step| step.fault == walk::NAME))
+        {
+            let example = format!("{{ fault = \"{}\", for = \"20s\" }}", walk::NAME);
+            return Err((first.span(), format!("`moves` need a walk; add the step {example}")));
+        }
+        let moves = self.moves.iter().map(|table| {
+            let checked = table.get_ref().to_move();
+            checked.map_err(|error| (table.span(), error.to_string()))
+        });
         Ok(SequenceFile {
             sequence,
+            moves: moves.collect::<Result<_, _>>()?,
             path: path.to_owned(),
             text: Arc::clone(text),
             offsets: tables.iter().map(|table| table.fault.span().start).collect(),

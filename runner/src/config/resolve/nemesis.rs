@@ -272,6 +272,7 @@ fn resolve_fault_composition(
     spec.nemesis.kinds = plan.kinds;
     spec.nemesis.fixed_schedule = Some(drawn.schedule.clone());
     spec.nemesis.sequence = Some(drawn);
+    spec.nemesis.walk_moves.clone_from(&file.moves);
     Ok(())
 }
 

@@ -77,6 +77,14 @@ impl RunSpec {
         spec
     }
 
+    /// Returns the run with these moves in each round of its walk.
+    #[cfg(feature = "bundled")]
+    pub(crate) fn with_walk_moves(&self, moves: Vec<tribunal_nemesis::walk::plan::Move>) -> Self {
+        let mut spec = self.clone();
+        spec.nemesis.walk_moves = moves;
+        spec
+    }
+
     /// Returns the run with other kinds of fault.
     pub(crate) fn with_fault_kinds(&self, kinds: BTreeSet<FaultKind>) -> Self {
         let mut spec = self.clone();

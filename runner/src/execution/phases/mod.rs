@@ -11,6 +11,7 @@
 //! The phases only record what happens; `checks` evaluates it afterward. Two flags end a run early: `ends_workload`
 //! leaves only the recovery and the final reads, and `stop` skips those too.
 
+mod catch_up;
 mod follower_reads;
 mod followers;
 pub(crate) mod partial_partitions;
@@ -133,6 +134,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             quorum,
             has_final_restart,
             partial_partitions,
+            walk_moves: self.moves_in_history_time(&walk),
             properties: Vec::from_iter(recall),
             missed_write: missed_write.flatten(),
             ..of_final_reads
@@ -201,7 +203,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                 ended.await
             }
         };
-        let (mut progress, clients): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
+        let (mut progress, mut clients): (Vec<_>, Vec<_>) = ended.into_iter().unzip();
         if self.is_stopped() {
             return None;
         }
@@ -213,9 +215,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             progress.retain(|node| node.read_after.is_some() || self.recorder.has_exited(node.node));
         }
         seen.progress = Some(progress);
-        if !has_recovered || walk.outage.is_some() || walk.has_diverged || self.has_workload_ended() {
+        if !has_recovered || walk.has_violation() || self.has_workload_ended() {
             return None;
         }
+        self.await_followers(&mut clients).await;
         self.probe_followers(clients, &walk.dispensable)
             .await
             .unwrap_or_else(|error| {
@@ -427,7 +430,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         }
 
         // If the faults wait for the store, the end is not known yet, so the clients work until they are told to stop.
-        let is_open_ended = self.spec.nemesis.adaptive_timing.is_some() || self.spec.has_walk();
+        let is_open_ended = self.spec.nemesis.adaptive_timing.is_some() || self.gives_orders();
         let is_over = is_open_ended.then(Arc::<AtomicBool>::default);
         let limit = if is_open_ended {
             Duration::MAX
@@ -538,7 +541,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
                 target,
                 recorder,
                 (schedule, timing.as_mut()),
-                self.spec.has_walk().then_some(link),
+                self.gives_orders().then_some(link),
                 limit,
                 self.ends_workload,
             )

@@ -1,10 +1,10 @@
 //! Writes the sentences of a report. This is the last step, and nothing reads or edits what it returns.
 
 mod headline;
+mod lanes;
 mod node_names;
 mod node_setup;
 mod power_failures;
-mod walk_steps;
 
 use std::path::Path;
 
@@ -18,14 +18,17 @@ use tribunal_world_process::cluster::PowerLoss;
 use tribunal_world_process::system::file::SystemFile;
 
 pub(crate) use self::headline::{describe_finding, headline};
+use self::lanes::ClusterView;
 use self::power_failures::PowerFailures;
-use self::walk_steps::WalkMoves;
 use super::evidence::redact;
 use super::exceptions::survived_exceptions;
 use super::results::{RenderedTest, TestResults};
 use crate::checks::observations::ENDED_BEFORE_FINAL_READS;
+use crate::checks::status::StatusLog;
 use crate::verdict::outcome::ExitPolicy;
 use crate::verdict::{Assessed, BuiltInProperty, Cause, Excuse, Note, harness_status, identify_failures};
+use tribunal_reports::NodeLanes;
+use tribunal_world_process::system::file::StatusChecks;
 
 /// Number of findings that get evidence. Further ones nearly always have the same.
 const FINDINGS_MAX: usize = 20;
@@ -41,6 +44,15 @@ pub(crate) struct Sources<'a> {
     /// The names that n1, n2 and so on have outside of Tribunal.
     pub node_names: &'a [String],
     pub real_nodes: Option<RealNodes<'a>>,
+    pub cluster: Option<ClusterTraces<'a>>,
+}
+
+/// What a run has recorded about its nodes, in any world.
+#[derive(Clone, Copy)]
+pub(crate) struct ClusterTraces<'a> {
+    pub events: &'a [Event],
+    pub statuses: &'a StatusLog,
+    pub checks: StatusChecks,
 }
 
 /// The traces that real processes have left.
@@ -50,6 +62,15 @@ pub(crate) struct RealNodes<'a> {
     pub dir: &'a Path,
     pub events: &'a [Event],
     pub power_losses: &'a [PowerLoss],
+}
+
+/// The findings of a report.
+#[derive(Default)]
+struct ExplainedFindings {
+    findings: Vec<Finding>,
+    lanes: Vec<Option<NodeLanes>>,
+    /// For each finding of the results, the index of the one that stands for it.
+    positions: Vec<usize>,
 }
 
 /// Returns the row of a report.
@@ -101,10 +122,17 @@ impl TestResults {
             self.add_outage_findings(nodes, sources.file);
             self.course.exceptions = survived_exceptions(nodes.events, nodes.dir, self.run.nodes, &self.course.exits);
         }
-        let failures = identify_failures(&self.properties, &self.findings, &self.causes);
+        let mut failures = identify_failures(&self.properties, &self.findings, &self.causes);
 
         let reword = |text: &str| redact(&node_names::with_names(text, sources.node_names), sources.file);
-        let findings = self.explain_findings(sources).into_iter().map(|finding| Finding {
+        let mut explained = self.explain_findings(sources);
+        for failure in &mut failures {
+            failure.finding = failure.finding.map(|index| explained.positions[index]);
+        }
+        for step in explained.lanes.iter_mut().flatten().flat_map(|lanes| &mut lanes.steps) {
+            step.text = redact(&step.text, sources.file);
+        }
+        let findings = explained.findings.into_iter().map(|finding| Finding {
             sentence: reword(&finding.sentence),
             context: reword(&finding.context),
             ..finding
@@ -139,6 +167,7 @@ impl TestResults {
             report,
             properties,
             failures,
+            lanes: explained.lanes,
             course: self.course,
         }
     }
@@ -183,21 +212,53 @@ impl TestResults {
     }
 
     /// Returns the findings, each with the evidence around it.
-    fn explain_findings(&self, sources: Sources<'_>) -> Vec<Finding> {
-        let mut findings = self.findings.clone();
-        if findings.is_empty() {
-            return findings;
+    fn explain_findings(&self, sources: Sources<'_>) -> ExplainedFindings {
+        if self.findings.is_empty() {
+            return ExplainedFindings::default();
         }
 
+        let cluster = ClusterView::new(self, sources);
+        let leading = match &cluster {
+            Some(cluster) => cluster.leading_findings(&self.findings),
+            None => (0..self.findings.len()).collect(),
+        };
+        let kept = leading.iter().copied().unique().collect_vec();
+        let mut findings = kept.iter().map(|index| self.findings[*index].clone()).collect_vec();
+
+        let explained = findings.iter_mut().zip(&kept).take(FINDINGS_MAX).map(|(finding, own)| {
+            let merged = (0..leading.len()).filter(|index| index != own && leading[*index] == *own);
+            cluster
+                .as_ref()?
+                .explain(finding, &merged.map(|index| &self.findings[index]).collect_vec())
+        });
+        let lanes = explained.collect();
+        self.add_traces_of_processes(&mut findings, kept.iter().map(|index| &self.causes[*index]), sources);
+        ExplainedFindings {
+            findings,
+            lanes,
+            positions: leading
+                .iter()
+                .filter_map(|own| kept.iter().position(|index| index == own))
+                .collect(),
+        }
+    }
+
+    /// Adds the likely mistakes, power failures, exceptions and warnings to the findings, which have these causes.
+    fn add_traces_of_processes<'a>(
+        &self,
+        findings: &mut [Finding],
+        causes: impl Iterator<Item = &'a Option<Cause>>,
+        sources: Sources<'_>,
+    ) {
         if let Some(nodes) = sources.real_nodes {
             if let Some(file) = sources.file {
-                node_setup::add_likely_mistakes(&mut findings, &self.faults, file);
+                node_setup::add_likely_mistakes(findings, &self.faults, file);
             }
             let power_failures = PowerFailures::new(nodes, self.run.nodes);
             let first_fault = self.faults.first().filter(|_| self.outcome() == RunOutcome::Violation);
             let warnings = first_fault.map(|fault| Warnings::read(nodes.dir, self.run.nodes, fault.start_ns));
 
-            for (finding, cause) in findings.iter_mut().zip(&self.causes).take(FINDINGS_MAX) {
+            for (finding, cause) in findings.iter_mut().zip(causes).take(FINDINGS_MAX) {
                 let mut exits = self.course.exits.iter();
                 let crashed = exits.find(|exit| cause.as_ref() == Some(&Cause::of_exit(exit)));
                 power_failures.add_to(finding, crashed.map(|exit| exit.process().0));
@@ -215,10 +276,6 @@ impl TestResults {
                 warnings.iter().for_each(|warnings| warnings.add_to(finding));
             }
         }
-
-        let moves = WalkMoves::new(&self.faults, &self.leaders);
-        findings.iter_mut().for_each(|finding| moves.add_to(finding));
-        findings
     }
 
     /// Returns the rows that only inform, and that the reader of a failure needs.

@@ -17,7 +17,7 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{AsyncRuntime as _, Env, Purpose, Stream};
 use tribunal_history::{FaultKind, NodeId};
 use tribunal_nemesis::Target as _;
-use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkRules};
+use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
 use tribunal_world::{TaskLost, World};
 
 use self::keys::FreshKeys;
@@ -25,7 +25,10 @@ use self::pool::{ClientPool, Request, RequestKind};
 use super::{POLL_INTERVAL, PhaseRunner};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::{DiskModel, Leadership};
+use crate::config::settings::values::FaultTiming;
+use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
+use tribunal_nemesis::walk::plan::Move;
 
 /// Interval between two checks for orders during a walk.
 const TICK: Duration = Duration::from_millis(2);
@@ -65,10 +68,42 @@ impl<W: World> PhaseRunner<'_, W> {
         let has_clients = spec.walk_request_limits().total() > 0;
         rules.failover_bound = (promises_failover && has_clients).then(|| spec.failover_bound());
 
-        // A store without a leader may repair a replica only when it is read. A pause of the load would count as an outage.
-        let has_leader = promises_failover || spec.system.leadership == Leadership::Named;
-        rules.can_compare = spec.system.can_dump_replicas && has_leader && spec.config.max_outage.is_none();
+        rules.can_compare = self.can_compare_under_faults();
+        rules.compares_after_restarts = self.compares_after_restarts();
+        rules.can_await_followers =
+            spec.system.status_checks.followers && spec.system.leadership != Leadership::Unknown;
+        rules.moves.clone_from(&spec.nemesis.walk_moves);
         rules
+    }
+
+    /// Returns true if the nemesis gives orders to the clients.
+    pub(super) fn gives_orders(&self) -> bool {
+        self.spec.has_walk() || self.compares_after_restarts()
+    }
+
+    /// A store without a leader may repair a replica only when it is read. A pause of the load would count as an outage.
+    fn can_compare_under_faults(&self) -> bool {
+        let system = &self.spec.system;
+        let has_leader =
+            system.promises_failover || matches!(system.leadership, Leadership::Elected | Leadership::Named);
+        system.can_dump_replicas && has_leader && self.spec.config.max_outage.is_none()
+    }
+
+    /// A comparison delays the schedule, which triggers, sequences and fixed timing do not allow.
+    fn compares_after_restarts(&self) -> bool {
+        let nemesis = &self.spec.nemesis;
+        let has_own_times = !nemesis.triggers.is_empty()
+            || nemesis.sequence.is_some()
+            || self.spec.config.fault_timing == Some(FaultTiming::Fixed);
+        self.can_compare_under_faults() && self.spec.cluster.nodes > 1 && !has_own_times
+    }
+
+    pub(super) fn moves_in_history_time(&self, walk: &WalkResult) -> Vec<(u64, Move)> {
+        let began = self.recorder.start_time();
+        let moves = walk.moves.iter();
+        moves
+            .map(|(time, one)| (nanos(time.saturating_sub(began)), one.clone()))
+            .collect()
     }
 
     /// Follows the orders of the walks until `is_over` is set. `is_quiet` pauses the ordinary clients.
@@ -78,7 +113,7 @@ impl<W: World> PhaseRunner<'_, W> {
         is_quiet: &AtomicBool,
         is_over: &AtomicBool,
     ) -> WalkRemains {
-        if !self.spec.has_walk() {
+        if !self.gives_orders() {
             return WalkRemains::default();
         }
 
@@ -108,6 +143,7 @@ impl<W: World> PhaseRunner<'_, W> {
                 };
                 is_quiet.store(is_paused, Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
+                link.result().has_stuck_follower = self.recorder.with_statuses(|log| log.stuck.is_some());
                 link.complete_order();
             }
             clients.send_due_requests();
@@ -194,6 +230,7 @@ impl<W: World> WalkClients<'_, W> {
             }
             Order::Audit(leader) => self.audit(leader).await,
             Order::Compare => self.compare_replicas().await,
+            Order::AwaitFollowers => self.await_followers().await,
             _ => self.load = None,
         }
     }
@@ -301,13 +338,29 @@ impl<W: World> WalkClients<'_, W> {
         }
     }
 
+    async fn await_followers(&mut self) {
+        let Some(mut wait) = self.run.start_catch_up_wait() else {
+            return;
+        };
+        while wait.poll() && !self.run.has_workload_ended() {
+            self.send_due_requests();
+            self.tick().await;
+        }
+    }
+
     async fn compare_replicas(&mut self) {
         let Some(cluster) = self.run.cluster else { return };
+        let leader = || self.run.recorder.counts().leader;
+        let before = leader();
+        let began_ns = nanos(self.now());
         let dumps = NodeDumps::at_rest(cluster, self.run.spec.checks.liveness_bound);
 
         // The comparison at the end of the run reports a node that does not return its data.
         let dumps = unless_stopped(self.run.ends_workload, dumps).await.flatten();
-        self.divergence = dumps.filter(|dumps| dumps.finding(0).is_some());
+
+        // A leader that was elected in the pause may need a write before it commits the last entries.
+        let diverged = dumps.filter(|dumps| dumps.finding(0).is_some() && leader() == before);
+        self.divergence = diverged.map(|dumps| dumps.compared_from(began_ns));
     }
 
     /// Lets some time pass, and takes in the requests that have ended.

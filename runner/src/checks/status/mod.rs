@@ -1,0 +1,192 @@
+//! Checks the statuses of the nodes, where sampling cannot lie.
+//!
+//! A sample may be late, and many are missed. So each check needs only that a response describes one instant of its node.
+//! Anything that a correct store can show, such as a term that falls after a power failure, appears in the lanes of a
+//! finding and is no violation.
+
+mod log;
+#[cfg(test)]
+pub(crate) mod tests;
+
+use tribunal_history::time::moment;
+use tribunal_history::{AnomalyClass, Event, Finding};
+use tribunal_world_process::system::file::StatusChecks;
+
+pub(crate) use self::log::{Conflict, StatusLog, StuckFollower};
+use super::liveness::inconclusive_if_machine_slow;
+use super::run::FinishedRun;
+use crate::verdict::{Assessed, Assessment, BuiltInProperty};
+
+/// Adds the properties that need statuses. A row for the replicas is replaced if the digests show more than it does.
+pub(super) fn add_properties(
+    run: FinishedRun<'_>,
+    events: &[Event],
+    properties: &mut Vec<Assessed>,
+    findings: &mut Vec<Finding>,
+) {
+    let FinishedRun { spec, seen, load, .. } = run;
+    let log = &run.measured.statuses;
+    let checks = spec.system.status_checks;
+    if !seen.started {
+        return;
+    }
+
+    let is_agreement = |one: &Assessed| BuiltInProperty::MembersAgree.matches(one);
+    let was_compared = properties.iter().any(is_agreement);
+    if checks.digests && log.has_digests() && (log.divergence.is_some() || !was_compared) {
+        properties.retain(|one| !is_agreement(one));
+        properties.push(log.digests_property());
+    }
+    if checks.leaders && log.led_terms() > 0 {
+        properties.push(log.leaders_property());
+    }
+    findings.extend(log.safety_findings(checks));
+
+    // A broken switch also keeps a follower behind.
+    if checks.followers && seen.harness_errors.is_empty() && (log.catch_ups > 0 || log.stuck.is_some()) {
+        let span_ns = log
+            .stuck
+            .as_ref()
+            .map_or(0..0, |stuck| stuck.since_ns..stuck.follower.time_ns);
+        let bound = spec.checks.liveness_bound;
+        let property = inconclusive_if_machine_slow(log.catch_up_property(), span_ns, bound, seen, events, load);
+        findings.extend(
+            log.stuck
+                .iter()
+                .filter(|_| property.is_failure())
+                .map(StuckFollower::finding),
+        );
+        properties.push(property);
+    }
+
+    if spec.system.has_status && log.changes().is_empty() && !seen.is_cut_short {
+        let gap = Assessment::untested("no node returned a `status`").with_remedy("check it with `tribunal doctor`");
+        properties.push(BuiltInProperty::Exercised.property(gap.fail_if_untested()));
+    }
+    let has_replicas = spec.system.has_configured_client && spec.cluster.nodes > 1;
+    if has_replicas && !spec.system.can_dump_replicas && !properties.iter().any(is_agreement) {
+        properties.push(never_compared_property());
+    }
+}
+
+fn never_compared_property() -> Assessed {
+    let gap = Assessment::untested("the replicas were never compared");
+    BuiltInProperty::Replicas.property(gap.with_remedy("add `holds`, or a `status` with `applied` and `digest`"))
+}
+
+impl StatusLog {
+    /// Returns a finding for each conflict that these checks forbid.
+    pub fn safety_findings(&self, checks: StatusChecks) -> impl Iterator<Item = Finding> {
+        let two_leaders = self
+            .two_leaders
+            .as_ref()
+            .filter(|_| checks.leaders)
+            .map(|conflict| Finding {
+                time_ns: conflict.second.time_ns,
+                ..Finding::new(
+                    BuiltInProperty::OneLeader.id(),
+                    AnomalyClass::BrokenPromise,
+                    format!("{}. {}", conflict.leaders_brief(), conflict.describe_claims()),
+                )
+            });
+        let divergence = self
+            .divergence
+            .as_ref()
+            .filter(|_| checks.digests)
+            .map(|conflict| Finding {
+                time_ns: conflict.second.time_ns,
+                ..Finding::new(
+                    BuiltInProperty::MembersAgree.id(),
+                    AnomalyClass::MembersDiffer,
+                    format!("The replicas diverged: {}.", conflict.describe_digests()),
+                )
+            });
+        two_leaders.into_iter().chain(divergence)
+    }
+
+    fn digests_property(&self) -> Assessed {
+        BuiltInProperty::MembersAgree.property(match &self.divergence {
+            Some(conflict) => Assessment::violated(conflict.describe_digests()),
+            None => Assessment::pass_if_observed(
+                self.agreements,
+                |count| format!("the digests agreed at {}", count.format_with_noun("sampled state")),
+                "no two nodes reported a changing digest at the same applied index",
+            ),
+        })
+    }
+
+    fn leaders_property(&self) -> Assessed {
+        BuiltInProperty::OneLeader.property(match &self.two_leaders {
+            Some(conflict) => Assessment::violated(conflict.leaders_brief()),
+            None => Assessment::pass_if_observed(
+                self.led_terms(),
+                |count| format!("one leader in each of {}", count.format_with_noun("sampled term")),
+                "no node reported that it leads a term",
+            ),
+        })
+    }
+
+    fn catch_up_property(&self) -> Assessed {
+        BuiltInProperty::FollowersCatchUp.property(match &self.stuck {
+            Some(stuck) => Assessment::violated(stuck.describe()),
+            None => Assessment::pass_if_observed(
+                self.catch_ups,
+                |count| {
+                    format!(
+                        "a follower reached its leader's index {}",
+                        count.format_with_noun("time")
+                    )
+                },
+                "no follower reported an index",
+            ),
+        })
+    }
+}
+
+impl Conflict {
+    fn leaders_brief(&self) -> String {
+        format!("{} and {} both led term {}", self.first.node, self.second.node, self.at)
+    }
+
+    fn describe_claims(&self) -> String {
+        let [first, second] = [&self.first, &self.second].map(|one| format!("{} at {}", one.node, moment(one.time_ns)));
+        format!("They reported that in their statuses: {first}, and {second}.")
+    }
+
+    pub fn describe_digests(&self) -> String {
+        let [first, second] = [&self.first, &self.second].map(|one| {
+            let digest = one.status.digest.as_deref().unwrap_or_default();
+            format!("{} had digest {digest} at {}", one.node, moment(one.time_ns))
+        });
+        format!("at applied index {}, {first}, but {second}", self.at)
+    }
+}
+
+impl StuckFollower {
+    fn describe(&self) -> String {
+        let [own, target] = [&self.follower, &self.leader].map(|one| one.status.progress().unwrap_or_default());
+        format!(
+            "{} stayed at index {own} from {} to {}, although {} had reached {target}",
+            self.follower.node,
+            moment(self.since_ns),
+            moment(self.follower.time_ns),
+            self.leader.node,
+        )
+    }
+
+    fn finding(&self) -> Finding {
+        let sentence = format!(
+            "{} did not catch up with its leader. All nodes were connected and writes succeeded, but {}.",
+            self.follower.node,
+            self.describe()
+        );
+        Finding {
+            time_ns: self.follower.time_ns,
+            ..Finding::new(
+                BuiltInProperty::FollowersCatchUp.id(),
+                AnomalyClass::BrokenPromise,
+                sentence,
+            )
+        }
+    }
+}
