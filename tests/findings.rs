@@ -163,3 +163,20 @@ fn lock_finding_shows_overlapping_holders() {
     );
     assert_eq!(diagram_texts(&page, "f-alarm middle"), ["two holders"]);
 }
+
+#[test]
+fn earliest_violation_comes_first_among_more_keys_than_findings() {
+    let operation = |function, key: u32| {
+        let mut input = json!({"key": format!("k{key:02}")});
+        if function == "write" {
+            input["value"] = 1.into();
+        }
+        (key, 1, function, input, Value::Null, None)
+    };
+    let writes = (0..20).map(|key| operation("write", key));
+    let reads = [19].into_iter().chain(0..19).map(|key| operation("read", key));
+
+    let (report, _) = check("register", &Vec::from_iter(writes.chain(reads)), None);
+    let keys = Vec::from_iter(report.findings.iter().filter_map(|finding| finding.key.as_deref()));
+    assert_eq!(keys[..3], ["k19", "k00", "k01"]);
+}

@@ -85,7 +85,7 @@ fn failing_page_shows_violation_time_and_fault() {
         "header class=\"banner violation\"",
         "213 ms before the read began",
         "isolate n1 (leader) from 24.000 s to 29.000 s",
-        "⋯ 2.4 s ⋯",
+        "not to scale",
         "confirmed by a second check",
         "k2 is 1131 here, and 1844 was read",
         "could try these faults: isolate-inbound, isolate-outbound.",

@@ -108,11 +108,11 @@ fn walk_waits_for_a_stuck_follower() {
     let Some(dir) = store() else { return };
     let report = run(
         &dir,
-        "--nemesis majority-walk --time-limit 3m --liveness-bound 4s",
+        "--nemesis majority-walk --time-limit 90s --liveness-bound 4s",
         "stuck",
     );
     assert!(has_missed_limit(&report, "followers-catch-up"), "{report:?}");
-    assert!(heal_ns(&dir) < 150_000_000_000, "the walk went on");
+    assert!(heal_ns(&dir) < 80_000_000_000, "the walk went on");
 }
 
 #[test]

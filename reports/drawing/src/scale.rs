@@ -258,6 +258,17 @@ pub use self::{BrokenAxis as Broken, LinearAxis as Linear};
 mod tests {
     use super::*;
 
+    #[test]
+    fn gap_must_not_hide_an_election_or_dwarf_a_long_operation() {
+        let is_misleading = |intervals: &[(u64, Option<u64>)], events: &[u64]| {
+            BrokenAxis::new(intervals, 0.0, 1_000.0).is_misleading(intervals, events)
+        };
+        let short_operations = [(0, Some(7)), (6_000, Some(6_007))];
+        assert!(!is_misleading(&short_operations, &[]));
+        assert!(is_misleading(&short_operations, &[3_000]));
+        assert!(is_misleading(&[(0, Some(1_400)), (6_000, Some(6_007))], &[]));
+    }
+
     const MS: u64 = 1_000_000;
 
     #[test]

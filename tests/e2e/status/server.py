@@ -11,6 +11,7 @@ import time
 import zlib
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from socketserver import TCPServer
 
 name, address, data, bug = sys.argv[1:]
 log = Path(data).parents[1] / "shared.log"
@@ -70,6 +71,7 @@ class Handler(BaseHTTPRequestHandler):
 
     def do_PUT(self):
         value = self.rfile.read(int(self.headers["Content-Length"]))
+        # A killed connection leaves a request without its body.
         if not value:
             return
         descriptor = os.open(log, os.O_WRONLY | os.O_APPEND)
@@ -86,7 +88,7 @@ class Server(ThreadingHTTPServer):
 
     def server_bind(self):
         # The base class would look up the name of the host.
-        self.socket.bind(self.server_address)
+        TCPServer.server_bind(self)
 
 
 host, port = address.rsplit(":", 1)

@@ -341,6 +341,8 @@ fn every_promise_has_a_row_or_belongs_to_one_command() {
             | Property::MaxOutage
             | Property::SlowLinks
             | Property::PartialPartitions
+            | Property::OneLeader
+            | Property::FollowersCatchUp
             | Property::SuccessRate => continue,
             // They need the bundled store's evidence, or the simulator.
             Property::QuorumDurability | Property::ProtocolInvariant | Property::NoPanic => continue,

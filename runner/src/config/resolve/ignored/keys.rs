@@ -10,6 +10,7 @@ use tribunal_world_process::SystemFile;
 use tribunal_world_process::system::file::SystemFileError;
 
 use super::{IgnoreRule, IgnoredSetting, SettingUsage};
+use tribunal_world_process::system::file::ClientKind;
 
 /// A key whose effect is in question.
 pub(super) struct KeyContext<'a> {
@@ -35,12 +36,22 @@ pub(super) const RULES: &[KeyRule] = &[
     },
     IgnoreRule {
         settings: "timeouts.leader",
-        when: |key| !key.file.has_key_matching("leader") && !key.file.has_key_matching("client.leader"),
-        reason: "the file has no `leader`",
+        when: |key| !key.file.has_probe("leader") && !key.file.has_probe("status"),
+        reason: "the file has no `leader` or `status`",
+    },
+    IgnoreRule {
+        settings: "status_checks.digests status_checks.leaders",
+        when: |key| !key.file.has_probe("status"),
+        reason: "the file has no `status`",
+    },
+    IgnoreRule {
+        settings: "status_checks.followers",
+        when: |key| !key.file.has_probe("status") && !key.file.has_etcd_api,
+        reason: "the file has no `status`",
     },
     IgnoreRule {
         settings: "timeouts.holds",
-        when: |key| !key.file.has_key_matching("holds"),
+        when: |key| !key.file.has_probe("holds"),
         reason: "the file has no `holds`",
     },
     IgnoreRule {
@@ -89,6 +100,7 @@ pub struct FileKeys {
     keys: BTreeSet<Vec<String>>,
     /// The built-in workloads that the file's client supports.
     workloads: Vec<&'static str>,
+    has_etcd_api: bool,
 }
 
 impl FileKeys {
@@ -107,6 +119,7 @@ impl FileKeys {
             path: path.display().to_string(),
             text,
             keys,
+            has_etcd_api: matches!(file.client, ClientKind::Etcd(_)),
             workloads: file.functions_by_name().into_iter().map(|(name, _)| name).collect(),
         })
     }
@@ -139,6 +152,11 @@ impl FileKeys {
 
     pub(super) fn has_key_matching(&self, pattern: &str) -> bool {
         self.keys.iter().any(|parts| key_matches_pattern(pattern, parts))
+    }
+
+    /// Returns true if the file has this command, or a declared request in its place.
+    fn has_probe(&self, name: &str) -> bool {
+        self.has_key_matching(name) || self.has_key_matching(&format!("client.{name}"))
     }
 
     pub(crate) fn may_run(&self, workload: &str) -> bool {

@@ -27,7 +27,7 @@ const ALWAYS_APPLIED_FLAGS: &str = "system url nodes workload isolation concurre
 const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     (
         "",
-        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader holds model \
+        "name build path endpoints setup compose services port engine mounts.* network hosts ready leader status holds model \
          quorum",
     ),
     ("requires.", "programs.* python.*"),
@@ -48,6 +48,11 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("client.unique-ids.*.", REQUEST_KEYS),
     ("client.listing.*.", REQUEST_KEYS),
     ("client.leader.", REQUEST_KEYS),
+    ("client.holds.", REQUEST_KEYS),
+    (
+        "client.status.",
+        "send body headers.* ok role leader term last commit applied digest",
+    ),
     ("client.ready.", REQUEST_KEYS),
     ("fault.*.", "start stop check about target during"),
     ("membership.", "add remove list join start_first"),
@@ -63,6 +68,10 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     (
         "sequence.*.steps.",
         "fault target at when for to direction percent delay bandwidth by",
+    ),
+    (
+        "sequence.*.moves.",
+        "connect cut one_way pause restart links burst load until linger rush",
     ),
     ("search.", "vary maintenance"),
     (
@@ -125,6 +134,9 @@ const KEY_CASES: &str = "
     timeouts.build = '1s' | local | local build='make'
     timeouts.build = '1s' | local | compose
     timeouts.leader = '1s' | local | local leader='true'
+    timeouts.leader = '1s' | local | local status='true'
+    status_checks.digests = false | api | local status='true'
+    status_checks.followers = false | local | api
     timeouts.holds = '1s' | local | local holds='true'
     timeouts.client = '1s' | api | local
     integrity = 'true' | ssh | local

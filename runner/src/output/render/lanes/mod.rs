@@ -28,8 +28,7 @@ use crate::verdict::{BuiltInProperty, is_from_probe};
 use tribunal_history::status::StatusSample;
 
 /// The number of steps before a finding's first event. The cause of an election often lies two moves back.
-const LEAD_IN_STEPS: usize = 16;
-const LEAD_IN_MAX_NS: u64 = 30_000_000_000;
+const LEAD_IN_STEPS: usize = 12;
 
 /// The time after a violation in which an earlier election may still be recorded.
 const RECORDING_DELAY_NS: u64 = 250_000_000;
@@ -281,10 +280,9 @@ impl<'a> ClusterView<'a> {
         let (first_ns, last_ns) = subject.period_ns().into_inner();
         let all = &self.course.steps;
         let before = &all[..all.partition_point(|step| step.time_ns < first_ns)];
-        let lead_in = before[before.len().saturating_sub(LEAD_IN_STEPS)..].first();
-        let from_ns = lead_in
-            .map_or(0, |step| step.time_ns)
-            .max(first_ns.saturating_sub(LEAD_IN_MAX_NS));
+        let changes = before.iter().rev().filter(|step| step.kind != StepKind::Status);
+        let lead_in = changes.take(LEAD_IN_STEPS).last();
+        let from_ns = lead_in.map_or(0, |step| step.time_ns);
         let to_ns = last_ns.saturating_add(RECORDING_DELAY_NS);
 
         let is_shown = |step: &&Step| {
