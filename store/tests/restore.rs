@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use openraft_rt_tokio::TokioRuntime;
 use tokio::task::LocalSet;
-use tribunal_env::AsyncRuntime as _;
+use tribunal_env::{AsyncRuntime as _, Env as _};
 use tribunal_history::Revision;
 use tribunal_proto::etcdserverpb as pb;
 use tribunal_proto::etcdserverpb::auth_client::AuthClient;
@@ -23,8 +23,8 @@ use tribunal_store::real::{DiskKind, NodeConfig, RestoreConfig, RestoreError, re
 use tribunal_store::service::{AuthService, Consensus as _, MaintenanceService};
 
 use crate::against_etcd::{Etcd, free_url};
-use crate::group::{Group, Options, TOKEN, at_last};
-use crate::support::{MemoryDisk, MemoryEnv};
+use crate::group::{Cut, Group, Options, TOKEN, at_last, in_virtual_time};
+use crate::support::MemoryDisk;
 
 /// Timeout of requests that must succeed.
 const LONG: Duration = Duration::from_secs(60);
@@ -52,10 +52,10 @@ fn state(keys: usize) -> Kv {
 
 /// Returns the disk of a restored member.
 async fn restored(group: &Group, place: usize, state: Kv) -> MemoryDisk {
-    let env = MemoryEnv::default();
+    let env = group.blank_env(place);
     let made = consensus::restore(&env, group.peers(), place, TOKEN, state).await;
     made.expect("the disk is empty");
-    env.disk
+    env.disk().clone()
 }
 
 #[test]
@@ -88,6 +88,154 @@ fn restored_members_continue_from_snapshot_state() {
             let read = group.get(&group.nodes[place], LONG, "old19").await;
             assert_eq!(read, Ok(Some(("v".to_owned(), state(20).revision().0))));
         }
+    });
+}
+
+/// Long enough for every handshake, and for each member to ask all others whether it was removed.
+const SETTLE_TIME: Duration = Duration::from_secs(2);
+
+/// Returns a group of three whose members know each other and have written.
+async fn old_cluster() -> Group {
+    let group = Group::with(3, Options::default()).await;
+    let leader = group.leader().await;
+    at_last(|| group.put(&leader, LONG, "k", "old")).await;
+    TokioRuntime::sleep(SETTLE_TIME).await;
+    group
+}
+
+/// Kills all members, and starts those at `places` from a snapshot. Returns the old disk of n1.
+async fn restore_members(group: &mut Group, places: &[usize]) -> MemoryDisk {
+    let old_disk = group.kill(0).await;
+    group.kill(1).await;
+    group.kill(2).await;
+    for &place in places {
+        let disk = restored(group, place, state(20)).await;
+        group.revive(place, disk).await.expect("starts");
+    }
+
+    let leader = group.leader().await;
+    at_last(|| group.put(&leader, LONG, "k", "new")).await;
+    TokioRuntime::sleep(SETTLE_TIME).await;
+    old_disk
+}
+
+/// Asserts that the members at `places` keep running, and serve the data of the restored cluster.
+async fn assert_members_serve(group: &Group, places: &[usize]) {
+    for &place in places {
+        let node = &group.nodes[place];
+        let failure = TokioRuntime::timeout(SETTLE_TIME, node.failed()).await.ok();
+        assert_eq!(failure, None, "n{}", place + 1);
+
+        let read = at_last(|| group.get(node, LONG, "k")).await;
+        assert_eq!(read.map(|(value, _)| value).as_deref(), Some("new"));
+    }
+}
+
+#[test]
+fn directory_from_before_restore_stops_only_its_own_member() {
+    // The second restore of the same snapshot, and a majority without a leader, make no difference.
+    for (restores, has_leader) in [(1, true), (1, false), (2, false)] {
+        in_virtual_time(async {
+            let mut group = old_cluster().await;
+            let mut old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+            if restores == 2 {
+                old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+            }
+
+            let new_disk = group.kill(0).await;
+            if has_leader {
+                group.leader().await;
+            } else {
+                group.restart(1).await;
+                group.restart(2).await;
+            }
+            let why = group.revive(0, old_disk).await.expect_err("it is outdated");
+            assert!(why.to_string().contains("the cluster was restored"), "{why}");
+            assert_members_serve(&group, &[1, 2]).await;
+
+            group.revive(0, new_disk).await.expect("starts");
+            assert_members_serve(&group, &[0, 1, 2]).await;
+        });
+    }
+}
+
+#[test]
+fn directory_from_before_restore_is_not_taken_for_the_restored_one() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        let old_disk = restore_members(&mut group, &[1, 2]).await;
+        group.revive(0, old_disk).await.expect_err("it is outdated");
+
+        let new_disk = restored(&group, 0, state(20)).await;
+        group.revive(0, new_disk).await.expect("starts");
+        assert_members_serve(&group, &[0, 1, 2]).await;
+
+        // Without n3, nothing would outvote n1 if n2 had noted the old directory.
+        group.kill(2).await;
+        group.restart(1).await;
+        assert_members_serve(&group, &[0, 1]).await;
+    });
+}
+
+#[test]
+fn member_from_before_restore_wins_no_election() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        let leader = group.leader().await;
+        at_last(|| group.remove(&leader, group.nodes[2].id())).await;
+        TokioRuntime::sleep(SETTLE_TIME).await;
+        let old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+
+        // Only n1 can win, and no handshake warns it. Its log is the longest, but it does not know what is committed.
+        group.kill(0).await;
+        let [n1, n2, n3] = [0, 1, 2].map(|place| group.nodes[place].id());
+        group.cut(n3, Cut::Refused);
+        group.withhold("member/introduce", n2);
+        for method in ["member/introduce", "raft/append", "raft/prevote"] {
+            group.withhold(method, n1);
+        }
+        group.restart(1).await;
+        group.revive(0, old_disk).await.expect("it meets no member");
+        let why = TokioRuntime::timeout(LONG, group.nodes[0].failed()).await;
+        assert!(
+            why.expect("n1 stops")
+                .contains("most members have applied other entries")
+        );
+
+        group.kill(0).await;
+        group.heal();
+        assert_members_serve(&group, &[1, 2]).await;
+    });
+}
+
+#[test]
+fn removal_before_restore_does_not_stop_restored_member() {
+    in_virtual_time(async {
+        let mut group = old_cluster().await;
+        let leader = group.leader().await;
+        at_last(|| group.remove(&leader, group.nodes[2].id())).await;
+        TokioRuntime::sleep(SETTLE_TIME).await;
+        let old_disk = restore_members(&mut group, &[0, 1, 2]).await;
+
+        // The old n1 keeps running while nothing that could stop it gets through, and says that n3 was removed.
+        group.kill(0).await;
+        let [n1, n2, n3] = [0, 1, 2].map(|place| group.nodes[place].id());
+        group.cut(n2, Cut::Refused);
+        for method in ["member/introduce", "raft/append", "raft/prevote", "raft/vote"] {
+            group.withhold(method, n1);
+            group.withhold(method, n3);
+        }
+        group.revive(0, old_disk).await.expect("it reaches no member");
+
+        // A leader does not ask whether it was removed.
+        group.restart(2).await;
+        let questions = group.calls("member/standing");
+        let failure = TokioRuntime::timeout(SETTLE_TIME, group.nodes[2].failed()).await.ok();
+        assert_eq!(failure, None);
+        assert!(group.calls("member/standing") > questions);
+
+        group.heal();
+        assert_members_serve(&group, &[1, 2]).await;
     });
 }
 

@@ -17,12 +17,11 @@ use tribunal_env::{Clock as _, Env, Purpose, Stream, Transport as _};
 use tribunal_history::{Evidence, LogIndex, MemberId, NodeId, Revision, Term};
 use tribunal_proto::peer;
 
-use super::cluster::admission::{
-    AdmissionGate, cluster_recreated_message, handshake_with_all, missing_acknowledged_entry,
-};
+use super::cluster::admission::{AdmissionGate, handshake_with_all, missing_acknowledged_entry};
 use super::cluster::capability;
 use super::cluster::force_new::force_new_cluster;
 use super::cluster::identity::{Identity, Peer, member_id};
+use super::cluster::replaced::{cluster_recreated_message, prevailing_member};
 use super::contact::LeaderContact;
 use super::divergence::log_digest::DivergedPeers;
 use super::peer::assembly::MessageAssembler;
@@ -91,8 +90,10 @@ pub(super) struct NodeState<E: Env> {
     pub(super) assembly: MessageAssembler,
     pub(super) append_lock: AppendLock,
     /// `None` with a planted defect: the member does not check its directory.
-    pub(super) folder: Option<Folder<E>>,
+    pub(super) folder: Option<Arc<Folder<E>>>,
     pub(super) gate: AdmissionGate<E>,
+    /// Held while the member asks whether a majority confirms its directory.
+    pub(super) majority_count: AsyncMutex<()>,
     /// Members whose committed log contradicts this one's.
     pub(super) diverged: DivergedPeers,
     /// Members whose state is known to differ from the others'.
@@ -217,12 +218,12 @@ impl<E: Env> Node<E> {
                 let remedy = settings.unusable_data_advice(Some(own));
                 return Err(StartError::Folder { why, remedy });
             }
-            for other in answers.into_iter().filter_map(|(_, answer)| Some(answer.ok()?.own)) {
-                if other.has_begun && folder.is_replaced(other.member, other.instance).await {
-                    let why = cluster_recreated_message(other.member);
-                    let remedy = settings.divergence_advice(own);
-                    return Err(StartError::Folder { why, remedy });
-                }
+
+            let voters = members.iter().flat_map(|known| known.voter_ids()).collect();
+            if let Some(other) = prevailing_member(folder, own.0, &voters, &answers).await {
+                let why = cluster_recreated_message(other);
+                let remedy = settings.divergence_advice(own);
+                return Err(StartError::Folder { why, remedy });
             }
         }
         let boot = Evidence::Boot {
@@ -243,6 +244,7 @@ impl<E: Env> Node<E> {
         if timing_defect == Some(TimingDefect::OldLeaderBlocksMajority) {
             silence.disable();
         }
+        let folder = folder.map(Arc::new);
         let network = Network {
             env: env.clone(),
             own,
@@ -250,6 +252,7 @@ impl<E: Env> Node<E> {
             contact: Arc::clone(&contact),
             silence: Arc::clone(&silence),
             log: log.clone(),
+            folder: folder.clone(),
             diverged: diverged.clone(),
             heartbeat: settings.heartbeat,
             election: settings.election,
@@ -266,7 +269,7 @@ impl<E: Env> Node<E> {
         })?;
         contact.follow(raft.metrics());
         let begins_alone =
-            folder.as_ref().is_none_or(Folder::had_begun) || settings.joining.is_none() && settings.peers.len() == 1;
+            folder.as_deref().is_none_or(Folder::had_begun) || settings.joining.is_none() && settings.peers.len() == 1;
         let node = Self {
             inner: Arc::new(NodeState {
                 cluster: identity.cluster,
@@ -291,6 +294,7 @@ impl<E: Env> Node<E> {
                 append_lock: AppendLock::default(),
                 folder,
                 gate: AdmissionGate::new(),
+                majority_count: AsyncMutex::default(),
                 diverged,
                 corrupt: Mutex::default(),
                 deadlines: LeaseDeadlines::default(),

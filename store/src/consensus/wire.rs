@@ -217,6 +217,15 @@ pub(super) enum MemberStatus {
     NotRemoved,
 }
 
+/// The directory IDs that follow [`MemberStatus::Removed`], except from an earlier version. A restored cluster has the
+/// member IDs of the old one, so only these tell the caller whether the removal happened in its own cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct KnownDirectories {
+    pub responder: u64,
+    /// `None` if the responder has never met the caller.
+    pub caller: Option<u64>,
+}
+
 /// A member's identity and the directory that it has. See `admission`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct HandshakeRequest {

@@ -216,6 +216,13 @@ impl<E: Env> Folder<E> {
             })
     }
 
+    /// Returns the directory that is known of another member.
+    pub(crate) async fn instance_of(&self, member: u64) -> Option<u64> {
+        let manifest = self.manifest.lock().await;
+        // An earlier version did not know the directories' ids.
+        manifest.others.get(&member).copied().filter(|known| *known != 0)
+    }
+
     /// Notes which directory another member has; durable when it returns. Returns the directory known for that member:
     /// the first one heard of, unless the member has begun with another.
     pub async fn meet(&self, member: u64, instance: u64, has_begun: bool) -> Result<u64, WalError> {

@@ -372,6 +372,11 @@ impl Group {
         self.nodes.push(node);
     }
 
+    /// Returns an environment with an empty disk. Directories that are created at different times get different IDs.
+    pub fn blank_env(&self, place: usize) -> MemberEnv {
+        self.env(self.envs[place].own)
+    }
+
     fn env(&self, own: MemberId) -> MemberEnv {
         MemberEnv {
             own,

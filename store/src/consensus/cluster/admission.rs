@@ -29,6 +29,7 @@ use tribunal_env::{CallError, Env, Transport as _};
 use tribunal_history::{MemberId, Term};
 
 use super::membership::match_index;
+use super::replaced::{PeerDirectory, cluster_recreated_message};
 use crate::consensus::node::Node;
 use crate::consensus::peer::handler::unknown_method_message;
 use crate::consensus::progress::WatchedCounter;
@@ -205,8 +206,14 @@ impl<E: Env> Node<E> {
             let answers = handshake_with_all(self.env(), &unmet, introduction, election).await;
             results.present.clear();
             for (other, answer) in answers {
+                if let Ok(answer) = &answer {
+                    match self.check_peer_directory(folder, &answer.own).await {
+                        PeerDirectory::Accepted => {}
+                        PeerDirectory::Outvoted | PeerDirectory::Undecided => continue,
+                        PeerDirectory::Prevailed => return,
+                    }
+                }
                 match answer {
-                    Ok(answer) if self.was_cluster_recreated_by(folder, &answer.own).await => return,
                     Ok(answer) if answer.known == introduction.instance => {
                         results.has_data |= answer.has_data;
                         if answer.members > results.members {
@@ -295,18 +302,19 @@ impl<E: Env> Node<E> {
         }
     }
 
-    /// Returns true if another member has begun with a new directory while this one was away. No member does so alone:
-    /// a majority has lost its data and founded the cluster again. This member then stops taking part.
-    pub(in crate::consensus) async fn was_cluster_recreated_by(
-        &self,
-        folder: &Folder<E>,
-        other: &HandshakeRequest,
-    ) -> bool {
-        let is_lost = other.has_begun && folder.is_replaced(other.member, other.instance).await;
-        if is_lost {
-            self.stop_as_diverged(&cluster_recreated_message(other.member));
+    /// Notes the directory of a member that has introduced itself, and returns the one that is known of it.
+    async fn note_directory(&self, folder: &Folder<E>, other: HandshakeRequest) -> Result<u64, WalError> {
+        // Restored members have begun before they meet, and the caller may have a directory from before the restore.
+        // Only the response to this member's own handshake shows that, so the directory is noted then.
+        let is_founder = self
+            .inner
+            .settings
+            .initial_members()
+            .any(|(id, _)| id.0 == other.member);
+        if is_founder && other.has_begun && folder.had_begun() && folder.instance_of(other.member).await.is_none() {
+            return Ok(other.instance);
         }
-        is_lost
+        folder.meet(other.member, other.instance, other.has_begun).await
     }
 
     /// Returns the other members: from the log, else from the others' answers, else from the settings.
@@ -343,10 +351,14 @@ impl<E: Env> Node<E> {
         let Some(folder) = &self.inner.folder else {
             return Ok(None);
         };
-        if self.was_cluster_recreated_by(folder, &other).await {
-            return Err(WalError::Stopped(cluster_recreated_message(other.member)));
-        }
-        let known = folder.meet(other.member, other.instance, other.has_begun).await?;
+        let known = match self.check_peer_directory(folder, &other).await {
+            PeerDirectory::Accepted => self.note_directory(folder, other).await?,
+            PeerDirectory::Outvoted => folder.instance_of(other.member).await.unwrap_or_default(),
+            // A response would make the caller stop, although it may belong to the majority.
+            PeerDirectory::Undecided | PeerDirectory::Prevailed => {
+                return Err(WalError::Stopped(cluster_recreated_message(other.member)));
+            }
+        };
         let own = HandshakeRequest {
             member: self.inner.own.0,
             instance: folder.instance(),
@@ -384,11 +396,6 @@ impl HandshakeResults {
         let unreachable: Vec<String> = unreachable.collect();
         format!("these members to confirm that it is new: {}", unreachable.join(", "))
     }
-}
-
-/// Returns the refusal of a member that was away while a majority began anew.
-pub(in crate::consensus) fn cluster_recreated_message(other: u64) -> String {
-    format!("member {other:x} has lost its data and founded the cluster anew with others while this member was away")
 }
 
 /// Introduces a member to several others concurrently.

@@ -453,8 +453,10 @@ impl<E: Env> Node<E> {
                 .transport()
                 .call(other, wire::STANDING, question, election)
                 .await;
-            let standing = answer.map(|bytes| wire::decode::<MemberStatus>(wire::STANDING, &bytes));
-            if let Ok(Ok(MemberStatus::Removed)) = standing {
+            let standing = answer.map(|bytes| wire::decode_with_trailer(wire::STANDING, &bytes));
+            if let Ok(Ok((MemberStatus::Removed, directories))) = standing
+                && !self.is_from_other_cluster(other, directories).await
+            {
                 return;
             }
         }

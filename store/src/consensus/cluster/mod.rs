@@ -6,4 +6,5 @@ mod details;
 pub(super) mod force_new;
 pub(super) mod identity;
 mod membership;
+pub(super) mod replaced;
 mod transfer;

@@ -54,6 +54,13 @@ pub(in crate::consensus) struct LogDigest {
 }
 
 impl LogDigest {
+    /// Returns true if the log begins with a restored snapshot. The first term of any other log begins right after the
+    /// founding entry.
+    pub fn begins_with_restore(&self) -> bool {
+        let first = self.checkpoints.term_starts.first();
+        first.is_some_and(|first| first.term.0 == 1 && first.index.0 > 1)
+    }
+
     /// Returns true if different entries are committed at the same indices. `chain_at` returns this member's hash chain
     /// at an entry, if it is known.
     pub fn contradicts(&self, other: &Self, chain_at: impl Fn(LogIndex) -> Option<Chain>) -> bool {

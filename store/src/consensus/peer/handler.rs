@@ -103,7 +103,15 @@ impl<E: Env> PeerHandler<E> {
                 let request: VoteRequest<Types<E>> = decode_request(method, &body)?;
                 self.reject_removed_candidate(&request)?;
                 let answer = raft.pre_vote(request).await.map_err(|e| to_failed_error(&e))?;
-                Ok(wire::encode(&(answer, self.node.inner.log.log_digest())))
+                let log_digest = self.node.inner.log.log_digest();
+
+                // A restored log may have no entry to compare with that of a candidate from before the restore, so the
+                // directory's ID has to show the candidate that this is another cluster.
+                let folder = self.node.inner.folder.as_ref();
+                Ok(match folder.filter(|_| log_digest.begins_with_restore()) {
+                    Some(folder) => wire::encode(&(answer, log_digest, Some(folder.instance()))),
+                    None => wire::encode(&(answer, log_digest)),
+                })
             }
             wire::PIECE => {
                 let piece: SnapshotChunk = decode_request(method, &body)?;
@@ -158,7 +166,12 @@ impl<E: Env> PeerHandler<E> {
             }
             wire::STANDING => {
                 let member: u64 = decode_request(method, &body)?;
-                Ok(wire::encode(&self.node.member_status(member)))
+                Ok(match self.node.member_status(member) {
+                    status @ MemberStatus::NotRemoved => wire::encode(&status),
+                    status @ MemberStatus::Removed => {
+                        wire::encode(&(status, self.node.known_directories(member).await))
+                    }
+                })
             }
             wire::COMPARE => {
                 let comparison: CompareRequest = decode_request(method, &body)?;

@@ -28,6 +28,7 @@ use crate::consensus::storage::log::LogStore;
 use crate::consensus::types::{Member, Snapshot, Types, Vote};
 use crate::consensus::{wire, workarounds};
 use crate::defect::TimingDefect;
+use crate::folder::Folder;
 use crate::wal::snapshot::StoredSnapshot;
 
 /// The reason why a member's vote does not count.
@@ -48,6 +49,7 @@ pub(in crate::consensus) struct Network<E: Env> {
     pub contact: Arc<LeaderContact<E>>,
     pub silence: Arc<LeaderSilence<E>>,
     pub log: LogStore<E>,
+    pub folder: Option<Arc<Folder<E>>>,
     /// Members with a contradictory log: their votes do not count.
     pub diverged: DivergedPeers,
     pub heartbeat: Duration,
@@ -212,9 +214,14 @@ impl<E: Env> RaftNetworkV2<Types<E>> for PeerLink<E> {
         }
 
         let bytes = self.send_election_rpc(wire::PRE_VOTE, RPCTypes::Vote, &request).await?;
-        let (answer, log_digest): (_, LogDigest) =
-            wire::decode_with_trailer(wire::PRE_VOTE, &bytes).map_err(|error| unreachable_error(&error.to_string()))?;
-        let has_diverged = self.network.log.contradicts(&log_digest);
+        let (answer, log_digest, instance): (_, LogDigest, Option<u64>) =
+            wire::decode_with_trailers(wire::PRE_VOTE, &bytes)
+                .map_err(|error| unreachable_error(&error.to_string()))?;
+        let is_replaced = match (&self.network.folder, instance) {
+            (Some(folder), Some(instance)) => folder.is_replaced(self.target.0, instance).await,
+            _ => false,
+        };
+        let has_diverged = is_replaced || self.network.log.contradicts(&log_digest);
         if self.network.diverged.record_comparison(self.target.0, has_diverged) {
             return Err(unreachable_error(DIVERGED));
         }
