@@ -213,6 +213,7 @@ async fn assert_table(protocol: Protocol) {
     api.assert_column(MemberState::Starting, protocol, &tokens).await;
     for (path, fails) in [
         ("/livez", false),
+        ("/health?serializable=true", false),
         ("/metrics", false),
         ("/health", true),
         ("/readyz/serializable_read", true),

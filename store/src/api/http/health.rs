@@ -138,6 +138,7 @@ async fn legacy_health_response(consensus: &impl Consensus, uri: &Uri) -> Respon
         .into_iter()
         .map(|alarm| alarm.as_str_name())
         .find(|name| !excluded.contains(name));
+    // kubeadm uses this as a liveness probe, so like `/livez` it passes on a starting member.
     let is_local = query_values(uri, "serializable").contains(&"true");
     let reason = match alarm {
         Some(name) => format!("ALARM {name}"),
