@@ -20,6 +20,7 @@ pub mod replica_dumps;
 pub(crate) mod responses;
 pub(crate) mod run;
 pub(crate) mod servers;
+mod skipped_claims;
 pub(crate) mod status;
 pub mod streamed;
 #[cfg(test)]

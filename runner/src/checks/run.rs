@@ -179,6 +179,7 @@ impl<'a> LiveRun<'a> {
         );
 
         properties.extend(super::partial_partitions::properties(self.run, events));
+        properties.extend(super::skipped_claims::properties(spec));
 
         let outages = &checked.activity.outages;
         let availability_check = |limit| AvailabilityCheck {

@@ -100,6 +100,8 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Ass
         (BuiltInProperty::CrashTests, "crash states"),
         (BuiltInProperty::Tours, "tours of catch-ups and leader changes"),
         (BuiltInProperty::HeavyLoad, "heavy load"),
+        (BuiltInProperty::SlowLinks, "slow links"),
+        (BuiltInProperty::PartialPartitions, "partial partitions"),
     ];
     let all = CoverageGap::value_variants()
         .iter()

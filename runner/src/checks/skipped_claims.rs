@@ -1,0 +1,59 @@
+//! The claims under `search.tolerates` that need a test of their own, in a run that does not include that test.
+
+use crate::config::spec::RunSpec;
+use crate::verdict::{Assessed, Assessment, BuiltInProperty};
+
+/// Returns an untested property for each such claim. It is named in the headline, and does not change the exit code.
+pub(super) fn properties(spec: &RunSpec) -> Vec<Assessed> {
+    // A search leaves each claim to a few of its tests.
+    if spec.config.is_part_of_search {
+        return Vec::new();
+    }
+
+    let table = &spec.checks.extensions.search;
+    let claims = [
+        (
+            table.tolerates_slow_links && spec.config.bandwidth.is_none(),
+            BuiltInProperty::SlowLinks,
+            "use --bandwidth",
+        ),
+        (
+            table.tolerates_partial_partitions && !spec.config.partial_partitions,
+            BuiltInProperty::PartialPartitions,
+            "use --partial-partitions",
+        ),
+    ];
+    let gap = || Assessment::untested("the system file claims this, but the run does not test it");
+    let skipped = claims.into_iter().filter(|(is_skipped, ..)| *is_skipped);
+    skipped
+        .map(|(_, built_in, remedy)| built_in.property(gap().with_remedy(remedy)))
+        .collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::Outcome;
+
+    use super::*;
+    use crate::config::extensions::Extensions;
+    use crate::config::resolve::tests::resolved_with;
+    use crate::verdict::untested::describe_untested;
+
+    #[test]
+    fn skipped_claims_are_named_as_not_tested() {
+        for (flag, expected) in [
+            ("--time-limit=5s", "; not tested: slow links, partial partitions"),
+            ("--partial-partitions", "; not tested: slow links"),
+            ("--bandwidth=64KiB", "; not tested: partial partitions"),
+        ] {
+            let mut extensions = Extensions::default();
+            extensions.search.tolerates_slow_links = true;
+            extensions.search.tolerates_partial_partitions = true;
+            let spec = resolved_with(extensions, &[flag], |_| {}).expect("valid flags");
+
+            let skipped = properties(&spec);
+            assert!(skipped.iter().all(|one| one.verdict() == Outcome::Vacuous), "{flag}");
+            assert_eq!(describe_untested(&skipped, ""), expected);
+        }
+    }
+}
