@@ -100,13 +100,17 @@ impl WriteTimeline {
         self.outages.extend(self.current.take().filter(is_recorded));
     }
 
-    /// Returns the measurement of the longest outage, unless no write was ever acknowledged.
-    pub fn longest_outage(&self, faults: &[FaultSummary]) -> Option<Assessed> {
+    /// Returns the measurement of the longest outage, unless no write was ever acknowledged. Partial partitions follow
+    /// the workload, so their outages are not part of it.
+    pub fn longest_outage(&self, faults: &[FaultSummary], has_partial_partitions: bool) -> Option<Assessed> {
         self.first_write_ns?;
-        let detail = match self.outages.iter().max_by_key(|outage| span_duration(&outage.span_ns)) {
+        let mut detail = match self.outages.iter().max_by_key(|outage| span_duration(&outage.span_ns)) {
             Some(outage) => describe_outage(&outage.span_ns, faults),
             None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
         };
+        if has_partial_partitions {
+            detail += " (not counting the partial partitions)";
+        }
         Some(measurement_property("longest-outage", "Longest outage", detail))
     }
 }
@@ -427,13 +431,20 @@ mod tests {
     }
 
     #[test]
+    fn longest_outage_says_that_it_omits_partial_partitions() {
+        let activity = ClientActivity::from_events(&history(7..10, &[]), &FunctionRoles::default());
+        let detail = activity.outages.longest_outage(&[], true).expect("it wrote").detail();
+        assert!(detail.ends_with("(not counting the partial partitions)"), "{detail}");
+    }
+
+    #[test]
     fn the_longest_outage_is_reported_with_its_fault() {
         let longest = |outage| {
             let events = history(outage, &[(2..4, 2), (6..9, 1)]);
             let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
             ClientActivity::from_events(&events, &FunctionRoles::default())
                 .outages
-                .longest_outage(&faults)
+                .longest_outage(&faults, false)
                 .map(|property| property.detail())
         };
         for (outage, expected) in [

@@ -36,8 +36,20 @@ pub(crate) struct PartitionRound {
     pub partition: PartialPartition,
     /// True if the cut links have blocked traffic, and the nodes had no way around them.
     pub is_confirmed: bool,
+    /// The time for which the links were in this state.
+    pub duration: Duration,
     /// The longest time in which no node completed a write and a read.
     pub longest_outage_ns: Range<u64>,
+    /// The requests that failed in that time.
+    pub missing: MissingService,
+}
+
+/// The requests that failed during an outage. A client reads only after its write has succeeded.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum MissingService {
+    Writes,
+    Reads,
+    WritesOrReads,
 }
 
 impl PartitionRound {
@@ -47,37 +59,27 @@ impl PartitionRound {
 }
 
 impl PartialPartition {
-    /// Describes the links that an outsider still has.
-    fn describe_outsider(&self, node: NodeId) -> String {
-        let others = || {
-            self.majority
-                .iter()
-                .chain(&self.outsiders)
-                .filter(|other| **other != node)
+    /// Names each cut link, and a pair of opposite ones only once.
+    fn describe_cut_links(&self) -> Vec<String> {
+        let describe = |&(from, to): &Pair| match self.cut.contains(&(to, from)) {
+            true => (from < to).then(|| format!("{from} <-> {to}")),
+            false => Some(format!("{from} -> {to}")),
         };
-        let sends_to = others().filter(|to| !self.cut.contains(&(node, **to)));
-        let receives_from = others().filter(|from| !self.cut.contains(&(**from, node)));
-        let sends_to = sends_to.sorted().collect_vec();
-        let receives_from = receives_from.sorted().collect_vec();
-
-        let role = if self.leader == Some(node) { "the leader " } else { "" };
-        let names = |nodes: &[&NodeId]| match nodes {
-            [] => "no node".to_owned(),
-            nodes => listed(nodes),
-        };
-        if sends_to == receives_from {
-            return format!("{role}{node} reached {}", names(&sends_to));
-        }
-        let (sends_to, receives_from) = (names(&sends_to), names(&receives_from));
-        format!("{role}{node} could send to {sends_to}, and receive from {receives_from}")
+        self.cut.iter().filter_map(describe).collect()
     }
 }
 
 impl fmt::Display for PartialPartition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{} all reached each other", listed(&self.majority))?;
-        let mut outsiders = self.outsiders.iter();
-        outsiders.try_for_each(|node| write!(f, "; {}", self.describe_outsider(*node)))
+        let all = if self.majority.len() > 2 { " all" } else { "" };
+        write!(f, "{}{all} reached each other", listed(&self.majority))?;
+        match &self.describe_cut_links()[..] {
+            [] => return Ok(()),
+            [link] => write!(f, "; the link {link} was cut")?,
+            links => write!(f, "; the links {} were cut", listed(links))?,
+        }
+        self.leader
+            .map_or(Ok(()), |leader| write!(f, ", and {leader} had been the leader"))
     }
 }
 
@@ -108,8 +110,13 @@ fn first_failed(rounds: &[PartitionRound], bound: Duration) -> Option<&Partition
 
 fn decide(rounds: &[PartitionRound], bound: Duration) -> Assessed {
     if let Some(round) = first_failed(rounds, bound) {
+        let missing = match round.missing {
+            MissingService::Writes => "no node completed a write",
+            MissingService::Reads => "writes succeeded, but no node completed a read",
+            MissingService::WritesOrReads => "no node completed a write and a read",
+        };
         return BuiltInProperty::PartialPartitions.property(Assessment::violated(format!(
-            "no node completed a write and a read for {:.0} s, from {} on, although {}",
+            "{missing} for {:.0} s, from {} on, although {}",
             bound.as_secs_f64(),
             moment(round.longest_outage_ns.start),
             round.partition
@@ -118,6 +125,7 @@ fn decide(rounds: &[PartitionRound], bound: Duration) -> Assessed {
 
     let confirmed = rounds.iter().filter(|round| round.is_confirmed).collect_vec();
     let longest = confirmed.iter().map(|round| round.longest_outage()).max();
+    let longest_hold = confirmed.iter().map(|round| round.duration).max();
     let reason = match rounds.iter().any(|round| !round.partition.cut.is_empty()) {
         true => "no partial partition took effect; see the reason among the faults of the report",
         false => "no partial partition was tried, because the run ended early or its exclusions allow none",
@@ -126,9 +134,10 @@ fn decide(rounds: &[PartitionRound], bound: Duration) -> Assessed {
         confirmed.len(),
         |count| {
             format!(
-                "some node served under {}, after at most {:.1} s",
+                "some node served under {}, after at most {:.1} s; the longest partition lasted {:.1} s",
                 count.format_with_noun("partial partition"),
-                longest.unwrap_or_default().as_secs_f64()
+                longest.unwrap_or_default().as_secs_f64(),
+                longest_hold.unwrap_or_default().as_secs_f64()
             )
         },
         reason,
@@ -150,9 +159,24 @@ mod tests {
                 cut: [(n1, n3), (n1, n4), (n4, n1)].into(),
             },
             is_confirmed,
+            duration: Duration::from_secs(seconds + 2),
+            missing: MissingService::Reads,
             longest_outage_ns: SECOND..(1 + seconds) * SECOND,
         };
         decide(&rounds.iter().map(round).collect_vec(), Duration::from_secs(15))
+    }
+
+    #[test]
+    fn partition_of_three_nodes_names_its_cut_link() {
+        let [n1, n2, n3] = [1, 2, 3].map(NodeId);
+        let partition = PartialPartition {
+            majority: vec![n2, n3],
+            outsiders: vec![n1],
+            leader: None,
+            cut: [(n1, n2), (n2, n1)].into(),
+        };
+        let expected = "n2 and n3 reached each other; the link n1 <-> n2 was cut";
+        assert_eq!(partition.to_string(), expected);
     }
 
     #[test]
@@ -160,11 +184,13 @@ mod tests {
         let served = property(&[(true, 14), (false, 3)]);
         assert_eq!(
             served.detail(),
-            "some node served under 1 partial partition, after at most 14.0 s"
+            "some node served under 1 partial partition, after at most 14.0 s; the longest partition lasted 16.0 s"
         );
 
         let blocked = property(&[(true, 2), (true, 15)]);
-        let links = "n2, n3 and n4 all reached each other; the leader n1 could send to n2, and receive from n2 and n3";
+        let links = "n2, n3 and n4 all reached each other; the links n1 -> n3 and n1 <-> n4 were cut, and n1 had been the leader";
+        let missing = "writes succeeded, but no node completed a read for 15 s";
+        assert!(blocked.detail().starts_with(missing), "{blocked:?}");
         assert!(blocked.detail().ends_with(links), "{blocked:?}");
 
         BuiltInProperty::PartialPartitions.assert_expected_outcomes([served, blocked, property(&[(false, 3)])]);

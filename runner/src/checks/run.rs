@@ -138,7 +138,9 @@ impl<'a> LiveRun<'a> {
     /// Adds the rows that describe the test itself.
     pub(super) fn add_measurements(&self, properties: &mut Vec<Assessed>) {
         let FinishedRun { spec, seen, load, .. } = self.run;
-        properties.extend(self.checked.activity.outages.longest_outage(self.faults));
+        let has_partial_partitions = !self.run.measured.partial_partitions.is_empty();
+        let outages = &self.checked.activity.outages;
+        properties.extend(outages.longest_outage(self.faults, has_partial_partitions));
         if spec.system.has_configured_client {
             properties.push(observations::client_protocol_property(seen));
         }

@@ -91,11 +91,33 @@ impl RunSpec {
     pub(crate) fn partial_partition_hold(&self) -> Duration {
         (self.failover_bound() / 5).max(self.cluster.election_timeout * HOLD_ELECTIONS)
     }
+
+    /// Returns the time for which one partition of the run lasts, if Tribunal does not know the system's timeouts. The
+    /// system may give up on a link only after the longest of them, which the bound has to cover anyway.
+    pub(crate) fn partial_partition_long_hold(&self) -> Option<Duration> {
+        let has_known_timeouts = self.system.has_virtual_time || self.system.takes_etcd_flags();
+        (!has_known_timeouts).then(|| self.failover_bound().max(self.partial_partition_hold()))
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::super::tests::resolved;
+    use super::*;
+
+    #[test]
+    fn only_system_with_unknown_timeouts_gets_a_long_hold() {
+        let long_hold = |has_configured_client, has_virtual_time| {
+            let spec = resolved(&["--partial-partitions", "--liveness-bound=40s"], |_| {});
+            let mut spec = spec.expect("valid flags");
+            spec.system.has_configured_client = has_configured_client;
+            spec.system.has_virtual_time = has_virtual_time;
+            spec.partial_partition_long_hold()
+        };
+        assert_eq!(long_hold(true, false), Some(Duration::from_secs(40)));
+        assert_eq!(long_hold(false, false), None);
+        assert_eq!(long_hold(false, true), None);
+    }
 
     #[test]
     fn flag_replaces_only_default_faults() {

@@ -7,6 +7,7 @@ mod links;
 mod shapes;
 
 use std::cell::RefCell;
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -26,7 +27,7 @@ use self::links::CutLinks;
 use self::shapes::Shape;
 use super::{ClientState, POLL_INTERVAL, PhaseRunner};
 use crate::checks::observations::Observations;
-use crate::checks::partial_partitions::{PartialPartition, PartitionRound};
+use crate::checks::partial_partitions::{MissingService, PartialPartition, PartitionRound};
 use crate::support::nanos;
 
 /// The step before the first partition: far above those of a schedule, and not one of a walk or a quorum probe.
@@ -34,6 +35,9 @@ const STEP_MIN: u32 = 499_000_000;
 
 /// The pause of a client that has been served.
 const PAUSE: Duration = Duration::from_millis(250);
+
+/// Limits the time that a run loses if its partitions never take effect.
+const LONG_HOLDS_MAX: usize = 3;
 
 type Client<W> = ClientState<<W as World>::Env, <W as World>::Client>;
 
@@ -52,6 +56,8 @@ struct ServiceTimeline {
     /// The latest time at which such a write was first sent.
     last_begun: Option<Duration>,
     longest_outage: Range<Duration>,
+    /// The writes that were not followed by a read, with their nodes and times.
+    unread_writes: Vec<(NodeId, Duration)>,
 }
 
 /// Returns the longest time that the partitions of a simulation can take. It always knows its leader.
@@ -114,6 +120,8 @@ impl<W: World> PhaseRunner<'_, W> {
                 seen.extend_outage(now);
                 seen.last_served = now;
                 seen.last_begun = seen.last_begun.max(Some(began));
+            } else if let Some(after) = progress.write_after {
+                seen.borrow_mut().unread_writes.push((progress.node, began + after));
             }
             <W::Env as Env>::Runtime::sleep(PAUSE).await;
         }
@@ -148,8 +156,11 @@ impl<W: World> Partitioner<'_, W> {
                     continue;
                 }
 
+                let hold = pending_long_hold(spec.partial_partition_long_hold(), &self.rounds);
+                let hold = hold.unwrap_or(spec.partial_partition_hold());
+
                 // The next partition needs to know the leader that results from the end of this one.
-                let has_served = self.observe(partition, spec.partial_partition_hold()).await?
+                let has_served = self.observe(partition, hold).await?
                     && self.observe(connected.clone(), spec.cluster.election_timeout).await?;
                 if !has_served {
                     return Ok(());
@@ -188,6 +199,7 @@ impl<W: World> Partitioner<'_, W> {
             .iter_mut()
             .map(|state| run.request_service(state, &is_over, &timeline));
 
+        let mut duration = Duration::ZERO;
         let supervise = async {
             let bound = run.spec.partial_partition_bound();
             let has_served = loop {
@@ -203,21 +215,34 @@ impl<W: World> Partitioner<'_, W> {
                 }
             };
             is_over.store(true, Ordering::SeqCst);
+            duration = run.recorder.elapsed() - began;
             links.stop().await.map(|is_confirmed| (has_served, is_confirmed))
         };
         let (has_served, is_confirmed) = join(supervise, join_all(requests)).await.0?;
 
         // A partition that was interrupted has shown nothing.
         if has_served || !run.has_workload_ended() {
-            let outage = timeline.into_inner().longest_outage;
+            let timeline = timeline.into_inner();
+            let outage = &timeline.longest_outage;
             self.rounds.push(PartitionRound {
                 partition,
                 is_confirmed,
+                duration,
+                missing: timeline.missing_service(self.voters.len()),
                 longest_outage_ns: nanos(outage.start)..nanos(outage.end),
             });
         }
         Ok(has_served)
     }
+}
+
+/// Returns the long hold until a partition that has taken effect has lasted that long.
+fn pending_long_hold(long_hold: Option<Duration>, rounds: &[PartitionRound]) -> Option<Duration> {
+    let hold = long_hold?;
+    let is_long = |round: &&PartitionRound| !round.partition.cut.is_empty() && round.duration >= hold;
+    let long_rounds = Vec::from_iter(rounds.iter().filter(is_long));
+    let is_done = long_rounds.len() >= LONG_HOLDS_MAX || long_rounds.iter().any(|round| round.is_confirmed);
+    (!is_done).then_some(hold)
 }
 
 impl ServiceTimeline {
@@ -226,6 +251,19 @@ impl ServiceTimeline {
             last_served: time,
             last_begun: None,
             longest_outage: time..time,
+            unread_writes: Vec::new(),
+        }
+    }
+
+    fn missing_service(&self, voters: usize) -> MissingService {
+        let writes = self.unread_writes.iter();
+        let writes = writes.filter(|(_, time)| self.longest_outage.contains(time));
+        let writers: BTreeSet<NodeId> = writes.map(|(node, _)| *node).collect();
+        match writers.len() {
+            0 => MissingService::Writes,
+            count if 2 * count > voters => MissingService::Reads,
+            // A few writes may have succeeded just before everything failed.
+            _ => MissingService::WritesOrReads,
         }
     }
 
@@ -233,5 +271,45 @@ impl ServiceTimeline {
         if now - self.last_served > self.longest_outage.end - self.longest_outage.start {
             self.longest_outage = self.last_served..now;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const LONG: Duration = Duration::from_secs(15);
+
+    #[test]
+    fn partitions_are_long_until_a_long_one_takes_effect() {
+        let pending = |rounds: &[(bool, u64)]| {
+            let voters = [1, 2, 3].map(NodeId);
+            let round = |&(is_confirmed, seconds): &(bool, u64)| PartitionRound {
+                partition: Shape::LeaderOnlySends.draw(&voters, voters[0], &mut ChaCha8Rng::seed_from_u64(1)),
+                is_confirmed,
+                duration: Duration::from_secs(seconds),
+                missing: MissingService::Writes,
+                longest_outage_ns: 0..0,
+            };
+            pending_long_hold(Some(LONG), &Vec::from_iter(rounds.iter().map(round)))
+        };
+        assert_eq!(pending(&[]), Some(LONG));
+        assert_eq!(pending(&[(false, 15), (true, 3)]), Some(LONG));
+        assert_eq!(pending(&[(false, 15), (true, 15)]), None);
+        assert_eq!(pending(&[(false, 15); LONG_HOLDS_MAX]), None);
+    }
+
+    #[test]
+    fn writes_during_the_outage_decide_what_is_missing() {
+        let missing = |writes: &[(u16, u64)]| {
+            let mut timeline = ServiceTimeline::starting_at(Duration::ZERO);
+            timeline.extend_outage(LONG);
+            let write = |&(node, seconds): &(u16, u64)| (NodeId(node), Duration::from_secs(seconds));
+            timeline.unread_writes.extend(writes.iter().map(write));
+            timeline.missing_service(3)
+        };
+        assert_eq!(missing(&[(1, 16), (2, 16)]), MissingService::Writes);
+        assert_eq!(missing(&[(1, 1), (2, 1)]), MissingService::Reads);
+        assert_eq!(missing(&[(1, 1), (1, 2)]), MissingService::WritesOrReads);
     }
 }
