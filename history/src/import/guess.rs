@@ -163,10 +163,6 @@ impl HistoryShape {
         !self.functions.is_empty() && self.functions.iter().all(|function| known.contains(&function.as_str()))
     }
 
-    fn has_key_value_names(&self) -> bool {
-        self.functions.contains("get") || self.functions.contains("put")
-    }
-
     /// Guesses the specification from all events so far.
     pub fn guess_specification(&self) -> Guess {
         use Guess::{Ask, Certain};
@@ -212,7 +208,11 @@ impl HistoryShape {
         if self.uses_only_functions(&["get", "put", "append", "delete", "cas"]) && self.functions.contains("append") {
             return Certain("versioned-kv");
         }
-        if self.uses_only_functions(&["read", "get", "write", "put", "cas", "delete"]) && self.has_key_value_names() {
+        let appends_text = self.functions.contains("append") && !self.reads_lists && !self.reads_maps;
+        if appends_text && self.uses_only_functions(&["read", "get", "write", "put", "append", "delete", "cas"]) {
+            return Certain("versioned-kv");
+        }
+        if self.uses_only_functions(&["read", "get", "write", "put", "cas", "delete"]) {
             return match (self.reads_lists || self.reads_maps) && !self.writes_lists {
                 false => Certain("cas-register"),
                 true => Ask(Vec::new()),
