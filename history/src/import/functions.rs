@@ -3,6 +3,7 @@
 use super::edn::Edn;
 use super::interpretation::{Ambiguity, MappingEntry};
 use super::mapping::{Mapping, ReadOptions, Section};
+use super::outcome::is_one_of;
 use super::reading::{WRITES, mapping_entry_name};
 use crate::import::place::Place;
 
@@ -19,6 +20,8 @@ pub(super) struct Function {
     pub name: String,
     /// The name in the built-in specifications; empty if they have no such function.
     pub usual: &'static str,
+    /// True if it adds 1 unless it has an amount.
+    pub is_increment: bool,
 }
 
 impl Function {
@@ -177,6 +180,7 @@ impl FunctionEntry {
             usual: canonical_name(name)
                 .filter(|usual| options.is_for_model || *usual == name)
                 .unwrap_or_default(),
+            is_increment: name == "add" && is_one_of("incr increment", &mapping_entry_name(&recorded).to_lowercase()),
         });
         Self {
             is_guessed: stated.is_none() && matches!(recorded, Edn::Int(_)),

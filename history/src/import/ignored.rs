@@ -56,6 +56,8 @@ pub(super) struct IgnoredData {
     written: BTreeSet<u64>,
     /// The field that made puts conditional, and whether its value was ever one that was written.
     condition: Option<(FieldId, Place, bool)>,
+    /// True if a write failed because its condition did not hold.
+    pub has_rejections: bool,
 }
 
 #[derive(Debug)]
@@ -70,6 +72,7 @@ struct IgnoredField {
     counters: Option<BTreeMap<Who, (i64, bool)>>,
     is_amount: bool,
     is_set_in_reads: bool,
+    is_set_in_additions: bool,
     in_writes: Variation,
     /// Number of writes in which it was another value that had been written, among those that were looked at.
     written_before: (usize, usize),
@@ -194,6 +197,16 @@ impl IgnoredData {
                 .filter(|all| all.values.varies)
                 .map(|_| FOUND_PHRASE.to_owned()),
         );
+
+        // After a write, `versioned-kv` may only know that the version is greater, and then accepts any rejection.
+        let is_sent_version = |(id, ignored): (&FieldId, &IgnoredField)| {
+            ignored.holds_versions(&fields[*id]) && is_sent(&fields[*id]) && ignored.in_writes.count > 0
+        };
+        let has_versions =
+            fields.field_used_as(FieldRole::ExpectedVersion).is_some() || self.fields.iter().any(is_sent_version);
+        if self.has_rejections && has_versions {
+            phrases.push("whether each rejected write had a wrong version".to_owned());
+        }
         phrases
     }
 
@@ -224,17 +237,15 @@ impl IgnoredData {
         }
 
         let may_be_condition = |field: &Field, ignored: &IgnoredField| {
-            let (found, all) = ignored.written_before;
-            !field.is_irrelevant() && !is_version(field) && !ignored.is_set_in_reads && all > 0 && 2 * found > all
+            !field.is_irrelevant() && !ignored.holds_versions(field) && ignored.holds_earlier_values()
         };
         trials.extend(candidates(&may_be_condition).into_iter().map(|(field, ignored)| {
             let roles = [FieldRole::Expected];
-            field_trial(
-                TrialKind::Doubt,
-                (field, ignored.first),
-                &roles,
-                "be the value that a write expects",
-            )
+            let may = "be the value that a write expects";
+            let mut trial = field_trial(TrialKind::Doubt, (field, ignored.first), &roles, may);
+            let as_version = is_version(field).then_some(FieldRole::ExpectedVersion.name());
+            trial.question.alternatives.extend(as_version);
+            trial
         }));
         if let Some((id, at, false)) = self.condition.filter(|(id, ..)| !fields[*id].is_stated) {
             let roles = [FieldRole::ExpectedVersion];
@@ -256,7 +267,17 @@ impl IgnoredData {
             )
         }));
 
-        trials.extend(version_trial(&candidates(&|field, _| is_version(field))));
+        let may_be_amount = |field: &Field, ignored: &IgnoredField| {
+            !field.is_irrelevant() && ignored.is_set_in_additions && !ignored.is_set_in_reads
+        };
+        trials.extend(candidates(&may_be_amount).into_iter().map(|(field, ignored)| {
+            let may = "be the amount of an increment";
+            field_trial(TrialKind::Excuse, (field, ignored.first), &[FieldRole::Input], may)
+        }));
+
+        trials.extend(version_trial(&candidates(&|field, ignored| {
+            ignored.holds_versions(field)
+        })));
         trials.extend(
             self.results
                 .iter()
@@ -279,7 +300,21 @@ fn is_version(field: &Field) -> bool {
     name.contains("version") || is_one_of(VERSIONS, name) || rest.is_some_and(|rest| is_one_of(VERSIONS, rest))
 }
 
-fn field_trial(kind: TrialKind, (field, at): (&Field, Place), roles: &[FieldRole], may: &str) -> Trial {
+/// Returns true for a condition whose name does not say whether it is a version or a value.
+fn is_neutral_condition(field: &Field) -> bool {
+    field.normalized == "ifmatch"
+}
+
+fn is_named_as_condition(field: &Field) -> bool {
+    CONDITIONS.iter().any(|prefix| field.normalized.starts_with(prefix))
+}
+
+fn is_sent(field: &Field) -> bool {
+    field.scope == FieldScope::Input || is_named_as_condition(field)
+}
+
+/// Returns the trial in which an ignored field has one of these roles.
+pub(super) fn field_trial(kind: TrialKind, (field, at): (&Field, Place), roles: &[FieldRole], may: &str) -> Trial {
     let reading = |role: &FieldRole| {
         let mut mapping = Mapping::default();
         mapping.insert(Section::Fields, &field.path, role.name());
@@ -297,13 +332,12 @@ fn field_trial(kind: TrialKind, (field, at): (&Field, Place), roles: &[FieldRole
         },
         readings: roles.iter().map(reading).collect(),
         covers: vec![field_phrase(field)],
+        is_speculative: false,
     }
 }
 
 /// Returns one trial for all versions of a file: those that writes send, and those that operations return.
 fn version_trial(candidates: &[(&Field, &IgnoredField)]) -> Option<Trial> {
-    let says_so = |field: &Field| CONDITIONS.iter().any(|prefix| field.normalized.starts_with(prefix));
-    let is_sent = |field: &Field| field.scope == FieldScope::Input || says_so(field);
     let sent = candidates
         .iter()
         .find(|(field, ignored)| is_sent(field) && !ignored.in_writes.is_constant());
@@ -315,18 +349,21 @@ fn version_trial(candidates: &[(&Field, &IgnoredField)]) -> Option<Trial> {
     let (field, ignored) = sent.or(returned)?;
     let both = [FieldRole::ExpectedVersion, FieldRole::Version];
     let roles = match field.scope {
-        _ if says_so(field) => &both[..1],
+        _ if is_named_as_condition(field) => &both[..1],
         FieldScope::Output => &both[1..],
         FieldScope::Input | FieldScope::Row => &both[..],
     };
     // Stores that do not check the version often accept 0 for every write.
-    let is_certain = sent.is_some() && ignored.in_writes.varies;
+    let may_be_value = is_neutral_condition(field) && ignored.written_before.0 > 0;
+    let is_certain = sent.is_some() && ignored.in_writes.varies && !may_be_value;
     let kind = if is_certain {
         TrialKind::Evidence
     } else {
         TrialKind::Detail
     };
     let mut trial = field_trial(kind, (field, ignored.first), roles, "be the version of the key");
+    // Growing values also pass as versions, which says little about them.
+    trial.covers.retain(|_| !may_be_value);
     if let Some((other, _)) = sent.and(returned) {
         trial.covers.push(field_phrase(other));
         for (_, mapping) in &mut trial.readings {
@@ -370,6 +407,7 @@ impl IgnoredResults {
             covers: covers
                 .chain((usual == "delete").then(|| FOUND_PHRASE.to_owned()))
                 .collect(),
+            is_speculative: false,
         })
     }
 }
@@ -385,6 +423,7 @@ impl IgnoredField {
             counters: Some(BTreeMap::new()),
             is_amount: true,
             is_set_in_reads: false,
+            is_set_in_additions: false,
             in_writes: Variation::default(),
             written_before: (0, 0),
             last_by_key: BTreeMap::new(),
@@ -417,6 +456,7 @@ impl IgnoredField {
             self.is_set_in_reads |= is_set;
         } else if row.ending.is_none() {
             self.in_writes.add(hash);
+            self.is_set_in_additions |= context.usual == "add" && matches!(value, Edn::Int(_));
             if is_set && self.written_before.1 < REMEMBERED_MAX {
                 self.written_before.0 += usize::from(*value != row.value && written.contains(&hash));
                 self.written_before.1 += 1;
@@ -449,6 +489,16 @@ impl IgnoredField {
             None if has_room => _ = counters.insert(who.clone(), (*number, false)),
             None => {}
         }
+    }
+
+    /// Returns true if only writes have the field, and most have a value in it that was written before.
+    fn holds_earlier_values(&self) -> bool {
+        let (found, all) = self.written_before;
+        !self.is_set_in_reads && 2 * found > all
+    }
+
+    fn holds_versions(&self, field: &Field) -> bool {
+        is_version(field) && !(is_neutral_condition(field) && self.holds_earlier_values())
     }
 
     /// Returns true for a field `id` that repeats, and not because each client numbers its requests.

@@ -181,6 +181,14 @@ impl Mapping {
     }
 
     pub(super) fn role(&self, field: &str) -> Option<FieldRole> {
+        self.exact_role(field).map(FieldRole::base)
+    }
+
+    pub(super) fn value_use(&self, function: &str) -> Option<ValueUse> {
+        ValueUse::named(self.get(Section::Values, function)?)
+    }
+
+    pub(super) fn exact_role(&self, field: &str) -> Option<FieldRole> {
         let name = self.get(Section::Fields, field)?;
         FieldRole::ALL.into_iter().find(|role| role.name() == name)
     }
@@ -238,6 +246,8 @@ pub struct ReadOptions {
     pub(super) is_excerpt: Option<bool>,
     /// True to convert what client libraries return, in Tribunal's JSON Lines.
     pub(super) converts_client_results: bool,
+    /// True to read a recorder's JSON Lines as rows, even without a mapping.
+    pub(super) reads_recording_as_rows: bool,
 }
 
 impl ReadOptions {
@@ -251,5 +261,11 @@ impl ReadOptions {
     #[doc(hidden)]
     pub fn convert_client_results(&mut self) {
         self.converts_client_results = true;
+    }
+
+    /// Reads a file with [such results](Self::convert_client_results) like the rows of another tool.
+    #[doc(hidden)]
+    pub fn read_recording_as_rows(&mut self) {
+        self.reads_recording_as_rows = true;
     }
 }

@@ -42,6 +42,9 @@ struct FieldRows {
     /// The rows of changes with 0 or false. They are suspect only if others have 1 or true, like a number of changed rows.
     zeros: Vec<Place>,
     has_ones: bool,
+    /// The rows of changes with null. They are suspect only if others have an acknowledgment, as with Redis' `SET NX`.
+    nulls: Vec<Place>,
+    has_acknowledgments: bool,
 }
 
 /// The completions of one function.
@@ -65,11 +68,16 @@ impl FunctionRows {
             .chain(counts.map(|(id, value)| (*id, value)))
         {
             // The results of these functions are values, or say whether there was one.
-            if fields[id].is_stated || *value == row.value || matches!(function, "add" | "append" | "delete") {
+            if fields[id].is_stated
+                || *value == row.value && *value != Edn::Nil
+                || matches!(function, "add" | "append" | "delete")
+            {
                 continue;
             }
             let rows = self.fields.entry(id).or_default();
+            rows.has_acknowledgments |= matches!(value, Edn::Bool(true) | Edn::Text(_)) && indicates_no_error(value);
             match value {
+                Edn::Nil => rows.nulls.push(row.at),
                 Edn::Int(0) | Edn::Bool(false) if fields[id].scope == FieldScope::Row => rows.zeros.push(row.at),
                 Edn::Int(1) | Edn::Bool(true) => rows.has_ones = true,
                 Edn::Text(_) | Edn::Map(_) => {
@@ -148,12 +156,15 @@ impl PossibleOutcomeTable {
                     texts,
                     zeros,
                     has_ones,
+                    nulls,
+                    has_acknowledgments,
                 },
             ) in &of_function.fields
             {
                 let rows = by_field.entry(*id).or_default();
                 rows.extend(errors);
                 rows.extend(zeros.iter().filter(|_| *has_ones));
+                rows.extend(nulls.iter().filter(|_| *has_acknowledgments));
                 if errors.len() + texts.len() < of_function.succeeded {
                     rows.extend(texts);
                 }

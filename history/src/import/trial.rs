@@ -11,6 +11,7 @@ pub struct Trial {
     pub(super) readings: Vec<(&'static str, Mapping)>,
     /// The entries of [`Interpretation::unchecked`](super::Interpretation::unchecked) that the readings use.
     pub(super) covers: Vec<String>,
+    pub(super) is_speculative: bool,
 }
 
 /// The way in which a [`Trial`] can change a verdict.
@@ -34,6 +35,11 @@ impl Trial {
     /// Returns the way in which it can change a verdict.
     pub fn kind(&self) -> TrialKind {
         self.kind
+    }
+
+    /// Returns true if the readings are so unlikely that a violation only leaves the data unchecked.
+    pub fn is_speculative(&self) -> bool {
+        self.is_speculative
     }
 
     /// Returns the question for the user.

@@ -45,10 +45,14 @@ pub(super) enum FieldRole {
     Final,
     /// Data on which no verdict depends.
     Ignore,
+    /// Like [`Self::Expected`], and a null requires a missing key. Only a mapping states it.
+    ExpectedOrAbsent,
+    /// Like [`Self::Duration`], in seconds. Only a mapping states it.
+    DurationSeconds,
 }
 
 impl FieldRole {
-    pub const ALL: [Self; 25] = [
+    pub const ALL: [Self; 27] = [
         Self::Client,
         Self::Function,
         Self::Key,
@@ -74,7 +78,18 @@ impl FieldRole {
         Self::Argument,
         Self::Final,
         Self::Ignore,
+        Self::ExpectedOrAbsent,
+        Self::DurationSeconds,
     ];
+
+    /// Returns the role that this one refines, or else itself.
+    pub fn base(self) -> Self {
+        match self {
+            Self::ExpectedOrAbsent => Self::Expected,
+            Self::DurationSeconds => Self::Duration,
+            other => other,
+        }
+    }
 
     /// Returns its name in a mapping.
     pub fn name(self) -> &'static str {
@@ -104,6 +119,8 @@ impl FieldRole {
             Self::Argument => "argument",
             Self::Final => "final",
             Self::Ignore => "ignore",
+            Self::ExpectedOrAbsent => "expected-or-absent",
+            Self::DurationSeconds => "duration-seconds",
         }
     }
 

@@ -98,8 +98,8 @@ pub(super) struct RowCells {
     pub duration: Option<(FieldId, Edn)>,
     /// The numbered arguments, in order.
     pub arguments: Vec<(FieldId, Edn)>,
-    /// True if the row has a field for the expected value that is null.
-    pub expects_nil: bool,
+    /// The field for the expected value, if it is null.
+    pub null_condition: Option<FieldId>,
     /// Whether a delete found a value, with the field that says so, unless the outcome does.
     pub found: Option<(Option<FieldId>, bool)>,
     pub is_final: bool,
@@ -336,7 +336,10 @@ impl FieldTable {
                 (None, Some(_)) => 1,
                 (None, None) => meaning.map_or(usize::MAX, |meaning| 2 + meaning.rank),
             },
-            unit_ns: meaning.and_then(|meaning| meaning.unit_ns),
+            unit_ns: match mapping.exact_role(&path) {
+                Some(FieldRole::DurationSeconds) => Some(1_000_000_000),
+                _ => meaning.and_then(|meaning| meaning.unit_ns),
+            },
             has_stated_children: mapping.names(Section::Fields).any(|name| name.starts_with(&prefix)),
             used_as: None,
             ignored: None,
@@ -428,7 +431,9 @@ impl FieldTable {
             self.record_role(id, role.unwrap_or(FieldRole::Result));
             return Ok(());
         }
-        cells.expects_nil |= role == Some(FieldRole::Expected) && value == Edn::Nil;
+        if role == Some(FieldRole::Expected) && value == Edn::Nil {
+            cells.null_condition = Some(id);
+        }
         let role = match role {
             // Null is a value, or a missing outcome. In any other field it says nothing.
             Some(

@@ -15,7 +15,7 @@ use self::combined::CombinedOutcome;
 use self::words::{NO_ERRORS, is_error_status, is_success, may_be_mismatch, may_be_not_found, names_known_cause};
 pub(super) use self::words::{
     contains_any, find_indeterminate_phrase, indicates_no_error, is_error, is_mismatch, is_not_found, is_one_of,
-    known_flag_meaning, known_word_meaning, may_be_not_found_phrase,
+    is_placeholder, known_flag_meaning, known_word_meaning, may_be_not_found_phrase,
 };
 use super::edn::Edn;
 use super::fields::{FieldId, FieldScope, FieldTable};
@@ -127,6 +127,7 @@ impl OutcomeSignal {
     fn weighted_meaning(&self, function: &Function, fields: &FieldTable, mapping: &Mapping) -> Option<WeightedMeaning> {
         let stated = self.mapped_meaning(&function.name, fields, mapping);
         let known = || known_word_meaning(&self.word).filter(|_| self.source <= SignalSource::Outcome);
+        let is_success_flag = is_one_of("ok success succeeded", &fields[self.field].normalized);
         let (meaning, weight) = match (stated.or_else(known), self.source) {
             (Some(OutcomeMeaning::Invoke | OutcomeMeaning::Return), _) => return None,
             (Some(OutcomeMeaning::Ok), SignalSource::Type | SignalSource::Outcome)
@@ -152,6 +153,9 @@ impl OutcomeSignal {
             },
             (None, _) if is_not_found(&self.word) => (OutcomeMeaning::Absent, Precedence::NotFound),
             (None, SignalSource::Type) => return None,
+            (None, SignalSource::Outcome) if is_success_flag && self.word == Edn::Int(1) => {
+                (OutcomeMeaning::Ok, Precedence::NoError)
+            }
             (None, _) if may_have_condition(function) && is_mismatch(&self.word) => {
                 (OutcomeMeaning::Fail, Precedence::Failure)
             }
@@ -209,6 +213,8 @@ struct OutcomeCase {
     count: usize,
     /// True if such an operation returned nothing, or a zero value.
     has_empty_output: bool,
+    /// True if such an operation has an end.
+    has_end: bool,
 }
 
 /// The outcome of an operation.
@@ -237,6 +243,13 @@ impl OutcomeTable {
     /// Returns the index of the case that was resolved last.
     pub fn last_case(&self) -> Option<usize> {
         self.last_case
+    }
+
+    /// Records that the operation that was resolved last has an end.
+    pub fn record_end(&mut self) {
+        if let Some(index) = self.last_case {
+            self.cases[index].has_end = true;
+        }
     }
 
     /// Counts another operation of a case. Returns `None` if the table is full, since cases then change their indexes.
@@ -409,14 +422,17 @@ impl OutcomeTable {
             let weighted = case.meanings[index]?;
             let is_unknown = weighted.weight == Precedence::Message
                 && !weighted.is_stated
-                && !matches!(signal.word, Edn::Nil | Edn::Bool(_))
+                && !matches!(signal.word, Edn::Bool(_))
+                // An operation that never returned has no outcome to record.
+                && (signal.word != Edn::Nil || case.has_end)
                 && !names_known_cause(&signal.word)
                 && !is_not_found(&signal.word);
-            is_unknown.then(|| {
-                format!(
+            is_unknown.then(|| match signal.word {
+                Edn::Nil => format!("operations with an empty {:?}", fields[signal.field].path),
+                _ => format!(
                     "operations with the outcome {}",
                     abbreviate(&Edn::Text(signal.entry_name(fields)))
-                )
+                ),
             })
         });
         Vec::from_iter(unknown.collect::<BTreeSet<_>>())
@@ -449,6 +465,7 @@ impl OutcomeTable {
                 },
                 readings: vec![(absent, mapping)],
                 covers: Vec::new(),
+                is_speculative: false,
             })
         })
     }
@@ -583,6 +600,7 @@ impl OutcomeCase {
             first,
             count: 0,
             has_empty_output: false,
+            has_end: false,
         };
         case.combined = case.combine_signals(fields, mapping);
         case
@@ -644,6 +662,11 @@ impl OutcomeCase {
                 )
             }
             (Precedence::Failure, Edn::Bool(true)) => (false, false, field.normalized == "failed" && !is_read),
+            (Precedence::Message, Edn::Int(0))
+                if has_succeeded && is_one_of("success succeeded", &field.normalized) =>
+            {
+                (false, false, is_cas)
+            }
             (Precedence::Message, Edn::Nil) => (!has_succeeded, false, false),
             (Precedence::Message, word) if is_cas && may_be_mismatch(word) => (false, false, true),
             (Precedence::Message, word) if !is_error_status(word) && !is_not_found(word) => match signal.source {

@@ -146,6 +146,24 @@ pub(in super::super) fn may_be_not_found_phrase(text: &str) -> bool {
     (5..32).contains(&text.len()) && text.contains(['N', 'n']) && is_not_found_phrase(text)
 }
 
+/// Returns true for a text that programs print in place of a missing value.
+pub(in super::super) fn is_placeholder(text: &str) -> bool {
+    const PLACEHOLDERS: [&str; 11] = [
+        "<nil>",
+        "(nil)",
+        "nil",
+        "<null>",
+        "(null)",
+        "null",
+        "<none>",
+        "none",
+        "undefined",
+        "n/a",
+        "-",
+    ];
+    PLACEHOLDERS.iter().any(|word| word.eq_ignore_ascii_case(text))
+}
+
 pub(super) fn may_be_not_found(said: &Edn) -> bool {
     let text = normalize_name(&mapping_entry_name(said));
     contains_any(MAYBE_NOT_FOUND, &text) && !contains_any(INFRASTRUCTURE, &text)
@@ -175,6 +193,11 @@ pub(super) fn may_be_mismatch(said: &Edn) -> bool {
 /// Returns true if an error names a cause that leaves the outcome open, and not only that something went wrong.
 pub(super) fn names_known_cause(said: &Edn) -> bool {
     let text = mapping_entry_name(said).to_ascii_lowercase();
+    // These suggest that the store did nothing, which only the user can confirm.
+    if may_be_mismatch(said) || text.contains("denied") {
+        return find_indeterminate_phrase(&text).is_some();
+    }
+
     let mut causes = ERRORS.split(' ').filter(|word| !is_one_of("err fail exception", word));
     causes.any(|cause| text.contains(cause))
         || contains_any(ERRORS_IN_MESSAGES, &text)

@@ -39,16 +39,25 @@ pub(in super::super) enum ValueUse {
     New,
     /// A delete reports whether there was a value.
     Found,
+    /// Like [`Self::Found`], and a delete that only reports success has found one.
+    Existed,
+    /// The value of a delete is the number of keys that it found.
+    Count,
+    /// The value of an increment is its result.
+    Total,
 }
 
 impl ValueUse {
-    pub const ALL: [Self; 6] = [
+    pub const ALL: [Self; 9] = [
         Self::Input,
         Self::Output,
         Self::Both,
         Self::Previous,
         Self::New,
         Self::Found,
+        Self::Existed,
+        Self::Count,
+        Self::Total,
     ];
 
     pub fn named(name: &str) -> Option<Self> {
@@ -57,7 +66,16 @@ impl ValueUse {
 
     /// Returns true if it gives a meaning to the result of a change.
     pub fn is_detail(self) -> bool {
-        matches!(self, Self::Previous | Self::New | Self::Found)
+        !matches!(self, Self::Input | Self::Output | Self::Both)
+    }
+
+    /// Returns the member of an output that holds the result.
+    pub fn output_member(self) -> &'static str {
+        match self {
+            Self::Existed | Self::Count => Self::Found.name(),
+            Self::Total => Self::New.name(),
+            other => other.name(),
+        }
     }
 
     /// Returns its name in a mapping.
@@ -69,6 +87,9 @@ impl ValueUse {
             Self::Previous => "previous",
             Self::New => "new",
             Self::Found => "found",
+            Self::Existed => "existed",
+            Self::Count => "count",
+            Self::Total => "total",
         }
     }
 }

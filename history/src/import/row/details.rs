@@ -2,6 +2,7 @@
 //! makes them *details* of the operation, which the specification `versioned-kv` checks. Otherwise they are recorded as
 //! [ignored](crate::import::ignored).
 
+use super::other_meanings::as_found;
 use super::{ParsedRow, RowParser};
 use crate::event::Ending;
 use crate::import::edn::Edn;
@@ -14,7 +15,7 @@ use crate::import::outcome::{
     known_word_meaning,
 };
 use crate::import::place::Place;
-use crate::import::reading::{ValueUse, Who, is_write};
+use crate::import::reading::{PlacedRow, ValueUse, Who, is_write};
 use crate::import::vocabulary::FieldRole;
 
 /// The names of the fields in which a delete reports whether there was a value.
@@ -24,15 +25,69 @@ impl RowParser<'_> {
     /// Makes a put or a delete with an expected value a compare-and-set. It keeps its name for the outcomes in a mapping.
     pub(super) fn apply_condition(&mut self, at: Place, function: &mut Function, cells: &mut RowCells) {
         let Some((field, expected)) = cells.field(FieldRole::Expected).zip(cells.get(FieldRole::Expected)) else {
-            return;
+            return self.apply_null_condition(at, function, cells);
         };
         // Go writes a zero for a condition that was not set.
         let is_unset = *expected == Edn::Text(String::new())
             || self.fields[field].scope == FieldScope::Input && is_go_zero_value(expected);
         if matches!(function.usual, "put" | "write" | "delete") && !is_unset && !self.options.is_for_model {
             self.ignored.record_condition(at, field, expected);
+            self.other_meanings.has_conditions = true;
             function.usual = "cas";
         }
+    }
+
+    /// Makes a put that expects null a compare-and-set, if the mapping says that this requires a missing key.
+    fn apply_null_condition(&mut self, at: Place, function: &mut Function, cells: &mut RowCells) {
+        let Some(field) = cells.null_condition else {
+            self.other_meanings.omits_conditions = true;
+            return;
+        };
+        if !matches!(function.usual, "put" | "write") || self.options.is_for_model {
+            return;
+        }
+        match self.options.mapping.exact_role(&self.fields[field].path) {
+            Some(FieldRole::ExpectedOrAbsent) => {
+                cells.set(FieldRole::Expected, field, Edn::Nil);
+                function.usual = "cas";
+            }
+            Some(_) => {}
+            None => self.other_meanings.record_null_condition(at, field),
+        }
+    }
+
+    /// Makes the value of a whole increment its result, if another field has the amount or the mapping says so.
+    pub(super) fn separate_total(&mut self, at: Place, function: &Function, cells: &mut RowCells) {
+        let is_number = |role| matches!(cells.get(role), Some(Edn::Int(_)));
+        let has_result = is_number(FieldRole::Output) || is_number(FieldRole::Result);
+        if function.usual != "add" || self.options.is_for_model || has_result || !is_number(FieldRole::Value) {
+            return;
+        }
+
+        let stated = self.options.mapping.value_use(&function.name);
+        if stated != Some(ValueUse::Total) && !is_number(FieldRole::Input) {
+            let first = &mut self.other_meanings.increment;
+            *first = first.or(stated.is_none().then_some(at));
+        } else if let (Some(field), Some(total)) = (cells.field(FieldRole::Value), cells.take(FieldRole::Value)) {
+            cells.set(FieldRole::Output, field, total);
+        }
+    }
+
+    /// Returns the input of a request, which is 1 for an increment that has no amount in any field.
+    pub(super) fn with_default_amount(
+        &self,
+        input: Option<Edn>,
+        (row, function): (&PlacedRow, &Function),
+        cells: &RowCells,
+    ) -> Option<Edn> {
+        let is_missing = input.as_ref().is_none_or(|input| *input == Edn::Nil);
+        if function.usual != "add" || !is_missing || row.ending.is_some() || self.options.is_for_model {
+            return input;
+        }
+        let has_other_number = cells.unknown.iter().any(|(_, value)| matches!(value, Edn::Int(_)));
+        let adds_one = function.is_increment && !has_other_number
+            || self.options.mapping.value_use(&function.name) == Some(ValueUse::Total);
+        if adds_one { Some(Edn::Int(1)) } else { input }
     }
 
     /// Returns whether a successful delete found a value, if its row says so, with the field that does.
@@ -63,11 +118,9 @@ impl RowParser<'_> {
             .filter(|(id, _)| is_one_of(FOUND, &self.fields[*id].normalized));
         let outputs = [FieldRole::Output, FieldRole::Result].map(|role| cells.field(role).zip(cells.get(role)));
         let mut all = named.chain(outputs.into_iter().flatten());
-        all.find_map(|(id, value)| match value {
-            _ if self.fields[id].is_ignored_on_request() => None,
-            Edn::Bool(found) => Some((Some(id), *found)),
-            Edn::Int(count @ (0 | 1)) => Some((Some(id), *count == 1)),
-            _ => None,
+        all.find_map(|(id, value)| {
+            let found = as_found(value).filter(|_| !self.fields[id].is_ignored_on_request())?;
+            Some((Some(id), found))
         })
     }
 
@@ -76,11 +129,16 @@ impl RowParser<'_> {
         if parsed.rows.first().is_none_or(|(row, _)| row.who == Who::Nemesis) {
             return;
         }
+        let is_rejected = |row: &PlacedRow| row.ending == Some(Ending::Fail) && is_rejection(row.error.as_deref());
+        self.ignored.has_rejections |= parsed.rows.iter().any(|(row, _)| is_rejected(row));
         self.take_versions(parsed, function, cells);
         self.take_result(parsed, function, cells);
 
         let first = &parsed.rows[0].0;
         let last = &parsed.rows[parsed.rows.len() - 1].0;
+        for (row, _) in &parsed.rows {
+            self.other_meanings.record_value(row, function);
+        }
         let unused = [
             FieldRole::Output,
             FieldRole::Result,
@@ -178,6 +236,31 @@ impl RowParser<'_> {
         }
     }
 
+    /// Returns whether a successful delete found a value, with the field that says so. Records what else may say so.
+    fn take_found(
+        &mut self,
+        end: &PlacedRow,
+        stated: Option<ValueUse>,
+        cells: &mut RowCells,
+    ) -> Option<(Option<FieldId>, bool)> {
+        if let Some((field, found)) = cells.found.take() {
+            self.other_meanings.has_absent_deletes |= field.is_none();
+            return Some((field, found));
+        }
+        match stated {
+            Some(ValueUse::Existed) => Some((None, true)),
+            Some(ValueUse::Count) => Some((None, as_found(&end.value)?)),
+            Some(_) => None,
+            None => {
+                self.other_meanings.plain_delete.get_or_insert(end.at);
+                if !matches!(end.value, Edn::Nil | Edn::List(_)) && !is_absent(&end.value) {
+                    self.other_meanings.record_delete_value(end.at, &end.value);
+                }
+                None
+            }
+        }
+    }
+
     /// Takes the result of a successful change.
     fn take_result(&mut self, parsed: &mut ParsedRow, function: &Function, cells: &mut RowCells) {
         let index = parsed.rows.len() - 1;
@@ -185,8 +268,9 @@ impl RowParser<'_> {
         if end.ending != Some(Ending::Ok) || self.options.is_for_model {
             return;
         }
+        let stated = self.options.mapping.value_use(&function.name);
         let (field, result) = match function.usual {
-            "delete" => match cells.found.take() {
+            "delete" => match self.take_found(end, stated, cells) {
                 Some((field, found)) => (field, Edn::Bool(found)),
                 None => return,
             },
@@ -205,9 +289,8 @@ impl RowParser<'_> {
             _ => return,
         };
 
-        let stated = self.options.mapping.get(Section::Values, &function.name);
-        match stated.and_then(ValueUse::named) {
-            Some(value_use) if value_use.is_detail() => parsed.details[index].push((value_use.name(), result)),
+        match stated {
+            Some(value_use) if value_use.is_detail() => parsed.details[index].push((value_use.output_member(), result)),
             Some(_) => {}
             None => {
                 let is_nested = field.is_some_and(|id| self.fields[id].scope != FieldScope::Row);

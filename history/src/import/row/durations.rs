@@ -7,10 +7,12 @@ use super::RowParser;
 use crate::import::clock::{RecordedTime, TimeNotation, date_unit_ns, parse_duration};
 use crate::import::edn::Edn;
 use crate::import::fields::{FieldId, RowCells};
+use crate::import::ignored::field_trial;
 use crate::import::interpretation::Ambiguity;
 use crate::import::mapping::{Mapping, Section};
 use crate::import::outcome::{OutcomeMeaning, SignalSource, known_word_meaning};
 use crate::import::reading::{PlacedError, Who, abbreviate, row_error};
+use crate::import::trial::{Trial, TrialKind};
 use crate::import::vocabulary::FieldRole;
 
 const SECOND_NS: i64 = 1_000_000_000;
@@ -24,8 +26,12 @@ pub(super) struct Durations {
     is_plain_time: bool,
     /// True if a time so far had a fraction.
     has_fractions: bool,
+    /// True if the times are known to be in a smaller unit than seconds.
+    has_fine_times: bool,
     /// True if only one of the two fields has a known unit.
     assumes_unit: bool,
+    /// The field of durations that have no unit next to times finer than seconds, and the sum of their excess over 1.
+    unitless: Option<(FieldId, f64)>,
     /// The time and the duration of each client's last operation.
     last: BTreeMap<Who, (i64, i64)>,
     /// Number of operations that follow another one of their client.
@@ -97,6 +103,9 @@ impl RowParser<'_> {
                 format!("the unit of {name:?} is unknown: add it to the name, as in \"{name}_ms\""),
             );
         };
+        if units.1.is_none() && self.durations.has_fine_times && !self.fields[field].is_stated {
+            self.durations.unitless.get_or_insert((field, 0.0)).1 += amount - 1.0;
+        }
         if *who != Who::Nobody {
             self.durations.record_overlaps(who, time.ns, length);
         }
@@ -139,6 +148,17 @@ impl RowParser<'_> {
         })
     }
 
+    /// Returns the reading in which durations are seconds, if their average is otherwise below one tick of the clock.
+    pub(super) fn duration_trial(&self) -> Option<Trial> {
+        let (at, _) = self.durations.first?;
+        let (id, _) = self.durations.unitless.filter(|(_, excess)| *excess < 0.0)?;
+        let field = &self.fields[id];
+        let mut trial = field_trial(TrialKind::Excuse, (field, at), &[FieldRole::DurationSeconds], "");
+        trial.question.guess = Some(FieldRole::Duration.name());
+        trial.question.problem = format!("{:?} may be in seconds, or in the unit of the times", field.path);
+        Some(trial)
+    }
+
     /// Returns a note if the unit of the times or of the durations is assumed, and an error if that seems wrong.
     pub(super) fn duration_note(&self) -> Result<Option<String>, PlacedError> {
         let Some((at, _)) = self.durations.first.filter(|_| self.durations.assumes_unit) else {
@@ -176,6 +196,7 @@ impl Durations {
         let time_unit_ns = time_unit_ns
             .or(is_date.then_some(SECOND_NS))
             .or_else(|| date_unit_ns(time.ns / scale));
+        self.has_fine_times = time_unit_ns.is_some_and(|unit_ns| unit_ns < SECOND_NS);
         let (units, is_coarse) = match (time_unit_ns, unit_ns) {
             (Some(of_time), Some(own)) => (
                 amount * own as f64 / of_time as f64,

@@ -7,11 +7,13 @@
 mod details;
 mod durations;
 mod fast_path;
+mod other_meanings;
 mod outcome_fields;
 mod requests;
 mod summary;
 
 use self::durations::Durations;
+use self::other_meanings::OtherMeanings;
 use self::requests::{OpenRequest, OpenRequests, rename_porcupine_event};
 use super::clock::{RecordedTime, TimeNotation};
 use super::edn::{Edn, Position};
@@ -84,6 +86,7 @@ pub(super) struct RowParser<'a> {
     first_whole: Option<Place>,
     pairs: KeyValuePairStats,
     ignored: IgnoredData,
+    other_meanings: OtherMeanings,
     durations: Durations,
     requests: OpenRequests,
     /// True if the mapping asks for versions or results to be checked.
@@ -123,6 +126,7 @@ impl<'a> RowParser<'a> {
             first_whole: None,
             pairs: KeyValuePairStats::default(),
             ignored: IgnoredData::default(),
+            other_meanings: OtherMeanings::default(),
             durations: Durations::default(),
             requests: OpenRequests::default(),
             has_details: options.mapping.has_details() && !options.is_for_model,
@@ -170,12 +174,7 @@ impl<'a> RowParser<'a> {
         self.apply_duration(at, (&who, row_type), &mut cells)?;
         let is_whole = row_type != Some(OutcomeMeaning::Invoke) && cells.start.is_some();
         let is_completion = !is_whole && row_type.is_some_and(|meaning| meaning != OutcomeMeaning::Invoke);
-        // A return may have only the ID of its request.
-        let caller = cells
-            .request_id
-            .filter(|_| row_type == Some(OutcomeMeaning::Return) && cells.get(FieldRole::Function).is_none());
-        let caller = caller.and_then(|id| self.requests.client_of(id));
-        if let Some(caller) = caller {
+        if let Some(caller) = self.find_caller(&cells, row_type.filter(|_| is_completion)) {
             who = caller;
         } else if !self.is_operation(&mut cells, &who, row_type, is_whole) {
             return self.skip_row(at, &cells);
@@ -494,6 +493,7 @@ impl<'a> RowParser<'a> {
             begin.value = strip_read_results(&end.value);
             return Ok(false);
         }
+        self.separate_total(begin.at, function, cells);
         let input = self.take_input(begin, function, cells)?;
         let is_pair = matches!(&input, Some(Edn::List(pair)) if pair.len() == 2);
         if is_missing
@@ -593,7 +593,7 @@ impl<'a> RowParser<'a> {
         let value = take_arguments(function, value, cells);
         let value = value.or_else(|| self.take_unknown_fields(cells, FieldScope::Input));
         if function.usual != "cas" {
-            return Ok(value);
+            return Ok(self.with_default_amount(value, (row, function), cells));
         }
         // A compare-and-set that expects nothing creates its key.
         let is_single = value
@@ -601,7 +601,7 @@ impl<'a> RowParser<'a> {
             .is_some_and(|value| !matches!(value, Edn::Nil | Edn::List(_)));
         let expected = cells
             .take(FieldRole::Expected)
-            .or((cells.expects_nil && is_single).then_some(Edn::Nil));
+            .or((cells.null_condition.is_some() && is_single).then_some(Edn::Nil));
         Ok(match expected {
             Some(expected) => Some(Edn::List(vec![expected, value.unwrap_or(Edn::Nil)])),
             None => value,

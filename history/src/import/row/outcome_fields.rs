@@ -6,7 +6,7 @@ use crate::import::edn::Edn;
 use crate::import::fields::{FieldScope, RowCells, is_go_zero_value};
 use crate::import::functions::Function;
 use crate::import::outcome::{
-    OutcomeMeaning, OutcomeSignal, SignalSource, is_error, is_not_found, may_be_not_found_phrase,
+    OutcomeMeaning, OutcomeSignal, SignalSource, indicates_no_error, is_error, is_not_found, may_be_not_found_phrase,
 };
 use crate::import::place::Place;
 use crate::import::reading::{MISMATCH, PlacedRow, abbreviate, is_transaction, is_write};
@@ -57,6 +57,9 @@ impl RowParser<'_> {
                 let resolved =
                     self.outcomes
                         .resolve(row.at, (function, has_empty_output), signals, &self.fields, mapping);
+                if has_end {
+                    self.outcomes.record_end();
+                }
                 match has_end || resolved.is_explicit {
                     true => (resolved.meaning, resolved.cause.as_ref().map(abbreviate)),
                     false => (OutcomeMeaning::Info, None),
@@ -115,6 +118,7 @@ impl RowParser<'_> {
             _ if Some(result) == cells.get(FieldRole::Value) => false,
             Edn::Text(_) if is_not_found(result) && (has_column || !has_outcome) => true,
             _ if has_outcome => return,
+            Edn::Text(text) if function.usual == "append" && self.is_appended_value(text, cells) => false,
             // The response to a write is not a value of the object, but it may be a number such as a version.
             Edn::Text(_) if is_write => true,
             Edn::Int(number) if is_write => is_error(result) || *number == 0 && function.usual == "cas",
@@ -128,6 +132,14 @@ impl RowParser<'_> {
         } else if has_column && *result != Edn::Nil && !is_write && !has_own_value {
             self.result_as_value.get_or_insert((at, field));
         }
+    }
+
+    /// Returns true if the result of an append looks like the new or the previous value of its key.
+    fn is_appended_value(&self, result: &str, cells: &RowCells) -> bool {
+        let word = Edn::Text(result.to_owned());
+        let sent = cells.get(FieldRole::Input).or(cells.get(FieldRole::Value));
+        let is_new = matches!(sent, Some(Edn::Text(part)) if !part.is_empty() && result.ends_with(part));
+        (is_new || self.other_meanings.begins_with_appended(result)) && !is_error(&word) && !indicates_no_error(&word)
     }
 
     /// Adds a signal if a read has a word such as `NotFound` in place of its value, or a conditional write a boolean.

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::super::edn::Edn;
 use super::super::fields::RowCells;
 use super::super::functions::Function;
+use super::super::outcome::OutcomeMeaning;
 use super::super::reading::{Who, is_write};
 use super::super::vocabulary::FieldRole;
 use super::RowParser;
@@ -15,6 +16,8 @@ pub(super) struct OpenRequests {
     /// Each client's latest request, for completions whose ID matches none.
     latest: BTreeMap<Who, Option<u64>>,
     by_id: BTreeMap<(Option<u64>, Who), OpenRequest>,
+    /// True if a completion has only an ID, which matches no single request.
+    pub has_unmatched_completions: bool,
 }
 
 #[derive(Debug)]
@@ -44,6 +47,22 @@ impl OpenRequests {
 }
 
 impl RowParser<'_> {
+    /// Returns the client of a completion that has only the ID of its request.
+    pub(super) fn find_caller(&mut self, cells: &RowCells, ending: Option<OutcomeMeaning>) -> Option<Who> {
+        let id = cells.request_id.filter(|_| cells.get(FieldRole::Function).is_none())?;
+        let has_client = cells.get(FieldRole::Client).is_some();
+        match ending? {
+            // It may be a log line about the request, which is indeterminate without it too.
+            OutcomeMeaning::Info => return None,
+            OutcomeMeaning::Return => {}
+            _ if has_client => return None,
+            _ => {}
+        }
+        let caller = self.requests.client_of(id);
+        self.requests.has_unmatched_completions |= caller.is_none() && !has_client;
+        caller
+    }
+
     /// Gives a completion the condition of its invocation. A value that does not repeat that of a change is its result.
     pub(super) fn continue_request(&self, request: OpenRequest, function: &mut Function, cells: &mut RowCells) {
         let is_conditional_put =

@@ -70,18 +70,28 @@ impl RowParser<'_> {
         ambiguities.extend(self.outcomes.ambiguities(&self.fields));
         let mut trials = self.ignored.trials(&self.fields, self.has_keys);
         trials.extend(self.outcomes.delete_trials(&self.fields));
+        trials.extend(self.duration_trial());
+        let mut unchecked = self.ignored.unchecked(&self.fields);
+        let mut correction = self.duration_correction().unwrap_or_default();
+        // Jepsen's values mean what they say, and a model defines its own.
+        if !self.fields.uses_only_jepsen_fields() && !self.options.is_for_model {
+            trials.extend(self.other_meanings.trials(&self.fields));
+            unchecked.extend(self.other_meanings.unchecked());
+            correction.extend(&self.other_meanings.placeholder_correction(&self.options.mapping));
+        }
+        unchecked.extend(self.outcomes.unknown_errors(&self.fields));
+        if self.requests.has_unmatched_completions {
+            unchecked.push("completions whose ID matches no request".to_owned());
+        }
+
         let entries = self.fields.mapping_entries().chain(self.functions.mapping_entries());
         Interpretation {
             entries: entries.chain(self.outcomes.mapping_entries(&self.fields)).collect(),
             ambiguities,
             stated: self.options.mapping.clone(),
             trials,
-            unchecked: [
-                self.ignored.unchecked(&self.fields),
-                self.outcomes.unknown_errors(&self.fields),
-            ]
-            .concat(),
-            correction: self.duration_correction(),
+            unchecked,
+            correction: (!correction.is_empty()).then_some(correction),
             has_details: self.has_details,
             // Jepsen's `:type` is the outcome, whatever other fields say.
             suspects: if self.fields.uses_only_jepsen_fields() {

@@ -23,6 +23,7 @@ use self::plain_rows::PlainRows;
 use super::edn::{Edn, EdnError, Position, Reader, TOKEN_BYTES_MAX};
 use super::jepsen::RowsError;
 use super::mapping::Mapping;
+use super::outcome::is_placeholder;
 use super::reading::{RowError, Rows};
 use super::row::RowParser;
 use super::text::invalid_utf8_message;
@@ -117,6 +118,8 @@ pub(super) fn read_into(
         )
     };
     let has_decimal_comma: Vec<bool> = names.iter().map(|name| divider == b';' && is_time(name)).collect();
+    let is_outcome = |name: &String| column_role(name, &options.mapping) == Some(FieldRole::Outcome);
+    let has_outcomes: Vec<bool> = names.iter().map(is_outcome).collect();
     let mut logged: Option<(usize, Position)> = None;
     let mut plain = PlainRows::for_header(&names).filter(|_| parser.allows_plain_rows() && divider != b';');
     let mut record = ByteRecord::new();
@@ -171,7 +174,7 @@ pub(super) fn read_into(
         let name = |name: &String| Edn::Text(name.clone());
         let columns = names
             .iter()
-            .zip(&has_decimal_comma)
+            .zip(has_decimal_comma.iter().zip(&has_outcomes))
             .zip(
                 cells
                     .iter()
@@ -181,7 +184,11 @@ pub(super) fn read_into(
             .filter(|((name, _), _)| !name.is_empty());
         let row = Edn::Map(
             columns
-                .map(|((of, has_comma), text)| (name(of), parse_cell(text, *has_comma)))
+                .map(|((of, (has_comma, is_outcome)), text)| match text {
+                    // As an outcome, this is Redis' response for a missing key, and not an empty cell.
+                    "nil" if *is_outcome => (name(of), Edn::Text(text.to_owned())),
+                    _ => (name(of), parse_cell(text, *has_comma)),
+                })
                 .collect(),
         );
         let parsed = parser.parse(at, row)?;
@@ -247,7 +254,7 @@ fn parse_cell(text: &str, has_decimal_comma: bool) -> Edn {
     if let Some(number) = text.parse().ok().filter(|number: &i64| number.to_string() == text) {
         return Edn::Int(number);
     }
-    if text.starts_with(['[', '{', '(']) {
+    if text.starts_with(['[', '{', '(']) && !is_placeholder(text) {
         let mut bytes = text.as_bytes();
         let at = Position { line: 1, column: 1 };
         // In JSON a colon follows a name, in EDN it precedes it.

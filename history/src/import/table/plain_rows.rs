@@ -11,7 +11,7 @@ use super::parse_cell;
 use crate::import::clock::RecordedTime;
 use crate::import::edn::Edn;
 use crate::import::fields::is_go_zero_value;
-use crate::import::outcome::may_be_not_found_phrase;
+use crate::import::outcome::{is_placeholder, may_be_not_found_phrase};
 use crate::import::reading::{PlacedRow, Rows, Who};
 use crate::import::row::{ParsedRow, RowParser};
 use crate::import::vocabulary::{FieldRole, meaning_of};
@@ -100,7 +100,9 @@ impl PlainRows {
             "read" | "get" | "write" | "put" | "delete" | "cas"
         );
         let uses_expected = begin.function == "cas" || content.data[2] == Edn::Nil;
-        if !is_usual || !uses_expected || !parsed.is_whole || self.templates.len() == TEMPLATES_MAX {
+        // The value of a delete may be its result, so the parser has to see each one.
+        let uses_value = begin.function != "delete" || content.data[1] == Edn::Nil;
+        if !is_usual || !uses_expected || !uses_value || !parsed.is_whole || self.templates.len() == TEMPLATES_MAX {
             return;
         }
 
@@ -148,7 +150,7 @@ impl PlainRows {
             self.data[index]
                 .map_or(Some(Edn::Nil), cell)
                 .filter(|value| match value {
-                    Edn::Text(text) => index != 1 || !may_be_not_found_phrase(text),
+                    Edn::Text(text) => index != 1 || !(may_be_not_found_phrase(text) || is_placeholder(text)),
                     value => matches!(value, Edn::Nil | Edn::Int(_)),
                 })
         };
