@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::event::{Cause, CauseCode, Event};
 use crate::id::ProcessId;
+use crate::operation::SESSION_FIELD;
 use crate::value::Value;
 
 /// The functions whose results are converted.
@@ -11,12 +12,21 @@ const CHANGES: [&str; 10] = [
     "write", "put", "append", "add", "insert", "enqueue", "delete", "cas", "acquire", "release",
 ];
 
+/// The members of inputs that the built-in specifications of these functions read.
+pub(super) const USUAL_INPUTS: [&str; 4] = ["key", "value", "expect", SESSION_FIELD];
+
+/// Most other members that are named.
+const OTHER_INPUTS_MAX: usize = 16;
+
 /// Converts the events of one history to the forms of the built-in specifications. Those forms stay as they are.
 #[derive(Debug, Default)]
 pub(super) struct ClientResults {
     open: BTreeMap<ProcessId, &'static str>,
     /// The functions that returned something other than an acknowledgment.
     dropped: BTreeSet<&'static str>,
+    other_inputs: BTreeSet<String>,
+    /// True if an event shows that the history is that of a run, or of another kind of service.
+    has_other_events: bool,
 }
 
 impl ClientResults {
@@ -29,11 +39,20 @@ impl ClientResults {
                         .find(|name| *name == call.function)
                         .map(|name| (call.process, name)),
                 );
+                let is_plain =
+                    self.open.contains_key(&call.process) || matches!(call.function.as_str(), "read" | "get");
+                self.has_other_events |= !is_plain;
                 if let Value::Map(fields) = &mut call.input
-                    && let Some(Value::Int(key)) = fields.get("key")
-                    && (self.open.contains_key(&call.process) || matches!(call.function.as_str(), "read" | "get"))
+                    && is_plain
                 {
-                    fields.insert("key", Value::Text(key.to_string()));
+                    if let Some(Value::Int(key)) = fields.get("key") {
+                        fields.insert("key", Value::Text(key.to_string()));
+                    }
+                    for (name, _) in fields.iter().filter(|(name, _)| !USUAL_INPUTS.contains(name)) {
+                        if self.other_inputs.len() < OTHER_INPUTS_MAX && !self.other_inputs.contains(name) {
+                            self.other_inputs.insert(name.to_owned());
+                        }
+                    }
                 }
             }
             Event::Fail(end) | Event::Info(end) => _ = self.open.remove(&end.process),
@@ -68,13 +87,20 @@ impl ClientResults {
                     }
                 };
             }
-            _ => {}
+            _ => self.has_other_events = true,
         }
         event
     }
 
-    /// Returns a phrase for each function whose results were dropped.
+    /// Returns true if a recorder's inputs have members that no specification reads.
+    pub fn has_other_inputs(&self) -> bool {
+        !self.other_inputs.is_empty() && !self.has_other_events
+    }
+
+    /// Returns a phrase for each of those members, and for each function whose results were dropped.
     pub fn unchecked(&self) -> impl Iterator<Item = String> {
-        self.dropped.iter().map(|function| format!("the results of {function}"))
+        let inputs = self.other_inputs.iter().filter(|_| self.has_other_inputs());
+        let results = self.dropped.iter().map(|function| format!("the results of {function}"));
+        inputs.map(|name| format!("the input {name:?}")).chain(results)
     }
 }

@@ -38,6 +38,7 @@ mod merge;
 mod outcome;
 mod place;
 pub mod reading;
+mod recorder_rows;
 mod row;
 mod row_scanner;
 mod sessions;

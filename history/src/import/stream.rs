@@ -12,7 +12,7 @@ use super::reading::{ImportMetadata, RowError};
 use super::sessions::{SessionEvents, SessionFormat, Sessions};
 use super::{
     Format, Guess, HEAD_BYTES, ImportError, Interpretation, Mapping, ReadOptions, detect_format, etcd, for_each_event,
-    merge, text,
+    merge, recorder_rows, text,
 };
 use crate::check_settings::CheckSettings;
 use crate::event::Event;
@@ -64,7 +64,14 @@ impl Stream {
             });
         }
 
+        let needs_rows = options.reads_recording_as_rows || !options.mapping.is_empty();
         let events = match format {
+            Format::JsonLines if options.converts_client_results && needs_rows => {
+                let whole = BufReader::with_capacity(HEAD_BYTES, whole);
+                return Self::from_encoded_events(path, Format::Json, options, |encoder| {
+                    recorder_rows::for_each_event(whole, options, encoder).map_err(|wrong| wrong.with_path(path))
+                });
+            }
             Format::JsonLines => EventSource::JsonLines(Box::new(jsonl::Reader::new(path, whole)?), None),
             Format::Binary => EventSource::Binary(Box::new(binary::Reader::new(path, whole)?)),
             Format::Etcd => {
@@ -227,6 +234,21 @@ impl Stream {
         let ignored = self.interpretation().map(Interpretation::unchecked).unwrap_or_default();
         let results = self.client_results.iter().flat_map(ClientResults::unchecked);
         ignored.iter().cloned().chain(results).collect()
+    }
+
+    /// Returns true if a recorder may have written the file, so that it can also be
+    /// [read as rows](ReadOptions::read_recording_as_rows).
+    #[doc(hidden)]
+    pub fn may_be_recording(&self) -> bool {
+        self.client_results.is_some()
+    }
+
+    /// Returns true if a recorder's inputs so far have members that no specification reads.
+    #[doc(hidden)]
+    pub fn has_ignored_inputs(&self) -> bool {
+        self.client_results
+            .as_ref()
+            .is_some_and(ClientResults::has_other_inputs)
     }
 
     /// Returns a few lines that say how the file was read. Tribunal's and Jepsen's formats usually need none.
