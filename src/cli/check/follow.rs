@@ -83,8 +83,12 @@ fn print_summary(input: &HistoryInput, result: &FollowResult, violations: u64) {
     let keys = counted(result.followed.keys, "key");
     let verdict = terminal::verdict(result.outcome);
     let reads = grouped(result.followed.reads);
+    let gap = result
+        .gap()
+        .map(|gap| format!("; not checked: {gap}"))
+        .unwrap_or_default();
     lines.push(format!(
-        "{verdict}  {summary}: {operations} on {keys}, of which {reads} observed a value"
+        "{verdict}  {summary}: {operations} on {keys}, of which {reads} observed a value{gap}"
     ));
     terminal::print_closing_lines(&lines.join("\n"));
 }

@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail, ensure};
 use tribunal_checker::Consistency;
 use tribunal_checker::online::{self, Followed, Reason, Violation};
 use tribunal_history::report::RunOutcome;
+use tribunal_history::text::listed;
 use tribunal_history::{EventView, Finding, Outcome};
 
 use super::HistoryCheck;
@@ -26,6 +27,15 @@ pub struct FollowResult {
     pub reason: String,
     /// The counts of operations and keys.
     pub followed: Followed,
+    gap: Option<String>,
+}
+
+impl FollowResult {
+    /// Returns the parts of a valid history that were not checked, if there are any.
+    #[doc(hidden)]
+    pub fn gap(&self) -> Option<&str> {
+        self.gap.as_deref()
+    }
 }
 
 impl HistoryCheck<'_> {
@@ -112,6 +122,12 @@ impl HistoryCheck<'_> {
             missing.limit(&mut verdict);
         }
 
+        let unchecked = history.stream.unchecked();
+        if verdict.outcome == Outcome::Pass && !unchecked.is_empty() {
+            verdict.add_gap(&listed(unchecked));
+        }
+        let gap = verdict.gap().map(str::to_owned);
+
         history.settings.specification = Some(specification.clone());
         let (outcome, reason) = self.evaluate(&Decision {
             counts: check.totals(),
@@ -122,6 +138,7 @@ impl HistoryCheck<'_> {
             outcome,
             reason,
             followed,
+            gap,
         })
     }
 
