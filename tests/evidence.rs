@@ -207,7 +207,7 @@ fn accepts_what_client_libraries_return() {
             &history,
             "",
             code,
-            ["not checked: the results of delete", "FAIL"][code as usize],
+            ["not checked: the field \"output\"", "FAIL"][code as usize],
         );
         assert_history(
             &history,

@@ -11,7 +11,7 @@ use rand_chacha::ChaCha8Rng;
 use serde_json::{Map, Value, json};
 use tribunal_checker::Options;
 use tribunal_history::report::RunOutcome;
-use tribunal_runner::check::{CheckRequest, HistoryCheck, HistoryInput};
+use tribunal_runner::check::{CheckRequest, HistoryCheck, HistoryInput, mapping};
 
 /// What the store offers. Except in `Plain`, only one column shows the planted error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -226,8 +226,16 @@ enum Verdict {
 }
 
 fn check(text: &str) -> (Verdict, String) {
+    check_with_mapping(text, "")
+}
+
+fn check_with_mapping(text: &str, entries: &str) -> (Verdict, String) {
     let input = HistoryInput::from_pipe(Path::new("-"), Cursor::new(text.to_owned()));
-    let (request, limits) = (CheckRequest::default(), Options::default());
+    let limits = Options::default();
+    let mut request = CheckRequest::default();
+    if !entries.is_empty() {
+        request.mapping = mapping::load(entries).expect("a mapping");
+    }
     let check = HistoryCheck::new(&input, &request, &limits);
     let decision = match check.decide() {
         Ok(decision) => decision,
@@ -315,4 +323,234 @@ fn verdict_on_a_table_is_never_silently_wrong() {
     // An importer that refused everything would never be wrong. Only the user knows that a column is a part of the key.
     decided.remove(&(Bucket, true));
     assert!(decided.values().all(|count| *count >= 3), "{decided:?}");
+}
+
+/// Returns a table of operations that run one after another. `columns` follow `op`, `key` and `value`.
+fn table(columns: &str, rows: &[&str]) -> String {
+    let line = |(index, row): (usize, &&str)| format!("1,{},{},{row}\n", 2 * index, 2 * index + 1);
+    let lines: String = rows.iter().enumerate().map(line).collect();
+    format!("client,start,end,op,key,value{columns}\n{lines}")
+}
+
+/// Returns what the guide's recorder writes for calls with a function, an input and an output.
+fn recording(calls: &[(&str, Value, Value)]) -> String {
+    let mut text = "{\"format\":\"tribunal-history\",\"version\":4}\n".to_owned();
+    for (index, (function, input, output)) in calls.iter().enumerate() {
+        let events = [
+            json!({"type": "invoke", "node": "db-a", "function": function, "input": input}),
+            json!({"type": "ok", "output": output}),
+        ];
+        for (seq, mut event) in (2 * index..).zip(events) {
+            event["seq"] = json!(seq);
+            event["time_ns"] = json!(1_000 * seq);
+            event["process"] = json!(0);
+            text += &format!("{event}\n");
+        }
+    }
+    text
+}
+
+/// Asserts the verdict under a mapping, and a part of its reason.
+#[track_caller]
+fn assert_verdict(text: &str, entries: &str, expected: Verdict, part: &str) {
+    let (verdict, reason) = check_with_mapping(text, entries);
+    assert!(
+        verdict == expected && reason.contains(part),
+        "{verdict:?} {reason}\n{text}"
+    );
+}
+
+#[test]
+fn if_match_may_hold_a_value() {
+    let stale = table(
+        ",if_match",
+        &["put,x,101,", "put,x,102,", "put,x,103,101", "get,x,103,"],
+    );
+    assert_verdict(&stale, "", Verdict::Refused, "may be the value that a write expects");
+    assert_verdict(&stale, r#"fields.if_match="expected""#, Verdict::Violation, "");
+
+    let falling = table(",if_match", &["put,x,9,", "put,x,8,9", "put,x,7,8", "get,x,7,"]);
+    assert_verdict(&falling, "", Verdict::Pass, "");
+}
+
+#[test]
+fn null_condition_may_require_a_missing_key() {
+    let text = r#"{"client":1,"op":"put","key":"x","value":"a","expected":null,"start":0,"end":1}
+        {"client":2,"op":"put","key":"x","value":"b","expected":null,"start":2,"end":3}
+        {"client":1,"op":"get","key":"x","value":"b","start":4,"end":5}"#;
+    assert_verdict(text, "", Verdict::Refused, "must not exist");
+    assert_verdict(text, r#"fields.expected="expected-or-absent""#, Verdict::Violation, "");
+    assert_verdict(text, r#"fields.expected="expected""#, Verdict::Pass, "");
+
+    let empty_cells = table(",expected", &["put,x,a,", "put,x,b,", "put,x,c,b", "get,x,c,"]);
+    assert_verdict(&empty_cells, "", Verdict::QualifiedPass, "require a missing key");
+}
+
+#[test]
+fn pass_names_rejected_versions() {
+    let rows = ["put,x,a,0,200", "put,x,b,1,412", "get,x,a,,200"];
+    let text = table(",expected_version,status", &rows);
+    assert_verdict(&text, "", Verdict::QualifiedPass, "each rejected write");
+}
+
+#[test]
+fn value_of_delete_may_be_a_count() {
+    let wrong = table("", &["put,x,a", "del,x,0", "get,x,", "put,x,b", "del,x,1"]);
+    assert_verdict(&wrong, "", Verdict::Refused, "number of keys");
+    assert_verdict(&wrong, r#"values.delete="count""#, Verdict::Violation, "");
+
+    let right = table("", &["put,x,a", "del,x,1", "del,x,0", "get,x,"]);
+    assert_verdict(&right, "", Verdict::Pass, "");
+    let unused = table("", &["put,x,a", "del,x,0", "get,x,"]);
+    assert_verdict(&unused, "", Verdict::QualifiedPass, "the values of deletes");
+}
+
+#[test]
+fn successful_delete_may_have_found_a_value() {
+    let rows = [
+        "delete,x,,404",
+        "put,x,a,200",
+        "delete,x,,204",
+        "get,x,,404",
+        "delete,x,,204",
+    ];
+    let twice = table(",status", &rows);
+    assert_verdict(&twice, "", Verdict::Refused, "may have found a value");
+    assert_verdict(&twice, r#"values.delete="existed""#, Verdict::Violation, "");
+    assert_verdict(&twice, r#"values.delete="found""#, Verdict::Pass, "");
+    assert_verdict(&table(",status", &rows[..4]), "", Verdict::Pass, "");
+}
+
+#[test]
+fn completion_needs_only_the_id_of_its_request() {
+    let text = r#"{"event":"invoke","id":1,"client":1,"op":"put","key":"x","value":1,"ts":1}
+        {"event":"ok","id":1,"ts":2}
+        {"event":"invoke","id":2,"client":2,"op":"get","key":"x","ts":3}
+        {"event":"ok","id":2,"value":1,"ts":4}"#;
+    assert_verdict(text, "", Verdict::Pass, "");
+    let wrong = text.replace(r#""value":1,"ts":4"#, r#""value":7,"ts":4"#);
+    assert_verdict(&wrong, "", Verdict::Violation, "");
+    let stray = format!("{text}\n{}", json!({"event": "ok", "id": 9, "value": 7, "ts": 5}));
+    assert_verdict(&stray, "", Verdict::QualifiedPass, "matches no request");
+}
+
+#[test]
+fn unclear_outcomes_are_tried_or_named() {
+    let ending_with = |last| table(",status", &["put,x,a,ok", "get,x,a,ok", last]);
+    assert_verdict(&ending_with("get,x,,nil"), "", Verdict::Refused, "absent");
+    assert_verdict(
+        &ending_with("get,x,,"),
+        "",
+        Verdict::QualifiedPass,
+        "an empty \"status\"",
+    );
+    assert_verdict(&ending_with("put,x,b,conflict"), "", Verdict::QualifiedPass, "conflict");
+    assert_verdict(&ending_with("put,x,b,timeout"), "", Verdict::Pass, "");
+    assert_verdict(&table(",success", &["put,x,a,1", "get,x,a,1"]), "", Verdict::Pass, "");
+}
+
+#[test]
+fn value_of_increment_may_be_its_result() {
+    let totals = table("", &["INCR,x,1", "INCR,x,2", "GET,x,2"]);
+    assert_verdict(&totals, "", Verdict::Refused, "may be its result");
+    assert_verdict(&totals, r#"values.add="total""#, Verdict::Pass, "");
+
+    let amounts = table(",delta", &["incr,x,2,2", "incr,x,5,3", "get,x,5,"]);
+    assert_verdict(&amounts, "", Verdict::Refused, "may be the amount");
+    assert_verdict(&amounts, r#"fields.delta="input""#, Verdict::Pass, "");
+
+    assert_verdict(&table(",result", &["INCR,x,,1", "INCR,x,,2"]), "", Verdict::Pass, "");
+    assert_verdict(
+        &table("", &["incr,x,1", "incr,x,1", "get,x,1"]),
+        "",
+        Verdict::Violation,
+        "",
+    );
+}
+
+#[test]
+fn result_of_append_is_not_an_outcome() {
+    let text = table(",result", &["append,x,a,a", "append,x,b,ab", "get,x,,ab"]);
+    assert_verdict(&text, "", Verdict::Pass, "");
+}
+
+#[test]
+fn duration_below_one_tick_may_be_in_seconds() {
+    let text =
+        "client,op,key,value,start_ms,elapsed\n1,put,x,a,1000,0.020\n2,get,x,,1005,0.004\n2,get,x,a,1030,0.004\n";
+    assert_verdict(text, "", Verdict::Refused, "may be in seconds");
+    assert_verdict(text, r#"fields.elapsed="duration-seconds""#, Verdict::Pass, "");
+}
+
+#[test]
+fn placeholder_is_a_missing_key_unless_it_is_written() {
+    for word in ["<nil>", "(nil)", "undefined", "N/A", "-"] {
+        let get = format!("get,x,{word}");
+        let put = format!("put,x,{word}");
+        assert_verdict(&table("", &[&get, "put,x,a", "get,x,a"]), "", Verdict::Pass, "");
+        assert_verdict(&table("", &["put,x,a", &get]), "", Verdict::Violation, "");
+        assert_verdict(&table("", &["put,x,a", &put, &get]), "", Verdict::Pass, "");
+    }
+}
+
+#[test]
+fn recording_may_have_any_values_and_names() {
+    let key = json!({"key": "x"});
+    let with_read = |read: f64| {
+        let write = ("set", json!({"key": "x", "value": 1.5}), json!({"took": 0.5}));
+        recording(&[write, ("get", key.clone(), json!(read))])
+    };
+    assert_verdict(&with_read(1.5), "", Verdict::QualifiedPass, "output");
+    assert_verdict(&with_read(2.5), "", Verdict::Violation, "");
+
+    let renamed = with_read(1.5).replace("\"set\"", "\"save\"");
+    assert_verdict(&renamed, "", Verdict::Refused, "--mapping");
+    assert_verdict(&renamed, r#"functions.save="put""#, Verdict::QualifiedPass, "output");
+    assert_verdict(&format!("{}damage\n", with_read(1.5)), "", Verdict::Refused, "");
+}
+
+#[test]
+fn results_in_a_recording_are_checked_or_named() {
+    let write = ("write", json!({"key": "x", "value": 1, "nx": true}), json!(true));
+    let read = |value| ("read", json!({"key": "x"}), value);
+    let text = |change, value| recording(&[write.clone(), change, read(value)]);
+
+    let skipped = ("write", json!({"key": "x", "value": 2, "nx": true}), Value::Null);
+    assert_verdict(&text(skipped, json!(1)), "", Verdict::QualifiedPass, "input.nx");
+    let cas = ("cas", json!({"key": "x", "expect": 5, "value": 2}), Value::Null);
+    assert_verdict(&text(cas, json!(1)), "", Verdict::QualifiedPass, "returned nil");
+    let rejected = |expect: i64| {
+        let cas = ("cas", json!({"key": "x", "expect": expect, "value": 2}), json!(false));
+        text(cas, json!(1))
+    };
+    assert_verdict(&rejected(5), "", Verdict::QualifiedPass, "input.nx");
+    assert_verdict(&rejected(1), "", Verdict::Violation, "");
+    let delete = ("delete", json!({"key": "x"}), json!(false));
+    assert_verdict(&text(delete, Value::Null), "", Verdict::Violation, "");
+}
+
+#[test]
+fn infers_registers_with_deletes_or_appends() {
+    assert_verdict(
+        &table("", &["write,x,a", "append,x,b", "read,x,ab"]),
+        "",
+        Verdict::Pass,
+        "",
+    );
+    assert_verdict(
+        &table("", &["write,x,1", "delete,x,", "read,x,"]),
+        "",
+        Verdict::Pass,
+        "",
+    );
+}
+
+#[test]
+fn follow_names_what_it_has_not_checked() {
+    let text = table(",nx", &["put,x,a,NX", "put,x,b,NX", "get,x,b,"]);
+    let input = HistoryInput::from_pipe(Path::new("-"), Cursor::new(text));
+    let request = CheckRequest::default();
+    let limits = Options::default();
+    let result = HistoryCheck::new(&input, &request, &limits).follow(&mut |_| {});
+    assert_eq!(result.expect("a verdict").gap(), Some("the field \"nx\""));
 }

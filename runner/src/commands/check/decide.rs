@@ -81,8 +81,20 @@ impl HistoryCheck<'_> {
             return self.decide_by_own_model(&model);
         }
         let mut history = self.resolve(&self.request.read_options())?;
-        let mut decision = self.decide_reading(&mut history)?;
-        self.compare_readings(&history, &mut decision)?;
+        let decided = self.decide_reading(&mut history);
+        if let Some((history, decided)) = self.decide_as_rows(&history, &decided) {
+            let as_rows = Self {
+                is_recording_as_rows: true,
+                ..*self
+            };
+            return as_rows.complete_decision(&history, decided?);
+        }
+        self.complete_decision(&history, decided?)
+    }
+
+    /// Compares a decision with the other readings of its history, and adds the further verdicts.
+    fn complete_decision(&self, history: &ResolvedHistory<'_>, mut decision: Decision) -> anyhow::Result<Decision> {
+        self.compare_readings(history, &mut decision)?;
         if let Some(missing) = decision
             .missing_witness
             .filter(|_| decision.verdict.outcome == Outcome::Pass)
@@ -100,7 +112,7 @@ impl HistoryCheck<'_> {
             self.monitor.notify(CheckEvent::Violated(&decision.verdict.detail));
         }
 
-        if self.checks_watches_too(&history) {
+        if self.checks_watches_too(history) {
             let checked = tribunal_checker::check(
                 watches::SPECIFICATION,
                 &self.input.read_watches()?,
@@ -113,10 +125,10 @@ impl HistoryCheck<'_> {
         for model in history.models.iter().skip(1) {
             decision
                 .other_verdicts
-                .push(self.check_events(&history, Some(*model), &decision.events)?);
+                .push(self.check_events(history, Some(*model), &decision.events)?);
         }
         self.monitor.notify(CheckEvent::SelfTimed);
-        decision.timeline = self.choose_timeline(&history, &decision)?;
+        decision.timeline = self.choose_timeline(history, &decision)?;
         Ok(decision)
     }
 

@@ -5,7 +5,7 @@
 //!
 //! - `decide` checks the events, and lets `streaming` try first if there are many. `readings` repeats that for each other
 //!   way to read the file, and asks if the verdicts differ. `trials` does the same for the data that was ignored, and
-//!   `witness` rejects a pass that any store would have got.
+//!   `witness` rejects a pass that any store would have got. `recording` reads a recorder's file as rows if it needs that.
 //! - `follow` checks events as they arrive, and `export` stores them with the settings. Both reject a history whose
 //!   verdict they could change.
 //! - `report` passes the results to the evaluator, and `timeline` chooses the operations for the page.
@@ -21,6 +21,7 @@ pub mod mapping;
 mod model;
 mod readings;
 mod recorded;
+mod recording;
 mod registers;
 mod report;
 mod resolve;
@@ -52,6 +53,8 @@ pub struct HistoryCheck<'a> {
     input: &'a HistoryInput,
     request: &'a CheckRequest,
     monitor: &'a dyn CheckMonitor,
+    /// True if a recorder's file is read like the rows of another tool.
+    is_recording_as_rows: bool,
 }
 
 impl<'a> HistoryCheck<'a> {
@@ -61,6 +64,7 @@ impl<'a> HistoryCheck<'a> {
             input,
             request,
             monitor,
+            is_recording_as_rows: false,
         }
     }
 

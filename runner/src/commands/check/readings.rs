@@ -118,7 +118,11 @@ impl HistoryCheck<'_> {
             ..limits
         };
         let silent = SilentMonitor(self.monitor);
-        let other = HistoryCheck::new(self.input, &request, if is_optional { &share } else { &silent });
+        let other = HistoryCheck {
+            request: &request,
+            monitor: if is_optional { &share } else { &silent },
+            ..*self
+        };
         let decided =
             other
                 .resolve(&request.read_options())

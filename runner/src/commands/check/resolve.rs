@@ -16,7 +16,7 @@ use tribunal_reports::shell_word;
 use super::infer::infer_specification;
 use super::recorded::settings_beside;
 use super::source::HistorySource;
-use super::{CheckEvent, CheckRequest, HistoryCheck, InitialState};
+use super::{CheckEvent, CheckRequest, HistoryCheck, HistoryInput, InitialState};
 use crate::config::ExternalModel;
 use crate::config::settings::values::consistency_model;
 
@@ -110,6 +110,15 @@ impl CheckRequest {
 impl<'a> HistoryCheck<'a> {
     /// Opens the history, says how it was read, and resolves its settings.
     pub(super) fn resolve(&self, options: &ReadOptions) -> anyhow::Result<ResolvedHistory<'a>> {
+        self.resolve_input(self.input, options)
+    }
+
+    /// Like [`resolve`](Self::resolve), with this check's own `input`, so that the result can outlive its monitor.
+    pub(super) fn resolve_input<'i>(
+        &self,
+        input: &'i HistoryInput,
+        options: &ReadOptions,
+    ) -> anyhow::Result<ResolvedHistory<'i>> {
         let mut stream = self.open(options)?;
         if let Some(correction) = stream.interpretation().and_then(Interpretation::correction) {
             let mut corrected = options.clone();
@@ -147,7 +156,7 @@ impl<'a> HistoryCheck<'a> {
         if stream.lacks_only_initial_state() {
             self.require_models_with_real_time(&models)?;
         }
-        let origin = HistorySource::from_stream(&stream, self.input.path(), options);
+        let origin = HistorySource::from_stream(&stream, input.path(), options);
         Ok(ResolvedHistory {
             stream,
             settings,
@@ -166,6 +175,9 @@ impl<'a> HistoryCheck<'a> {
             .is_none_or(|name| PLAIN_RESULTS.contains(&name));
         if is_plain && self.input.manifest.is_none() && !options.is_for_model {
             options.convert_client_results();
+        }
+        if self.is_recording_as_rows {
+            options.read_recording_as_rows();
         }
         self.input.open(&options)
     }

@@ -23,7 +23,8 @@ const NAMED_MAX: usize = 6;
 
 /// The result of a trial that does not need a question.
 enum TrialResult {
-    Checked,
+    /// The decision under the reading that explains the data.
+    Checked(Box<Decision>),
     Unchecked,
     Violated(Box<Decision>),
 }
@@ -40,7 +41,13 @@ impl HistoryCheck<'_> {
         if let Some(interpretation) = history.stream.interpretation() {
             for trial in interpretation.trials() {
                 match self.run_trial(interpretation, trial, decision)? {
-                    TrialResult::Checked => unchecked.retain(|phrase| !trial.covers(phrase)),
+                    TrialResult::Checked(other) => {
+                        unchecked.retain(|phrase| !trial.covers(phrase));
+                        // Without reads, the results of changes are all that a history observes.
+                        if decision.verdict.outcome == Outcome::Vacuous && trial.kind() == TrialKind::Results {
+                            *decision = *other;
+                        }
+                    }
                     TrialResult::Unchecked => {}
                     TrialResult::Violated(other) => {
                         *decision = *other;
@@ -56,6 +63,8 @@ impl HistoryCheck<'_> {
                 unchecked.push(format!("{more} more"));
             }
             decision.verdict.add_gap(&listed(unchecked));
+        } else if decision.verdict.outcome == Outcome::Fail && history.stream.has_ignored_inputs() {
+            self.note(&format!("the check ignored {}", listed(unchecked)));
         }
         Ok(())
     }
@@ -97,7 +106,7 @@ impl HistoryCheck<'_> {
                 request.mapping.extend(entries);
                 request.specification.take_if(|_| is_detail);
             };
-            let Some(other) = self.decide_briefly_with(is_detail, change)? else {
+            let Some(other) = self.decide_briefly_with(is_detail || trial.is_speculative(), change)? else {
                 continue;
             };
             match (trial.kind(), other.verdict.outcome) {
@@ -105,9 +114,10 @@ impl HistoryCheck<'_> {
                 (TrialKind::Excuse, Outcome::Pass) if other.missing_witness.is_none() => {
                     return Err(ask(meaning, other.verdict.outcome));
                 }
+                (_, Outcome::Fail) if trial.is_speculative() => {}
                 (TrialKind::Doubt, Outcome::Fail) => return Err(ask(meaning, Outcome::Fail)),
                 (TrialKind::Excuse, _) => {}
-                (_, Outcome::Pass) => return Ok(TrialResult::Checked),
+                (_, Outcome::Pass) => return Ok(TrialResult::Checked(Box::new(other))),
                 (_, Outcome::Fail) => violations.push((*meaning, entries, other)),
                 // This reading may be the right one.
                 _ => return Ok(TrialResult::Unchecked),
