@@ -24,7 +24,7 @@ use crate::support::{counted, grouped};
 use crate::verdict::Assessed;
 use crate::verdict::outcome::{ExitPolicy, decide};
 use crate::verdict::untested::CoverageGap;
-use crate::verdict::{caveat_property, enough_operations_property, sensitivity, unseen};
+use crate::verdict::{caveat_property, no_operations_property, sensitivity, unseen};
 use tribunal_world_process::system::file::StatusChecks;
 
 /// Number of operations below which a history is taken for an example, which may pass without observing a value.
@@ -279,7 +279,7 @@ pub(crate) fn evaluate(
     let seen = source
         .sensitivity
         .and_then(|time| sensitivity::assess(&judgement, sample, Some(time)));
-    let ok = counts.functions.iter().map(|count| count.ok).sum();
+    let ok: u64 = counts.functions.iter().map(|count| count.ok).sum();
     let result = CheckResult {
         sensitivity: seen,
         ..CheckResult::from_checker_result(model.nearest(), Ok(judgement))
@@ -299,7 +299,7 @@ pub(crate) fn evaluate(
 
     let mut other_results = Vec::from_iter(others.into_iter().map(CheckResult::from));
     // Warn about few successful operations only if there were none.
-    other_results.extend((ok == 0).then(|| enough_operations_property(ok, 1).into()));
+    other_results.extend((ok == 0).then(|| no_operations_property().into()));
 
     // A run that was killed has no report, and its history can still be checked.
     let directory = source.manifest.and(source.history.parent());

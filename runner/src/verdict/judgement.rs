@@ -79,6 +79,20 @@ pub fn unseen(judgement: Option<&HistoryVerdict>) -> &'static str {
 
 /// Returns the property that enough operations succeeded for the run to count as a test.
 pub(crate) fn enough_operations_property(ok: u64, ok_min: u64) -> Assessed {
+    let remedy = "see the errors in the report, raise --time-limit, or lower --min-ok";
+    operations_property(ok, ok_min, remedy)
+}
+
+/// Returns the same property for a stored history in which nothing succeeded. No flag of a run can help it.
+pub(crate) fn no_operations_property() -> Assessed {
+    operations_property(
+        0,
+        1,
+        "record a store that serves, or say with --mapping which outcomes are successes",
+    )
+}
+
+fn operations_property(ok: u64, ok_min: u64, remedy: &str) -> Assessed {
     let sentence = |operations| format!("{operations} succeeded (minimum {})", grouped(ok_min));
     let assessment = if (1..ok_min).contains(&ok) {
         Assessment::untested(format!("only {}", sentence(plural(ok, "operation"))))
@@ -89,6 +103,5 @@ pub(crate) fn enough_operations_property(ok: u64, ok_min: u64) -> Assessed {
             "no operation succeeded, so nothing was tested",
         )
     };
-    let remedy = "see the errors in the report, raise --time-limit, or lower --min-ok";
     BuiltInProperty::EnoughOperations.property(assessment.with_remedy(remedy).fail_if_required_and_untested(ok_min > 0))
 }
