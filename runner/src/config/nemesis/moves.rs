@@ -59,6 +59,7 @@ macro_rules! words {
         #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize, JsonSchema)]
         #[serde(rename_all = "kebab-case")]
         #[schemars(inline)]
+        #[allow(clippy::enum_variant_names, reason = "the variants are the words in the file")]
         enum $name {
             #[default]
             $first,

@@ -251,6 +251,13 @@ impl<'a> ClusterCourse<'a> {
                 .extend(is_odd.then(|| step(StepKind::Status, text.clone())));
             self.steps.push(step(StepKind::Status, text));
         }
+
+        let overrun = |status: &Status| status.commit.zip(status.last).filter(|(commit, last)| commit > last);
+        if let (Some((commit, last)), None) = (overrun(now), before.and_then(overrun)) {
+            let text = format!("{node}'s commit index {commit} was beyond its last index {last}");
+            self.oddities.push(step(StepKind::Status, text.clone()));
+            self.steps.push(step(StepKind::Status, text));
+        }
     }
 
     fn add_leaders_without_status(&mut self) {

@@ -206,7 +206,7 @@ impl<'a> ClusterView<'a> {
         let mut anchors = request_steps(finding);
         anchors.extend(last_sighting.map(|read| {
             let text = format!("{} returned the value {} for the last time", read.node, read.output);
-            Step::on(read.node, read.invoked_ns, StepKind::Request, text)
+            Step::on(read.node, answered_ns(read), StepKind::Request, text)
         }));
         if let Some(conflict) = divergence.filter(|_| tells_divergence) {
             anchors.extend(conflict_steps(conflict, |sample| {
@@ -302,16 +302,18 @@ impl<'a> ClusterView<'a> {
             .chain(subject.anchors.iter().cloned());
 
         // Lines that one node has logged in a row are one step.
-        let joined = steps.sorted_by_key(|step| step.time_ns).coalesce(|mut earlier, later| {
-            let are_logs =
-                earlier.kind == StepKind::Log && later.kind == StepKind::Log && earlier.actors == later.actors;
-            if !are_logs || earlier.text.lines().count() >= STEP_LINES_MAX {
-                return Err((earlier, later));
+        let mut joined = Vec::<Step>::new();
+        for later in steps.sorted_by_key(|step| step.time_ns) {
+            let continues = |earlier: &&mut Step| {
+                let are_logs = earlier.kind == StepKind::Log && later.kind == StepKind::Log;
+                are_logs && earlier.actors == later.actors && earlier.text.lines().count() < STEP_LINES_MAX
+            };
+            match joined.last_mut().filter(continues) {
+                Some(earlier) => earlier.text += &format!("\n{}", later.text),
+                None => joined.push(later),
             }
-            earlier.text += &format!("\n{}", later.text);
-            Ok(earlier)
-        });
-        joined.collect()
+        }
+        joined
     }
 
     fn log_steps(&self, node: NodeId, period_ns: RangeInclusive<u64>) -> Vec<Step> {
@@ -380,6 +382,10 @@ fn culprit_and_origin(finding: &Finding) -> (Option<&DrawnOperation>, Option<&Dr
         .filter(|one| culprit.is_some_and(|culprit| one.invoked < culprit.invoked));
     let writes = |one: &&DrawnOperation| one.input.get("value").or(one.input.get("to")).is_some();
     (culprit, earlier.max_by_key(|one| (writes(one), one.invoked)))
+}
+
+fn answered_ns(operation: &Operation) -> u64 {
+    operation.completed_ns.unwrap_or(operation.invoked_ns)
 }
 
 fn request_steps(finding: &Finding) -> Vec<Step> {

@@ -9,9 +9,9 @@ use tribunal_history::time::moment;
 use tribunal_history::{AnomalyClass, DrawnOperation, Ending, NodeId};
 use tribunal_reports::{LaneNode, ProcessState, StepKind};
 
-use super::Subject;
 use super::course::{ClusterCourse, Step};
 use super::links::SWITCH_NS;
+use super::{Subject, answered_ns};
 
 /// The number of sentences about elections, and about oddities.
 const ELECTIONS_MAX: usize = 3;
@@ -33,9 +33,12 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
         );
     }
     sentences.extend(subject.last_sighting.map(|read| {
-        let server = describe_node(course, read.node, read.invoked_ns);
-        let text = format!("Its value was last read at {}, on {server}.", moment(read.invoked_ns));
-        (read.invoked_ns, text)
+        let time_ns = answered_ns(read);
+        let server = describe_node(course, read.node, time_ns);
+        (
+            time_ns,
+            format!("Its value was last read at {}, on {server}.", moment(time_ns)),
+        )
     }));
     sentences.extend(describe_elections(course, subject, &period_ns));
 
@@ -54,7 +57,8 @@ pub(super) fn tell(course: &ClusterCourse<'_>, subject: &Subject<'_>) -> Vec<Str
         sentences.extend(conflict.last_agreement.as_ref().map(|agreed| {
             let index = agreed.status.applied.unwrap_or_default();
             let text = format!(
-                "Two replicas last agreed at {}, at applied index {index}.",
+                "{} was last seen to agree with another node at {}, at applied index {index}.",
+                agreed.node,
                 moment(agreed.time_ns)
             );
             (agreed.time_ns, text)
@@ -106,18 +110,22 @@ fn describe_node(course: &ClusterCourse<'_>, node: NodeId, time_ns: u64) -> Stri
 
 /// Says which nodes could have a write when its response came.
 fn describe_spread(course: &ClusterCourse<'_>, write: &DrawnOperation) -> Option<String> {
-    let (could, could_not) = spread(course, write)?;
+    let (could, could_not) = spread(course, write, SWITCH_NS)?;
     if could_not.is_empty() {
-        return Some("Until then, it could have reached every node.".to_owned());
+        let (_, hardly) = spread(course, write, 0)?;
+        return Some(match hardly.is_empty() {
+            true => "Until then, it could have reached every node.".to_owned(),
+            false => format!("Until about then, it could not reach {}.", listed(hardly)),
+        });
     }
 
     let reasons = could_not.iter().map(|node| {
         let reason = match course.node_at(*node, write.invoked_ns).process {
-            ProcessState::Paused => "paused",
-            ProcessState::Down => "down",
-            _ => "cut off",
+            ProcessState::Paused => "was paused",
+            ProcessState::Down => "was down",
+            _ => "was out of reach",
         };
-        format!("{node} was {reason}")
+        format!("{node} {reason}")
     });
     Some(format!(
         "Until then, only {} could have it: {}.",
@@ -127,10 +135,11 @@ fn describe_spread(course: &ClusterCourse<'_>, write: &DrawnOperation) -> Option
 }
 
 /// Splits the nodes into those that a write could reach by its response, directly or through others, and the rest.
-fn spread(course: &ClusterCourse<'_>, write: &DrawnOperation) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
-    // A fault takes effect a little after its recorded start, and ends a little before its recorded end.
-    let from_ns = write.invoked_ns.saturating_sub(SWITCH_NS);
-    let to_ns = write.completed_ns.filter(|_| write.ending != Ending::Info)? + SWITCH_NS;
+///
+/// A fault takes effect a little after its recorded start, and ends a little before its recorded end. `margin_ns` allows for that.
+fn spread(course: &ClusterCourse<'_>, write: &DrawnOperation, margin_ns: u64) -> Option<(Vec<NodeId>, Vec<NodeId>)> {
+    let from_ns = write.invoked_ns.saturating_sub(margin_ns);
+    let to_ns = write.completed_ns.filter(|_| write.ending != Ending::Info)? + margin_ns;
     let later = course
         .links
         .iter()
@@ -202,8 +211,7 @@ fn describe_logs_before(course: &ClusterCourse<'_>, leader: &LaneNode, elected_n
 fn describe_leader(course: &ClusterCourse<'_>, subject: &Subject<'_>, culprit: &DrawnOperation) -> Option<String> {
     let write = subject.origin?;
     let server = course.node_at(culprit.node, culprit.invoked_ns);
-    let answered_ns = culprit.completed_ns.unwrap_or(culprit.invoked_ns);
-    let span = course.leader_at(answered_ns)?;
+    let span = course.leader_at(culprit.completed_ns.unwrap_or(culprit.invoked_ns))?;
     let leader = span.node;
 
     if leader != server.node && server.status.leads(server.node) && span.start_ns < culprit.invoked_ns {
@@ -219,13 +227,28 @@ fn describe_leader(course: &ClusterCourse<'_>, subject: &Subject<'_>, culprit: &
         return None;
     }
 
-    let has_missed = spread(course, write).is_some_and(|(_, could_not)| could_not.contains(&leader));
+    let has_missed = spread(course, write, SWITCH_NS).is_some_and(|(_, could_not)| could_not.contains(&leader));
     let reason = if has_missed {
         ", which had not reached it by the response"
     } else {
         ""
     };
+
+    // The write may have been lost in an earlier term, in which nobody read it.
+    let seen_ns = subject.last_sighting.map_or(write.invoked_ns, answered_ns);
+    let unread = course
+        .leaders
+        .iter()
+        .find(|earlier| earlier.node != leader && (seen_ns..span.start_ns).contains(&earlier.start_ns));
+    let doubt = unread.map(|earlier| {
+        format!(
+            " No read shows whether {} had it when it led from {}.",
+            earlier.node,
+            moment(earlier.start_ns)
+        )
+    });
     Some(format!(
-        "So {leader} is the first leader that was seen to lack the write{reason}."
+        "So {leader} is the first leader that was seen to lack the write{reason}.{}",
+        doubt.unwrap_or_default()
     ))
 }
