@@ -47,13 +47,13 @@ fn heal_ns(dir: &TempDir) -> u64 {
 #[test]
 fn correct_statuses_pass_even_if_they_lag_or_have_no_terms() {
     let Some(dir) = store() else { return };
-    for (kind, one_leader) in [("lagging", Some(Outcome::Pass)), ("no-terms", None)] {
+    for (kind, one_leader) in [("lagging", Outcome::Pass), ("no-terms", Outcome::Vacuous)] {
         let report = run(&dir, "--nemesis none --time-limit 4s", kind);
         assert!(
             report.findings.is_empty() && report.verdict.outcome == RunOutcome::Pass,
             "{kind}: {report:?}"
         );
-        assert_eq!(verdict_of(&report, "one-leader"), one_leader, "{kind}");
+        assert_eq!(verdict_of(&report, "one-leader"), Some(one_leader), "{kind}");
         assert_eq!(verdict_of(&report, "followers-catch-up"), Some(Outcome::Pass), "{kind}");
         assert!(verdict_of(&report, "members-agree").is_some(), "{kind}");
     }

@@ -56,6 +56,7 @@ built_in! {
     Ranges: Coverage, "ranges", "Ranges were read";
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
     Replicas: Coverage, "replicas", "The replicas were compared";
+    Statuses: Coverage, "statuses", "Every node reported its status";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FollowerReads: Coverage, "follower-reads", "Reads reached the followers";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
@@ -160,6 +161,7 @@ impl BuiltInProperty {
         ) {
             // These appear only if something is missing, as a request or as a default.
             (_, [Fail, Vacuous]) => matches!(self, Self::Exercised | Self::VolatileDisk),
+            (_, [Fail]) => self == Self::Statuses,
             (_, [Vacuous]) => matches!(
                 self,
                 Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster | Self::WithinLimits | Self::Replicas

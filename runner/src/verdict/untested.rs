@@ -28,6 +28,7 @@ pub(crate) enum CoverageGap {
     Exercised,
     Workloads,
     Cases,
+    Statuses,
 }
 
 impl CoverageGap {
@@ -51,6 +52,7 @@ impl CoverageGap {
             Self::Exercised => (BuiltInProperty::Exercised, "the workload's guarantees"),
             Self::Workloads => (BuiltInProperty::Workloads, "some workloads"),
             Self::Cases => (BuiltInProperty::Cases, "some cases"),
+            Self::Statuses => (BuiltInProperty::Statuses, "the status of some nodes"),
         }
     }
 

@@ -7,7 +7,7 @@ use tribunal_history::status::{NodeRole, Status};
 use tribunal_maelstrom::excerpt;
 
 /// The names of the fields.
-pub(crate) const FIELDS: [&str; 7] = ["role", "leader", "term", "last", "commit", "applied", "digest"];
+pub(crate) const FIELDS: [&str; 8] = ["role", "leader", "id", "term", "last", "commit", "applied", "digest"];
 
 /// The words that a leader may return in place of a name or a role.
 const IS_LEADER: [&str; 6] = ["true", "t", "leader", "leading", "primary", "master"];
@@ -34,7 +34,7 @@ pub enum LeaderAnswer {
 /// A response that is no status.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum FieldError {
-    #[error("\"{0}\" is not the name or address of a node")]
+    #[error("\"{0}\" is not the name or address of a node; set `node_id`, or give the `status` an `id`")]
     UnknownNode(String),
     #[error("`{0}` is \"{1}\", but must be a whole number")]
     NotANumber(&'static str, String),
@@ -80,7 +80,15 @@ pub(crate) fn parse_status(
 
     let mut status = Status::default();
     status.role = field("role").map(|word| parse_role(&word));
-    status.leader = match parse_leader(&field("leader").unwrap_or_default(), find_node) {
+    let named = field("leader").unwrap_or_default();
+    let id = field("id");
+    status.leader = match parse_leader(&named, find_node) {
+        _ if id.as_ref() == Some(&named) => Some(node),
+        // The store has its own IDs, so only the leader recognizes itself.
+        Err(_) if id.is_some() => {
+            status.role = status.role.or(Some(NodeRole::Follower));
+            None
+        }
         Ok(LeaderAnswer::Itself) => Some(node),
         Ok(LeaderAnswer::Names(leader)) => Some(leader),
         Ok(LeaderAnswer::Unknown(_)) => None,
@@ -138,6 +146,13 @@ fn bounded_digest(digest: String) -> String {
     hash[..16].iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
+/// Returns an item of a node's data as text. A store may write the keys of an object in any order.
+pub(crate) fn item_to_text(item: &Value) -> String {
+    let mut item = item.clone();
+    item.sort_all_objects();
+    json_to_text(&item)
+}
+
 /// Returns a string as it is, and anything else as JSON.
 pub(crate) fn json_to_text(value: &Value) -> String {
     value.as_str().map_or_else(|| value.to_string(), str::to_owned)
@@ -175,6 +190,8 @@ mod tests {
                 "role: PreCandidate\r\nleader: ?\r\nlast:5\r\n",
                 "{role:candidate,last:5}",
             ),
+            ("leader=8e9e id=8e9e", "{role:leader,leader:n1}"),
+            ("leader=8e9e id=77f0", "{role:follower}"),
             ("role=not-leader", "{role:follower}"),
         ] {
             assert_eq!(parse(text).as_deref(), Ok(expected), "{text}");
@@ -186,6 +203,15 @@ mod tests {
         assert!(matches!(parse(r#"{"ok":true}"#), Err(FieldError::NoFields(_))));
         assert!(matches!(parse("commit=4f2a"), Err(FieldError::NotANumber("commit", _))));
         assert!(matches!(parse("leader=node7"), Err(FieldError::UnknownNode(_))));
+    }
+
+    #[test]
+    fn order_of_keys_does_not_change_an_item() {
+        let text = |json| item_to_text(&serde_json::from_str(json).expect("JSON"));
+        assert_eq!(
+            text(r#"[{"k":1,"v":{"a":2,"b":3}}]"#),
+            text(r#"[{"v":{"b":3,"a":2},"k":1}]"#)
+        );
     }
 
     #[test]

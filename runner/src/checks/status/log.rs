@@ -2,7 +2,7 @@
 //!
 //! Each sample is compared with the earlier ones when it arrives, so thinning out the log later hides no conflict.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tribunal_history::NodeId;
 use tribunal_history::status::{NodeRole, StatusSample};
@@ -18,12 +18,17 @@ pub(crate) struct StatusLog {
     changes: Vec<StatusSample>,
     /// The last response of each node.
     latest: BTreeMap<NodeId, StatusSample>,
+    /// The nodes that have ever reported an index, and those that have reported a digest with its index.
+    pub with_index: BTreeSet<NodeId>,
+    pub with_digest: BTreeSet<NodeId>,
     /// The first claim to lead each term, and the first digest at each applied index.
     leaders: BTreeMap<u64, StatusSample>,
     digests: BTreeMap<u64, StatusSample>,
     /// The last digest that two nodes had in common.
-    agreement: Option<StatusSample>,
-    /// The number of times that they had a new one in common. A digest that never changes shows nothing.
+    common_digest: Option<String>,
+    /// The latest sample of each node that had the digest of another.
+    agreed: BTreeMap<NodeId, StatusSample>,
+    /// The number of times that two nodes had a new one in common. A digest that never changes shows nothing.
     pub agreements: u64,
     pub two_leaders: Option<Conflict>,
     pub divergence: Option<Conflict>,
@@ -39,7 +44,7 @@ pub(crate) struct Conflict {
     pub at: u64,
     pub first: StatusSample,
     pub second: StatusSample,
-    /// The last sample before them that had the digest of another node.
+    /// The last sample with the digest of another node, from the one of the two that has gone longer without such a sample.
     pub last_agreement: Option<StatusSample>,
 }
 
@@ -62,6 +67,10 @@ impl StatusLog {
             return;
         }
 
+        let status = &sample.status;
+        self.with_index.extend(status.progress().map(|_| sample.node));
+        self.with_digest
+            .extend(status.applied.and(status.digest.as_ref()).map(|_| sample.node));
         self.compare_leaders(&sample);
         self.compare_digests(&sample);
         if self.changes.len() == CHANGES_MAX {
@@ -86,6 +95,11 @@ impl StatusLog {
 
     pub fn has_digests(&self) -> bool {
         !self.digests.is_empty()
+    }
+
+    /// Returns true if a digest of this node has equaled that of another.
+    pub fn has_agreed(&self, node: NodeId) -> bool {
+        self.agreed.contains_key(&node)
     }
 
     fn compare_leaders(&mut self, sample: &StatusSample) {
@@ -120,15 +134,28 @@ impl StatusLog {
         };
 
         if first.status.digest != *digest {
+            let agreed = [first.node, sample.node]
+                .into_iter()
+                .filter_map(|node| self.agreed.get(&node));
+            let earlier = agreed.filter(|one| one.status.applied < Some(index));
             self.divergence = Some(Conflict {
                 at: index,
                 first,
                 second: sample.clone(),
-                last_agreement: self.agreement.clone(),
+                last_agreement: earlier.min_by_key(|one| one.time_ns).cloned(),
             });
         } else if first.node != sample.node {
-            let previous = self.agreement.replace(sample.clone());
-            self.agreements += u64::from(previous.is_some_and(|previous| previous.status.digest != *digest));
+            let previous = std::mem::replace(&mut self.common_digest, digest.clone());
+            self.agreements += u64::from(previous.is_some() && previous != *digest);
+
+            self.agreed.insert(sample.node, sample.clone());
+            if self
+                .agreed
+                .get(&first.node)
+                .is_none_or(|known| known.time_ns < first.time_ns)
+            {
+                self.agreed.insert(first.node, first);
+            }
         }
     }
 
@@ -176,6 +203,20 @@ mod tests {
 
         log.add(sample(u64::MAX, 1, "leader 1 - -"));
         assert!(log.two_leaders.is_some());
+    }
+
+    #[test]
+    fn last_agreement_belongs_to_a_node_that_differs() {
+        let mut log = StatusLog::default();
+        let samples = [(1, "5 a"), (2, "5 a"), (2, "9 b"), (3, "9 b"), (1, "9 c")];
+        for (time_ns, (node, state)) in (0..).zip(samples) {
+            log.add(sample(time_ns, node, &format!("follower 1 {state}")));
+        }
+        let agreed = log.divergence.and_then(|conflict| conflict.last_agreement);
+        assert_eq!(
+            agreed.map(|one| (one.node, one.status.applied)),
+            Some((NodeId(1), Some(5)))
+        );
     }
 
     #[test]

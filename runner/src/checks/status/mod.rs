@@ -8,8 +8,11 @@ mod log;
 #[cfg(test)]
 pub(crate) mod tests;
 
+use std::collections::BTreeSet;
+
+use tribunal_history::text::listed;
 use tribunal_history::time::moment;
-use tribunal_history::{AnomalyClass, Event, Finding};
+use tribunal_history::{AnomalyClass, Event, Finding, NodeId, Outcome};
 use tribunal_world_process::system::file::StatusChecks;
 
 pub(crate) use self::log::{Conflict, StatusLog, StuckFollower};
@@ -31,19 +34,23 @@ pub(super) fn add_properties(
         return;
     }
 
+    let nodes = Vec::from_iter(seen.progress.iter().flatten().map(|progress| progress.node));
+    // A declared status that lacks the fields of a check gets a row that says so.
+    let is_declared = spec.system.has_status && spec.cluster.nodes > 1;
+
     let is_agreement = |one: &Assessed| BuiltInProperty::MembersAgree.matches(one);
     let was_compared = properties.iter().any(is_agreement);
     if checks.digests && log.has_digests() && (log.divergence.is_some() || !was_compared) {
         properties.retain(|one| !is_agreement(one));
-        properties.push(log.digests_property());
+        properties.push(log.digests_property(&nodes));
     }
-    if checks.leaders && log.led_terms() > 0 {
+    if checks.leaders && (log.led_terms() > 0 || is_declared) {
         properties.push(log.leaders_property());
     }
     findings.extend(log.safety_findings(checks));
 
     // A broken switch also keeps a follower behind.
-    if checks.followers && seen.harness_errors.is_empty() && (log.catch_ups > 0 || log.stuck.is_some()) {
+    if checks.followers && seen.harness_errors.is_empty() && (log.catch_ups > 0 || log.stuck.is_some() || is_declared) {
         let span_ns = log
             .stuck
             .as_ref()
@@ -59,19 +66,21 @@ pub(super) fn add_properties(
         properties.push(property);
     }
 
-    if spec.system.has_status && log.changes().is_empty() && !seen.is_cut_short {
-        let gap = Assessment::untested("no node returned a `status`").with_remedy("check it with `tribunal doctor`");
-        properties.push(BuiltInProperty::Exercised.property(gap.fail_if_untested()));
+    if spec.system.has_status && !seen.is_cut_short {
+        properties.extend(log.missing_statuses_property(&nodes, checks));
     }
+
     let has_replicas = spec.system.has_configured_client && spec.cluster.nodes > 1;
-    if has_replicas && !spec.system.can_dump_replicas && !properties.iter().any(is_agreement) {
+    let agreement = properties.iter().find(|one| is_agreement(one)).map(Assessed::verdict);
+    if has_replicas && agreement.map_or(!spec.system.can_dump_replicas, |verdict| verdict == Outcome::Vacuous) {
         properties.push(never_compared_property());
     }
 }
 
 fn never_compared_property() -> Assessed {
-    let gap = Assessment::untested("the replicas were never compared");
-    BuiltInProperty::Replicas.property(gap.with_remedy("add `holds`, or a `status` with `applied` and `digest`"))
+    let gap = Assessment::untested("the replicas were never all compared");
+    let remedy = "add `holds`, or a `status` with `applied` and a `digest` of the data";
+    BuiltInProperty::Replicas.property(gap.with_remedy(remedy))
 }
 
 impl StatusLog {
@@ -104,9 +113,36 @@ impl StatusLog {
         two_leaders.into_iter().chain(divergence)
     }
 
-    fn digests_property(&self) -> Assessed {
+    /// Returns a gap if one of `nodes` has escaped a check that the others got. It may well be the broken one.
+    fn missing_statuses_property(&self, nodes: &[NodeId], checks: StatusChecks) -> Option<Assessed> {
+        let outside = |reporting: &BTreeSet<NodeId>| {
+            let missing = Vec::from_iter(nodes.iter().filter(|node| !reporting.contains(node)));
+            (!reporting.is_empty() && !missing.is_empty()).then(|| listed(missing))
+        };
+        let responding = nodes.iter().copied().filter(|node| self.latest(*node).is_some());
+
+        let reason = if self.changes().is_empty() {
+            "no node returned a `status`".to_owned()
+        } else if let Some(nodes) = outside(&responding.collect()).filter(|_| checks != StatusChecks::NONE) {
+            format!("{nodes} never returned a `status`")
+        } else if let Some(nodes) = outside(&self.with_index).filter(|_| checks.followers) {
+            format!("the `status` of {nodes} never had `applied` or `commit`")
+        } else {
+            let nodes = outside(&self.with_digest).filter(|_| checks.digests)?;
+            format!("the `status` of {nodes} never had `applied` and `digest`")
+        };
+        let gap = Assessment::untested(reason).with_remedy("see tribunal.log, or check it with `tribunal doctor`");
+        Some(BuiltInProperty::Statuses.property(gap.fail_if_untested()))
+    }
+
+    fn digests_property(&self, nodes: &[NodeId]) -> Assessed {
+        let alone = Vec::from_iter(nodes.iter().filter(|node| !self.has_agreed(**node)));
         BuiltInProperty::MembersAgree.property(match &self.divergence {
             Some(conflict) => Assessment::violated(conflict.describe_digests()),
+            None if self.agreements > 0 && !alone.is_empty() => Assessment::untested(format!(
+                "no digest of {} had the same applied index as that of another node",
+                listed(alone)
+            )),
             None => Assessment::pass_if_observed(
                 self.agreements,
                 |count| format!("the digests agreed at {}", count.format_with_noun("sampled state")),
@@ -121,7 +157,7 @@ impl StatusLog {
             None => Assessment::pass_if_observed(
                 self.led_terms(),
                 |count| format!("one leader in each of {}", count.format_with_noun("sampled term")),
-                "no node reported that it leads a term",
+                "no status had both a leader's role and a `term`",
             ),
         })
     }
@@ -137,7 +173,7 @@ impl StatusLog {
                         count.format_with_noun("time")
                     )
                 },
-                "no follower reported an index",
+                "no leader and follower both reported `applied` or `commit`",
             ),
         })
     }
@@ -165,8 +201,9 @@ impl Conflict {
 impl StuckFollower {
     fn describe(&self) -> String {
         let [own, target] = [&self.follower, &self.leader].map(|one| one.status.progress().unwrap_or_default());
+        let name = self.follower.status.applied.map_or("commit", |_| "applied");
         format!(
-            "{} stayed at index {own} from {} to {}, although {} had reached {target}",
+            "{} stayed at {name} index {own} at least from {} to {}, although {} had already reached {target}",
             self.follower.node,
             moment(self.since_ns),
             moment(self.follower.time_ns),

@@ -51,11 +51,39 @@ fn two_digests_at_one_index_are_a_violation() {
     // The conflict stays, although a snapshot repairs the replica.
     let repaired = log(&[(1, "- - 2 b"), (2, "- - 2 x"), (1, "- - 3 c"), (2, "- - 3 c")]);
     let constant = log(&[(1, "- - 1 a"), (2, "- - 1 a"), (1, "- - 2 a"), (2, "- - 2 a")]);
-    BuiltInProperty::MembersAgree
-        .assert_expected_outcomes([lagging, repaired, constant].map(|log| log.digests_property()));
+    BuiltInProperty::MembersAgree.assert_expected_outcomes(
+        [lagging, repaired, constant].map(|log| log.digests_property(&[NodeId(1), NodeId(2)])),
+    );
 
     let replaced = log(&[(1, "- - 2 b"), (1, "- - 2 a")]);
-    assert_eq!(replaced.digests_property().verdict(), Outcome::Fail);
+    assert_eq!(replaced.digests_property(&[]).verdict(), Outcome::Fail);
+}
+
+#[test]
+fn node_that_escapes_a_check_is_named() {
+    let nodes = [1, 2, 3].map(NodeId);
+    let with_third = |third: &[(u16, &str)]| {
+        let others = [(1, "- - 1 a"), (2, "- - 1 a"), (1, "- - 2 b"), (2, "- - 2 b")];
+        log(&[&others[..], third].concat())
+    };
+    let gap = |log: &StatusLog| log.missing_statuses_property(&nodes, StatusChecks::default());
+
+    for (third, expected) in [
+        (&[][..], "n3 never returned"),
+        (&[(3, "follower - - -")], "of n3 never had `applied` or `commit`"),
+        (&[(3, "follower - 2 -")], "of n3 never had `applied` and `digest`"),
+    ] {
+        let log = with_third(third);
+        let property = gap(&log).expect(expected);
+        assert!(property.detail().contains(expected), "{property:?}");
+        BuiltInProperty::Statuses.assert_expected_outcomes([property]);
+        assert_eq!(log.digests_property(&nodes).verdict(), Outcome::Vacuous);
+        assert!(log.missing_statuses_property(&nodes, StatusChecks::NONE).is_none());
+    }
+
+    let complete = with_third(&[(3, "- - 2 b")]);
+    assert!(gap(&complete).is_none());
+    assert_eq!(complete.digests_property(&nodes).verdict(), Outcome::Pass);
 }
 
 #[test]
@@ -79,7 +107,7 @@ fn stuck_follower_is_a_violation() {
     let properties = cases.map(|log| log.catch_up_property());
     assert_eq!(
         properties[1].detail(),
-        "n2 stayed at index 4 from 1.000 s to 16.000 s, although n1 had reached 9"
+        "n2 stayed at applied index 4 at least from 1.000 s to 16.000 s, although n1 had already reached 9"
     );
     BuiltInProperty::FollowersCatchUp.assert_expected_outcomes(properties);
     BuiltInProperty::Replicas.assert_expected_outcomes([never_compared_property()]);

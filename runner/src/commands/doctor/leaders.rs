@@ -66,6 +66,7 @@ pub(super) fn describe_statuses(
     });
     let statuses: Vec<_> = statuses.try_collect()?;
     let has = |field: fn(&Status) -> bool| statuses.iter().any(|(_, status)| field(status));
+    let without_digest = statuses.iter().find(|(_, status)| status.digest.is_none());
 
     let answers = statuses.iter().map(|(node, status)| match status.leader {
         Some(leader) if leader != *node => (*node, LeaderAnswer::Names(leader)),
@@ -91,7 +92,10 @@ pub(super) fn describe_statuses(
         true => format!("`status` has {}", named(true)),
         false => format!("`status` has {}, and lacks {}", named(true), named(false)),
     };
-    Ok((description, leader.is_some()))
+    let exception = without_digest
+        .filter(|_| has(|status| status.digest.is_some()))
+        .map(|(node, _)| format!(", but {node} has no `digest` yet"));
+    Ok((description + &exception.unwrap_or_default(), leader.is_some()))
 }
 
 #[cfg(test)]

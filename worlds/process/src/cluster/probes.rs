@@ -20,7 +20,7 @@ use super::commands::{CommandError, CommandRunner};
 use super::lock;
 use crate::harness::Harness;
 use crate::messages::MessageClient;
-use crate::status_fields::{FieldError, LeaderAnswer, json_to_text, parse_leader, parse_status};
+use crate::status_fields::{FieldError, LeaderAnswer, item_to_text, json_to_text, parse_leader, parse_status};
 use crate::system::file::{ClientKind, SystemFile};
 use crate::system::template::Template;
 use tribunal_history::status::Status;
@@ -227,7 +227,7 @@ impl ProbeRunner {
                     .get("value")
                     .and_then(Value::as_array)
                     .ok_or(ProbeError::NoList)?;
-                Ok(items.iter().map(json_to_text).collect::<Vec<_>>().join("\n"))
+                Ok(items.iter().map(item_to_text).collect::<Vec<_>>().join("\n"))
             }
             (None, Probe::Ready | Probe::Setup) => Ok(String::new()),
         }

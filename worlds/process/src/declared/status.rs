@@ -32,6 +32,8 @@ pub(crate) struct StatusTable {
     role: Option<Spanned<RuleValue>>,
     /// Selects the name of the leader, or `true` on the leader itself.
     leader: Option<Spanned<RuleValue>>,
+    /// Selects the ID of the responding node, if `leader` is such an ID and not a name.
+    id: Option<Spanned<RuleValue>>,
     /// Selects the term, epoch or ballot number.
     term: Option<Spanned<RuleValue>>,
     /// Selects the index of the last entry in the log.
@@ -49,7 +51,7 @@ pub(crate) struct StatusTable {
 #[serde(from = "StatusTable")]
 pub(crate) struct StatusRequest {
     pub(super) request: RequestTable,
-    fields: [(&'static str, Option<Spanned<RuleValue>>); 7],
+    fields: [(&'static str, Option<Spanned<RuleValue>>); 8],
 }
 
 impl From<StatusTable> for StatusRequest {
@@ -59,6 +61,7 @@ impl From<StatusTable> for StatusRequest {
             fields: [
                 ("role", table.role),
                 ("leader", table.leader),
+                ("id", table.id),
                 ("term", table.term),
                 ("last", table.last),
                 ("commit", table.commit),

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::Value;
 
-pub(super) use crate::status_fields::json_to_text;
+pub(super) use crate::status_fields::{item_to_text, json_to_text};
 
 /// The part of a response that a rule selects.
 #[derive(Clone, Debug, PartialEq)]
@@ -64,8 +64,14 @@ impl Selection {
     pub(super) fn into_lines(self) -> Vec<String> {
         match self.into_value() {
             Value::Null => Vec::new(),
-            Value::Array(items) => items.iter().map(json_to_text).collect(),
-            Value::Object(entries) => entries.iter().map(|(key, value)| format!("{key}={value}")).collect(),
+            Value::Array(items) => items.iter().map(item_to_text).collect(),
+            Value::Object(entries) => {
+                let line = |(key, mut value): (String, Value)| {
+                    value.sort_all_objects();
+                    format!("{key}={value}")
+                };
+                entries.into_iter().map(line).collect()
+            }
             other => json_to_text(&other).lines().map(str::to_owned).collect(),
         }
     }
