@@ -13,43 +13,36 @@
     reason = "processes, sockets and their timeouts are this world's own; no code under simulation is here"
 )]
 
-pub mod addresses;
-pub mod children;
 pub mod client;
 pub mod cluster;
 pub mod compose;
 mod declared;
-pub mod embedded;
-pub mod env;
-pub mod error;
-mod harness;
-pub mod helper;
 mod host;
 pub mod link;
 pub mod logs;
 pub mod messages;
 pub mod network;
-mod procfs;
 pub mod ssh;
-mod status_fields;
-#[doc(hidden)]
-pub mod supervisor;
+mod support;
 pub mod system;
 mod world;
 
-pub use addresses::Addresses;
-pub use children::{
-    CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,
-};
 pub use client::TonicClient;
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
-pub use env::{ToolClock, ToolEnv, ToolRuntime};
-pub use error::WorldError;
-#[doc(hidden)]
-pub use harness::{Harness, LOG_FILE, StartStep};
 pub use link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use messages::{MessageClient, ProtocolErrors};
 pub use network::NetworkMode;
+pub use support::addresses::Addresses;
+pub use support::children::{
+    CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,
+};
+pub use support::env::{ToolClock, ToolEnv, ToolRuntime};
+pub use support::error::WorldError;
+#[doc(hidden)]
+pub use support::harness::{Harness, LOG_FILE, StartStep};
+#[doc(hidden)]
+pub use support::supervisor;
+pub use support::{addresses, children, embedded, env, error, helper};
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use tribunal_disk as disk;
 pub use world::{ProcessClient, ProcessWorld};
@@ -57,4 +50,4 @@ pub use world::{ProcessClient, ProcessWorld};
 // Names from earlier releases.
 #[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use {children::Ending, children::Surroundings, link::Blocked, link::Terms, messages::Troubles};
+pub use {link::Blocked, link::Terms, messages::Troubles, support::children::Ending, support::children::Surroundings};

@@ -19,7 +19,7 @@ use inotify::{EventMask, Inotify, WatchDescriptor, WatchMask, Watches};
 use tribunal_history::log::{LINE_BYTES_MAX, LogLine, STAMPED_SUFFIX, node_of};
 use tribunal_history::{NodeId, file};
 
-use crate::harness::Harness;
+use crate::support::harness::Harness;
 
 /// Interval at which logs are read without inotify.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

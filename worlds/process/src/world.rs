@@ -8,10 +8,10 @@ use std::time::Duration;
 use tribunal_history::NodeId;
 use tribunal_workload::{Call, Client, Exchange, Failure, FaultyClient, Lie, Response, Service, ServiceResponse};
 
-use super::client::TonicClient;
-use super::cluster::{Cluster, ClusterTarget};
-use super::env::ToolEnv;
-use super::messages::MessageClient;
+use crate::client::TonicClient;
+use crate::cluster::{Cluster, ClusterTarget};
+use crate::messages::MessageClient;
+use crate::support::env::ToolEnv;
 use tribunal_world::{TaskLost, World};
 
 /// A client of a node, of the kind that the system needs.

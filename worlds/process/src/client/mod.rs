@@ -34,7 +34,7 @@ use tribunal_workload::{Call, Client, Failure, Response, Service, ServiceRespons
 
 use tribunal_world::operator::Membership;
 
-use super::env::ToolEnv;
+use crate::support::env::ToolEnv;
 
 mod cuts;
 mod watch;

@@ -18,11 +18,11 @@ use tribunal_history::{Fault, MemberId, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_workload::Failure;
 
-use super::active_faults::ActiveFaults;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
 use crate::client::{catch_panics, status_to_failure};
-use crate::env::{ToolEnv, ToolRuntime};
+use crate::support::active_faults::ActiveFaults;
+use crate::support::env::{ToolEnv, ToolRuntime};
 use tribunal_world::operator::{
     ANSWER_WITHIN, AdminApi, AdminError, Change, ChangeHandle, Membership, Operator, PendingEffect, RemovalPermit,
 };

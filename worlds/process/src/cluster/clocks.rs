@@ -13,8 +13,8 @@ use tribunal_nemesis::{Effect, FaultError};
 
 use super::slow_process::SlowFaults;
 use super::supervisor::Supervisor;
-use super::{fault_error, lock};
 use crate::host::ClockChange;
+use crate::support::{fault_error, lock};
 
 /// The nodes whose clocks are skewed, each with the effect and with the targets of the fault that caused it.
 #[derive(Debug, Default)]

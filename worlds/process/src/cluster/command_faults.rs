@@ -7,12 +7,12 @@ use tokio::task::JoinHandle;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active_faults::ActiveFaults;
 use super::commands::CommandRunner;
 use super::kill_and_pause::first_responding;
 use super::layout::Layout;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
+use crate::support::active_faults::ActiveFaults;
 use crate::system::file::SystemFile;
 use crate::system::template::Template;
 
@@ -125,9 +125,13 @@ impl CommandFaults {
                 None => Ok(()),
             }
         });
-        let is_finished = || super::lock(&self.unfinished).last().is_none_or(JoinHandle::is_finished);
+        let is_finished = || {
+            crate::support::lock(&self.unfinished)
+                .last()
+                .is_none_or(JoinHandle::is_finished)
+        };
         // It is listed first, so that the heal also waits for it if this call is canceled.
-        super::lock(&self.unfinished).push(task);
+        crate::support::lock(&self.unfinished).push(task);
         while !is_finished() {
             if monitor.supervisor.lock().is_hurried {
                 self.active
@@ -136,7 +140,7 @@ impl CommandFaults {
             }
             tokio::time::sleep(HURRY_INTERVAL).await;
         }
-        let task = super::lock(&self.unfinished).pop();
+        let task = crate::support::lock(&self.unfinished).pop();
         match task {
             Some(task) => task.await.map_err(|error| FaultError(error.to_string()))?,
             None => Ok(()),
@@ -164,7 +168,7 @@ impl CommandFaults {
 
     /// Ends every fault, the latest first.
     pub(super) async fn stop_all(&self, runner: &CommandRunner) -> Result<(), FaultError> {
-        let unfinished = std::mem::take(&mut *super::lock(&self.unfinished));
+        let unfinished = std::mem::take(&mut *crate::support::lock(&self.unfinished));
         // They are expected to fail if the trigger hit their node. Their output is in the node's log of commands.
         futures_util::future::join_all(unfinished).await;
         let active: Vec<_> = self

@@ -13,11 +13,11 @@ use tribunal_history::NodeId;
 use super::launcher::Launcher;
 use super::layout::{Layout, make_directory};
 use super::log_summary::log_summary;
-use super::node::log_tail;
-use crate::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
-use crate::error::WorldError;
-use crate::harness::Harness;
 use crate::host::{CommandLimits, CommandOutput};
+use crate::support::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::log_tail::log_tail;
 use crate::system::file::SystemFile;
 use crate::system::template::{Template, Values};
 

@@ -22,7 +22,7 @@ use tribunal_nemesis::Effect;
 
 use super::node::Lifecycle;
 use super::supervisor::Supervisor;
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 
 /// Separates these random numbers from the schedule's.
 const DAMAGE_STREAM: u64 = 2 << 32;

@@ -9,11 +9,10 @@ use tribunal_disk::{Control, Counts, Faults};
 use tribunal_history::{DiskEffect, Fault, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active_faults::{ActiveFault, ActiveFaults};
 use super::node::NodeProcess;
 use super::supervisor::Supervisor;
-use super::wait_until;
-use crate::helper;
+use crate::support::active_faults::{ActiveFault, ActiveFaults};
+use crate::support::{helper, wait_until};
 
 /// Time for a node to exit after its disk failed in the last moment of a fault.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,9 +10,9 @@ use tribunal_history::{FaultKind, Incarnation, NodeId};
 use super::layout::Layout;
 use super::node::{Lifecycle, Node};
 use super::stop_windows::StopWindows;
-use crate::error::WorldError;
 use crate::host::{Host, Job, RunningProgram};
 use crate::network::{NodePorts, PortGuard};
+use crate::support::error::WorldError;
 use crate::system::NodeStart;
 use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};
 use crate::system::template::{Place, Values};
@@ -188,7 +188,7 @@ impl Launcher {
             job = job.read_only_directory();
         }
         if let Some(workload) = self.workload.as_ref().filter(|_| self.layout.details.compose.is_none()) {
-            job = job.env(crate::embedded::WORKLOAD_VARIABLE, workload);
+            job = job.env(crate::support::embedded::WORKLOAD_VARIABLE, workload);
         }
         if !role.env.is_empty() {
             let values = self.placeholder_values(file, node);

@@ -13,8 +13,8 @@ use tribunal_world::operator::Membership;
 
 use super::ClusterConfig;
 use super::disks::HEALTHY;
-use crate::addresses::Addresses;
-use crate::error::WorldError;
+use crate::support::addresses::Addresses;
+use crate::support::error::WorldError;
 use crate::system::System;
 use crate::system::file::{Details, SystemFile, SystemFileError};
 

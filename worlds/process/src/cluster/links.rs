@@ -10,14 +10,14 @@ use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
-use super::active_faults::{ActiveFault, ActiveFaults};
 use super::layout::Layout;
-use super::{fault_error, lock};
-use crate::children::Process;
 use crate::client::ClientPartitions;
-use crate::harness::Harness;
 use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
 use crate::network::{Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
+use crate::support::active_faults::{ActiveFault, ActiveFaults};
+use crate::support::children::Process;
+use crate::support::harness::Harness;
+use crate::support::{fault_error, lock};
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]

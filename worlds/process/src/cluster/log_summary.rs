@@ -5,7 +5,7 @@ use std::path::Path;
 
 use tribunal_history::log::is_problem;
 
-use super::node::read_tail;
+use crate::support::log_tail::read_tail;
 
 /// Number of reports of problems that are shown.
 const PROBLEMS: usize = 8;

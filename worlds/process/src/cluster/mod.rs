@@ -19,7 +19,6 @@
 
 pub mod observer;
 
-mod active_faults;
 mod admin;
 mod clients;
 mod clocks;
@@ -56,16 +55,15 @@ use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use tokio::task::JoinHandle;
 use tribunal_clients::BuiltInClient;
 use tribunal_history::crash::NodeExit;
 use tribunal_history::status::Status;
 use tribunal_history::{MemberId, NodeId};
-use tribunal_nemesis::FaultError;
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
 
@@ -79,7 +77,7 @@ use self::layout::Layout;
 pub(crate) use self::layout::node_directory;
 use self::links::ClusterNetwork;
 use self::monitor::Monitor;
-pub use self::node::{UnexpectedExit, log_tail};
+pub use self::node::UnexpectedExit;
 use self::probes::ProbeRunner;
 pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
@@ -88,15 +86,16 @@ pub use self::status::NodeStatus;
 pub(crate) use self::stop_windows::StopWindows;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
-use crate::children::Spawner;
 use crate::client::{ClientPartitions, TonicClient};
-use crate::error::WorldError;
-use crate::harness::Harness;
 use crate::host;
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::network::{Dialer, NetworkMode};
+use crate::support::children::Spawner;
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+pub use crate::support::log_tail::log_tail;
 #[doc(hidden)]
-pub use crate::status_fields::LeaderAnswer;
+pub use crate::support::status_fields::LeaderAnswer;
 use crate::system::{DiskMode, Snapshots, System};
 #[doc(hidden)]
 pub use tribunal_agent::ThreadTimes;
@@ -108,9 +107,6 @@ pub const ASSERTIONS_PREFIX: &str = "assertions-";
 
 /// The directory in a node's directory that holds the assertions of its processes while they run.
 pub(crate) const ASSERTIONS_INBOX: &str = "assertions";
-
-/// Interval between checks for something that usually takes milliseconds, such as the exit of a killed node.
-const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Time for nodes to exit on SIGTERM. etcd hands over its leadership within a second or two.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -167,7 +163,7 @@ impl ClusterConfig {
             spares: 0,
             seed: 0,
             run_dir: run_dir.into(),
-            trampoline: crate::helper::path(),
+            trampoline: crate::support::helper::path(),
             heartbeat: Duration::from_millis(100),
             election: Duration::from_secs(1),
             snapshots: Snapshots::default(),
@@ -521,27 +517,6 @@ impl Drop for Cluster {
             self.harness().log(|| tracing::warn!("{error}"));
         }
     }
-}
-
-/// Locks a mutex, even if a thread panicked while it held it. The harness has that panic.
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
-}
-
-/// Polls a condition until it holds or the timeout has passed, and returns whether it holds.
-async fn wait_until(timeout: Duration, condition: impl Fn() -> bool) -> bool {
-    let deadline = Instant::now() + timeout;
-    while !condition() {
-        if Instant::now() > deadline {
-            return false;
-        }
-        tokio::time::sleep(POLL_INTERVAL).await;
-    }
-    true
-}
-
-fn fault_error(cause: impl ToString) -> FaultError {
-    FaultError(cause.to_string())
 }
 
 // Names from earlier releases.

@@ -14,14 +14,14 @@ use tribunal_history::{MemberId, NodeId};
 
 use super::commands::FatalError;
 use super::leaders::{LeaderClaim, LeaderTracker};
-use super::lock;
 use super::log_summary::log_summary;
 use super::named_leaders::ReportedLeaders;
 use super::node::{Lifecycle, Node, NodeProcess};
 use super::probes::{Probe, ProbeError, ProbeRunner};
 use super::status::{self, EtcdStatus, NodeStatus, StatusError, Statuses};
 use super::supervisor::Supervisor;
-use crate::error::WorldError;
+use crate::support::error::WorldError;
+use crate::support::lock;
 use crate::system::file::SystemFile;
 
 /// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.

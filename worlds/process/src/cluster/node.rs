@@ -1,15 +1,13 @@
 //! The state of a node: up with a child process, or down.
 
-use std::fs::File;
-use std::io::{Read, Seek, SeekFrom};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use tribunal_history::{Incarnation, NodeId};
 
 use super::damage::NodeFileDamage;
-use crate::children::ExitStatus;
 use crate::host::RunningProgram;
+use crate::support::children::ExitStatus;
 
 /// A node of the cluster and its state.
 #[derive(Debug, Default)]
@@ -134,49 +132,5 @@ impl std::fmt::Display for UnexpectedExit {
             write!(f, ": {}", self.last_line)?;
         }
         Ok(())
-    }
-}
-
-/// Size of the part of a log that is read from its end: more than 20 lines of any readable length.
-const TAIL_BYTES: u64 = 16 << 10;
-
-/// Returns the last `lines` lines of a log; empty if there is none. The output of a system under test need not be text.
-pub fn log_tail(log: &Path, lines: usize) -> String {
-    let text = read_tail(log, TAIL_BYTES);
-    let all: Vec<&str> = text.lines().collect();
-    all[all.len().saturating_sub(lines)..].join("\n")
-}
-
-/// Returns at most the last `size` bytes of a log; empty if there is none.
-pub(super) fn read_tail(log: &Path, size: u64) -> String {
-    let read = || -> std::io::Result<Vec<u8>> {
-        let mut file = File::open(log)?;
-        let length = file.metadata()?.len();
-        file.seek(SeekFrom::Start(length.saturating_sub(size)))?;
-        let mut bytes = Vec::new();
-        file.take(size).read_to_end(&mut bytes)?;
-        Ok(bytes)
-    };
-    String::from_utf8_lossy(&read().unwrap_or_default()).into_owned()
-}
-
-/// Returns the size of a log; 0 if there is none.
-pub(super) fn log_size(log: &Path) -> u64 {
-    log.metadata().map_or(0, |metadata| metadata.len())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn log_tail_returns_last_lines_of_any_content() {
-        let file = tempfile::NamedTempFile::new().expect("a temporary file");
-        assert_eq!(log_tail(file.path(), 2), "");
-        std::fs::write(file.path(), b"one\ntwo\nthr\xffee\n").expect("written");
-        assert_eq!(log_tail(file.path(), 2), "two\nthr\u{fffd}ee");
-        assert_eq!(log_tail(Path::new("/no/such/log"), 2), "");
-        std::fs::write(file.path(), "x".repeat(100_000)).expect("written");
-        assert_eq!(log_tail(file.path(), 1).len(), 16 << 10);
     }
 }

@@ -17,10 +17,10 @@ use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::clients::ClientFactory;
 use super::commands::{CommandError, CommandRunner};
-use super::lock;
-use crate::harness::Harness;
 use crate::messages::MessageClient;
-use crate::status_fields::{FieldError, LeaderAnswer, item_to_text, json_to_text, parse_leader, parse_status};
+use crate::support::harness::Harness;
+use crate::support::lock;
+use crate::support::status_fields::{FieldError, LeaderAnswer, item_to_text, json_to_text, parse_leader, parse_status};
 use crate::system::file::{ClientKind, SystemFile};
 use crate::system::template::Template;
 use tribunal_history::status::Status;

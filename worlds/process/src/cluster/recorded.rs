@@ -16,11 +16,12 @@ use tribunal_world::recorder::NoRecorder;
 
 use super::launcher::node_command;
 use super::monitor::LEADER_TIMEOUT;
-use super::node::{Lifecycle, log_size, read_tail};
+use super::node::Lifecycle;
 use super::probes::Probe;
 use super::{ASSERTIONS_PREFIX, Cluster, ClusterConfig, ClusterTarget, StartOptions, startup};
-use crate::error::WorldError;
 use crate::network::NetworkMode;
+use crate::support::error::WorldError;
+use crate::support::log_tail::{log_size, read_tail};
 use crate::system::file::Route;
 use crate::system::{DiskMode, System};
 

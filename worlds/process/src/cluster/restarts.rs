@@ -5,9 +5,9 @@ use std::path::Path;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::active_faults::ActiveFaults;
-use super::fault_error;
 use super::supervisor::Supervisor;
+use crate::support::active_faults::ActiveFaults;
+use crate::support::fault_error;
 
 /// The restarts and upgrades in effect, each with its proof.
 #[derive(Debug, Default)]

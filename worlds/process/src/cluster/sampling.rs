@@ -10,12 +10,12 @@ use futures_util::future::join_all;
 use tribunal_history::status::{NodeRole, Status};
 use tribunal_history::{Incarnation, NodeId, Term};
 
-use super::lock;
 use super::monitor::{Monitor, POLL_INTERVAL};
 use super::node::NodeProcess;
 use super::probes::ProbeError;
 use super::status::StatusError;
-use crate::status_fields::LeaderAnswer;
+use crate::support::lock;
+use crate::support::status_fields::LeaderAnswer;
 use crate::system::file::{ClientKind, Nodes, SystemFile};
 use crate::system::template::Template;
 

@@ -10,8 +10,8 @@ use tribunal_disk::{Control, RecordingSettings};
 use tribunal_history::NodeId;
 
 use super::{Cluster, ClusterConfig, RecordedCluster, StartOptions};
-use crate::error::WorldError;
 use crate::network::NetworkMode;
+use crate::support::error::WorldError;
 use crate::system::System;
 
 const NODE: NodeId = NodeId(1);

@@ -11,9 +11,9 @@ use tokio::time::timeout;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Effect;
 
-use super::active_faults::ActiveFaults;
 use super::node::NodeProcess;
 use super::supervisor::Supervisor;
+use crate::support::active_faults::ActiveFaults;
 
 /// The period in which a slowed process is stopped and continued once.
 const PERIOD: Duration = Duration::from_millis(100);

@@ -11,7 +11,7 @@ use super::disks::sync_disk;
 use super::layout::make_directory;
 use super::monitor::Monitor;
 use super::probes::Probe;
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 use crate::system::file::{Route, SystemFile};
 
 /// Interval between attempts of a step that waits for the cluster.

@@ -9,7 +9,7 @@ use std::time::Instant;
 
 use tribunal_history::NodeId;
 
-use super::lock;
+use crate::support::lock;
 
 #[derive(Debug, Default)]
 pub(crate) struct StopWindows(Mutex<BTreeMap<NodeId, NodeWindows>>);

@@ -20,12 +20,13 @@ use super::disks::PowerLoss;
 use super::launcher::Launcher;
 use super::layout::{Layout, remove_directory};
 use super::links::ClusterNetwork;
-use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit, log_size, read_tail};
+use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit};
 use super::port_in_use::{REUSE_ADDRESS, is_port_in_use};
-use super::{lock, wait_until};
-use crate::error::WorldError;
-use crate::harness::Harness;
 use crate::host::RunningProgram;
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::log_tail::{log_size, read_tail};
+use crate::support::{lock, wait_until};
 use tribunal_history::status::Status;
 
 /// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.
@@ -526,7 +527,7 @@ impl Supervisor {
             .lock()
             .signal(&self.layout.nodes, Signal::SIGKILL, |process| process.is_killed = true);
         while self.lock_and_reap().nodes().any(Node::is_up) && Instant::now() < deadline {
-            thread::sleep(super::POLL_INTERVAL);
+            thread::sleep(crate::support::POLL_INTERVAL);
         }
         self.launcher.close();
         self.network.close();

@@ -13,6 +13,7 @@ use super::clocks::ClockFaults;
 use super::command_faults::{CommandFaults, FaultCommands};
 use super::damage::{self, is_damage_fault};
 use super::disks::DiskFaults;
+use super::kill_and_pause;
 use super::links::is_link_fault;
 use super::members::{MemberChanges, SETTLE_TIMEOUT};
 use super::monitor::Monitor;
@@ -21,9 +22,9 @@ use super::restarts::{RestartFaults, downgrade};
 use super::slow_process::SlowFaults;
 use super::status::NodeStatus;
 use super::supervisor::Supervisor;
-use super::{fault_error, kill_and_pause};
-use crate::error::WorldError;
 use crate::network::PRIVATE_FAULTS;
+use crate::support::error::WorldError;
+use crate::support::fault_error;
 use crate::system::System;
 
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.

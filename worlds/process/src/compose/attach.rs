@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use super::error::ComposeError;
 use super::{Project, ServiceContainer};
-use crate::children::Process;
 use crate::network::Dialer;
+use crate::support::children::Process;
 
 /// Interval between checks whether a service has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(50);

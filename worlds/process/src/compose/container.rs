@@ -21,10 +21,10 @@ use tribunal_history::{FaultKind, NodeId};
 
 use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
-use crate::children::{ExitStatus, Process};
-use crate::error::WorldError;
 use crate::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram, SharedNetwork};
 use crate::network::Dialer;
+use crate::support::children::{ExitStatus, Process};
+use crate::support::error::WorldError;
 
 /// Interval between checks whether the container has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(10);

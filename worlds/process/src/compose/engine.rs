@@ -13,7 +13,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::error::{ComposeError, EngineError};
-use crate::helper;
+use crate::support::helper;
 
 /// Timeout of a command that does not build or pull.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);

@@ -17,7 +17,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 
 use super::engine::{Engine, EngineKind};
 use super::error::{ComposeError, EngineError};
-use crate::children::Process;
+use crate::support::children::Process;
 use crate::system::versions::Versions;
 
 /// The label of everything that a run creates. Its value is an [`ClusterOwner`].

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use tribunal_history::NodeId;
 
 use super::{Compose, Container, Project};
-use crate::addresses::Addresses;
 use crate::cluster::ClusterConfig;
-use crate::error::WorldError;
 use crate::host::{Deployment, Host, HostKind};
 use crate::network::{NetworkMode, NetworkWiring, PrivateNetwork};
+use crate::support::addresses::Addresses;
+use crate::support::error::WorldError;
 
 impl HostKind for Compose {
     /// Creates the switch and the host of the clients. Each container is attached when it has started.

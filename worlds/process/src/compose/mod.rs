@@ -41,10 +41,10 @@ use self::mounts::PrivateMounts;
 #[doc(hidden)]
 pub use self::resolved::ResolvedProject;
 use self::rewrite::IsolatedProject;
-use crate::cluster::log_tail;
-use crate::error::WorldError;
-use crate::harness::Harness;
 use crate::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::log_tail::log_tail;
 pub use crate::system::file::compose::{Compose, Service, services};
 use crate::system::file::declared::project_files;
 use crate::system::file::{SystemFile, SystemFileError};

@@ -11,7 +11,7 @@ use super::table::RequestTable;
 use super::template::Arguments;
 use super::value::{Selection, parse_document};
 use super::wire::Response;
-use crate::status_fields::fields_in;
+use crate::support::status_fields::fields_in;
 use crate::system::file::Spanned;
 use crate::system::file::error::SpannedError;
 

@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::Value;
 
-pub(super) use crate::status_fields::{item_to_text, json_to_text};
+pub(super) use crate::support::status_fields::{item_to_text, json_to_text};
 
 /// The part of a response that a rule selects.
 #[derive(Clone, Debug, PartialEq)]

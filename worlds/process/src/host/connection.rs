@@ -20,10 +20,10 @@ use tribunal_agent::{Mirror, Skew};
 use tribunal_history::ClockEffect;
 
 use super::{ClockChange, CommandLimits, CommandOutput, Job, ProcessState, RunningProgram};
-use crate::children::{ExitStatus, Process};
-use crate::cluster::log_tail;
-use crate::error::WorldError;
-use crate::harness::Harness;
+use crate::support::children::{ExitStatus, Process};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::log_tail::log_tail;
 
 /// Time for an agent to reply to an order that takes milliseconds, on a machine that is overloaded.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(30);

@@ -13,12 +13,12 @@ use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
 use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, Listener, RunningProgram, SharedNetwork};
-use crate::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
 use crate::cluster::{ClusterConfig, node_directory};
-use crate::error::WorldError;
-use crate::harness::Harness;
-use crate::helper;
 use crate::network::{NetworkHost, NetworkMode, NetworkWiring};
+use crate::support::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::helper;
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(12);

@@ -20,10 +20,10 @@ pub(crate) use tribunal_agent::{Job, Listener, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, describe_unexpected_reply};
-use crate::children::{ExitStatus, Process};
 use crate::cluster::ClusterConfig;
-use crate::error::WorldError;
 use crate::network::{NetworkMode, NetworkWiring};
+use crate::support::children::{ExitStatus, Process};
+use crate::support::error::WorldError;
 
 /// A kind of host, with the settings that a system file has for it.
 pub(crate) trait HostKind: fmt::Debug + Send + Sync + RefUnwindSafe {

@@ -12,7 +12,7 @@ use tribunal_agent::sockets::parse_address;
 use tribunal_history::NodeId;
 
 use super::Pair;
-use crate::procfs::{Process, descendants};
+use crate::support::procfs::{Process, descendants};
 
 /// The state of a listening socket in `/proc/net/tcp`.
 const LISTEN: &str = "0A";

@@ -14,8 +14,8 @@ use super::delayed::DelayedStream;
 use super::dialler::LookupHandle;
 use super::table::{LinkRules, LinkTable, Route};
 use super::{LinkEnd, PROXY, ProxyState};
-use crate::harness::Harness;
 use crate::network::accept;
+use crate::support::harness::Harness;
 
 /// Size of one read, and so the maximum that is held in one direction of a connection: a few batches of a busy leader,
 /// but small enough for hundreds of connections.

@@ -20,8 +20,8 @@ use tokio::sync::{mpsc, oneshot};
 use tribunal_history::NodeId;
 
 use super::{PROXY, ProxyState};
-use crate::harness::Harness;
-use crate::procfs::{Process, descendants, socket_inodes};
+use crate::support::harness::Harness;
+use crate::support::procfs::{Process, descendants, socket_inodes};
 
 /// The two ends of a connection: the dialler's address, and the dialled one.
 pub(super) type AddressPair = (SocketAddr, SocketAddr);

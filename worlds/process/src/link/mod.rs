@@ -35,8 +35,8 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use tribunal_history::NodeId;
 
-use super::harness::Harness;
-use super::procfs::Process;
+use crate::support::harness::Harness;
+use crate::support::procfs::Process;
 pub use config::LinkConfig;
 pub use table::BlockedTraffic;
 use table::{LinkTable, Route};

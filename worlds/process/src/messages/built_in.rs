@@ -10,7 +10,7 @@ use tribunal_clients::{BuiltInClient, ClientError, Connection};
 use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::Failure;
 
-use crate::harness::Harness;
+use crate::support::harness::Harness;
 
 /// The connection of one client to one endpoint, which is opened again when necessary.
 pub(crate) struct BuiltInConnection {

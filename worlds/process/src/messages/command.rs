@@ -22,11 +22,11 @@ use tribunal_maelstrom::{Body, Lines, Message};
 use tribunal_workload::Failure;
 
 use super::ProtocolErrors;
-use crate::children::{Launch, Spawner};
-use crate::cluster::log_tail;
-use crate::error::WorldError;
 use crate::network::PortGuard;
-use crate::supervisor::{ChildError, ChildOutput, SupervisedChild};
+use crate::support::children::{Launch, Spawner};
+use crate::support::error::WorldError;
+use crate::support::log_tail::log_tail;
+use crate::support::supervisor::{ChildError, ChildOutput, SupervisedChild};
 
 /// Time for a late response before the process is replaced.
 const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);

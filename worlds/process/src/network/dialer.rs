@@ -11,8 +11,8 @@ use tribunal_history::NodeId;
 
 use super::ports::{ClientPort, PortGuard};
 use super::private::{NetworkHost, PrivateNetwork};
-use crate::addresses::Addresses;
-use crate::harness::Harness;
+use crate::support::addresses::Addresses;
+use crate::support::harness::Harness;
 
 /// The name of the forwarder in harness errors.
 const FORWARDER: &str = "the forwarder into the private network";

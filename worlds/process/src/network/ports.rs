@@ -18,9 +18,9 @@ use futures_util::future::try_join_all;
 use tribunal_agent::SocketOwner;
 use tribunal_history::NodeId;
 
-use crate::error::WorldError;
-use crate::harness::Harness;
 use crate::host::{Listener, SharedNetwork};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
 
 /// Time for which a running node that held its client port is not checked again for commands and client processes.
 const PROOF_LIFETIME: Duration = Duration::from_millis(100);

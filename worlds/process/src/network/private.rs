@@ -16,10 +16,10 @@ use tribunal_history::NodeId;
 use tribunal_switch::{Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
 
 use super::placement::ServicePlacement;
-use crate::addresses::{private_address, private_client_address};
-use crate::harness::Harness;
-use crate::helper;
 use crate::link::BlockedTraffic;
+use crate::support::addresses::{private_address, private_client_address};
+use crate::support::harness::Harness;
+use crate::support::helper;
 
 /// Time for a connection across the switch when the network is tried; it takes less than a millisecond.
 const TRIAL_TIMEOUT: Duration = Duration::from_secs(20);

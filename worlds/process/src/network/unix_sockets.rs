@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tribunal_history::NodeId;
 
-use crate::children::Process;
+use crate::support::children::Process;
 
 /// The flags of a listening socket in `/proc/net/unix` (`__SO_ACCEPTCON`).
 const LISTENING: &str = "00010000";

@@ -9,10 +9,10 @@ use tribunal_history::NodeId;
 
 use super::dialer::forward_client_ports;
 use super::{Dialer, NetworkMode, PrivateNetwork, SetupError};
-use crate::addresses::Addresses;
 use crate::cluster::ClusterConfig;
-use crate::error::WorldError;
 use crate::link::{LinkEnd, Links};
+use crate::support::addresses::Addresses;
+use crate::support::error::WorldError;
 
 /// The addresses of a cluster's nodes, and the links between them.
 #[derive(Debug)]

@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 
 use super::upload::ENTRIES_MAX;
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 
 /// An error on one host. [`SshError`](super::SshError) adds the name of the host.
 #[derive(Debug, thiserror::Error)]
@@ -26,7 +26,7 @@ pub(super) enum HostError {
     NotLinux(String),
     #[error("its SSH server does not report its address; use --network private")]
     NoAddress,
-    #[error("{}", crate::helper::INSTALL)]
+    #[error("{}", crate::support::helper::INSTALL)]
     NoAgent,
     #[error("cannot read the agent {0:?}: {1}")]
     AgentUnreadable(PathBuf, io::Error),

@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use sha2::{Digest as _, Sha256};
 
 use super::error::HostError;
-use crate::children::{Child, Launch, NOT_FOUND, SpawnOptions, Spawner};
-use crate::cluster::log_tail;
-use crate::helper;
+use crate::support::children::{Child, Launch, NOT_FOUND, SpawnOptions, Spawner};
+use crate::support::helper;
+use crate::support::log_tail::log_tail;
 use crate::system::file::SshHosts;
 
 /// The directory with the agent on a host, relative to the user's home directory.

@@ -6,9 +6,9 @@ use tribunal_history::NodeId;
 
 use super::{RemoteHost, SshError, SshFleet, map_concurrently};
 use crate::cluster::{ClusterConfig, node_directory};
-use crate::error::WorldError;
 use crate::host::{Deployment, Host, HostKind};
 use crate::network::{NetworkMode, NetworkWiring};
+use crate::support::error::WorldError;
 use crate::system::file::SshHosts;
 
 impl HostKind for SshHosts {

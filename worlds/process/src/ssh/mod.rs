@@ -18,8 +18,8 @@ use tribunal_history::{FaultKind, NodeId};
 use self::error::HostError;
 use self::install::InstalledHost;
 use self::session::{HostCapabilities, RemoteHost, probe_capabilities};
-use crate::harness::Harness;
 use crate::network::{NetworkMode, PRIVATE_FAULTS};
+use crate::support::harness::Harness;
 use crate::system::System;
 use crate::system::file::SshHosts;
 

@@ -20,16 +20,16 @@ use super::error::HostError;
 use super::install::{CACHE, InstalledHost};
 use super::upload::upload;
 use super::{SshError, SshFleet};
-use crate::children::{Child, Spawner};
-use crate::cluster::log_tail;
-use crate::error::WorldError;
-use crate::harness::Harness;
-use crate::helper;
 use crate::host::{
     CommandLimits, CommandOutput, Connection, Host, Job, Listener, RunningProgram, SharedNetwork,
     describe_unexpected_reply,
 };
 use crate::network::{NetworkHost, NetworkMode, PrivateNetwork};
+use crate::support::children::{Child, Spawner};
+use crate::support::error::WorldError;
+use crate::support::harness::Harness;
+use crate::support::helper;
+use crate::support::log_tail::log_tail;
 use crate::system::file::SshHosts;
 
 /// Interval at which the controls of a disk are mirrored. It adds to the delay of disk faults and triggers.

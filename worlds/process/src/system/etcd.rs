@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use nix::unistd::{AccessFlags, access};
 
 use super::Etcd;
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 
 /// Timeout of `etcd --version`, which usually takes some 20 ms; a file system may be slow.
 const VERSION_TIMEOUT: Duration = Duration::from_secs(10);

@@ -23,7 +23,7 @@ use std::time::Duration;
 use sha2::{Digest, Sha256};
 use tribunal_history::{FaultKind, Incarnation, NodeId};
 
-use super::error::WorldError;
+use crate::support::error::WorldError;
 pub use file::SystemFile;
 pub use shipped::Shipped;
 
@@ -153,7 +153,7 @@ impl System {
         }
         match text.split_once(':') {
             None if text == "builtin" => Ok(Self::Builtin(Builtin {
-                executable: crate::helper::path(),
+                executable: crate::support::helper::path(),
                 disk,
                 defects: defects.to_vec(),
             })),
@@ -497,7 +497,7 @@ mod tests {
     #[test]
     fn bundled_store_flags_extend_etcd_flags() {
         let system = System::Builtin(Builtin {
-            executable: crate::helper::path(),
+            executable: crate::support::helper::path(),
             disk: DiskMode::Volatile,
             defects: vec!["ack-before-sync".to_owned()],
         });
@@ -510,7 +510,7 @@ mod tests {
     #[test]
     fn joining_member_gets_join_and_snapshot_flags() {
         let system = System::Builtin(Builtin {
-            executable: crate::helper::path(),
+            executable: crate::support::helper::path(),
             disk: DiskMode::Real,
             defects: Vec::new(),
         });

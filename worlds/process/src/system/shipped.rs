@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use super::SystemFile;
 use super::versions::releases::split_version;
 use super::versions::{NO_HOME, Versions};
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 
 /// A system that comes with Tribunal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -253,6 +253,13 @@ fn write_if_changed(path: &Path, text: &str) -> Result<(), WorldError> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::support::error::SHIPPED_NAMES;
+
+    #[test]
+    fn error_for_unknown_system_knows_every_shipped_name() {
+        let names: Vec<&str> = Shipped::ALL.iter().map(|shipped| shipped.name).collect();
+        assert_eq!(names, SHIPPED_NAMES, "update the list in support/error.rs");
+    }
 
     #[test]
     fn shipped_system_files_are_short_and_valid() {

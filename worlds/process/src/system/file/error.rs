@@ -1,27 +1,15 @@
 //! Errors in a system file: each has a position, a cause and a fix.
 
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use tribunal_clients::redact_message;
 use tribunal_history::names::UnknownName;
 
+use super::SystemFileError;
+
 /// The byte range of an error in the file, and a message with its cause and its fix.
 pub(crate) type SpannedError = (Range<usize>, String);
-
-/// An error in a system file.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{}:{line}:{column}: {message}", path.display())]
-pub struct SystemFileError {
-    /// The path of the file.
-    pub path: PathBuf,
-    /// The line, from 1.
-    pub line: usize,
-    /// The column, from 1, in characters.
-    pub column: usize,
-    /// The problem, and the correct form.
-    pub message: String,
-}
 
 impl SystemFileError {
     /// Creates the error at a byte offset in the text of a file.

@@ -7,9 +7,9 @@ use nix::sys::signal::Signal;
 use tribunal_agent::ImageOptions;
 use tribunal_image::{Image, User};
 
-use crate::error::WorldError;
-use crate::helper;
 use crate::host::Job;
+use crate::support::error::WorldError;
+use crate::support::helper;
 use crate::system::versions::{NO_HOME, Versions};
 
 /// The first word of a command that runs the image's own entry point.

@@ -32,12 +32,12 @@ use tribunal_history::{FaultKind, NodeId};
 use tribunal_workload::Workload;
 
 use super::template::Template;
+pub use crate::support::file_error::SystemFileError;
 pub use client::{ApiSettings, Route};
 pub use command::Words;
 pub use details::Details;
 #[doc(hidden)]
 pub use document::Document;
-pub use error::SystemFileError;
 pub(crate) use faults::MembershipCommands;
 pub use faults::NamedFault;
 pub(crate) use roles::Role;

@@ -8,14 +8,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_history::FaultKind;
 
-use super::NodeCommand;
-use super::Spanned;
 use super::client::ClientTable;
 use super::command::{Words, parse_command, parse_probe, parse_steps};
 use super::compose::{NEEDS_COMPOSE, ServiceNames};
 use super::error::{SpannedError, unknown_name_message};
 use super::image::{ENTRY_POINT, RoleImage};
 use super::roles::{Role, Roles};
+use super::{NodeCommand, Spanned};
 use crate::system::template::{self, Template};
 
 /// Maximum number of nodes in a file.
@@ -123,9 +122,9 @@ pub(super) fn extract_embedded_node(client: &mut Spanned<ClientTable>) -> Option
     if !words.iter().any(|word| word.contains("{data}")) {
         return None;
     }
-    let program = crate::own_executable().display().to_string();
+    let program = crate::support::children::own_executable().display().to_string();
     let relay = |role: &str| {
-        [&*program, crate::embedded::VERB, role, "{client}"]
+        [&*program, crate::support::embedded::VERB, role, "{client}"]
             .map(str::to_owned)
             .to_vec()
     };

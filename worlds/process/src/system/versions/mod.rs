@@ -12,8 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitStatus, Stdio};
 
-use crate::error::WorldError;
-use crate::helper;
+use crate::support::error::WorldError;
+use crate::support::helper;
 
 /// The server's module, since 3.5.
 const MODULE: &str = "go.etcd.io/etcd/server/v3";

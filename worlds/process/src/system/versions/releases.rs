@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use super::{NO_HOME, TAIL_LINES, Versions, version};
-use crate::error::WorldError;
+use crate::support::error::WorldError;
 
 /// The source of a system's releases.
 struct ReleaseSource {

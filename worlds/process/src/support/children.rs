@@ -89,7 +89,7 @@ impl Spawner {
     /// # Errors
     /// Returns an error if no thread can be created.
     pub fn of_trees(trampoline: PathBuf) -> Result<Self, WorldError> {
-        let has_keepers = crate::helper::is_tribunal(&trampoline);
+        let has_keepers = crate::support::helper::is_tribunal(&trampoline);
         Self::start_thread(trampoline, has_keepers)
     }
 
@@ -161,7 +161,8 @@ fn spawn(
         .try_clone()
         .map_err(WorldError::file_error_mapper("open", &launch.log))?;
     let disk = options.disk.as_ref();
-    let mut command = crate::helper::base_command(trampoline, disk.map(|(data, control)| (&**data, &**control)));
+    let mut command =
+        crate::support::helper::base_command(trampoline, disk.map(|(data, control)| (&**data, &**control)));
     if let Some(ticket) = host {
         command.arg("--host").arg(ticket);
     }

@@ -7,7 +7,25 @@ use std::time::Duration;
 use tribunal_history::NodeId;
 use tribunal_history::names::UnknownName;
 
-use super::system::file::SystemFileError;
+use super::file_error::SystemFileError;
+
+/// The names of the systems that come with Tribunal. A test in `system/shipped.rs` keeps them equal to `Shipped::ALL`.
+pub(crate) const SHIPPED_NAMES: &[&str] = &[
+    "kafka",
+    "kine",
+    "mariadb",
+    "mongodb",
+    "nats",
+    "nats-synced",
+    "patroni",
+    "postgres",
+    "redis",
+    "redis-cluster",
+    "redis-wait",
+    "seaweedfs",
+    "zookeeper",
+    "zookeeper-local",
+];
 
 /// An error in starting or controlling a cluster. None of these says anything about the system's correctness.
 #[derive(Debug, thiserror::Error)]
@@ -191,8 +209,7 @@ impl WorldError {
 }
 
 fn unknown_system(text: &str) -> UnknownName {
-    let shipped = crate::system::shipped::Shipped::ALL.iter().map(|shipped| shipped.name);
-    let known = ["builtin", "etcd"].into_iter().chain(shipped);
+    let known = ["builtin", "etcd"].into_iter().chain(SHIPPED_NAMES.iter().copied());
     // In `etdc:3.6.17`, only the first part can be compared with the known names.
     let name = text
         .split(':')

@@ -12,8 +12,8 @@ use tokio::net::unix::pipe;
 use tokio::time::{sleep, timeout};
 use tribunal_maelstrom::{BadLine, Lines};
 
-use crate::children::{Child, ExitStatus, Launch, SpawnOptions, Spawner};
-use crate::error::WorldError;
+use crate::support::children::{Child, ExitStatus, Launch, SpawnOptions, Spawner};
+use crate::support::error::WorldError;
 
 /// Interval between checks of a child's state and log.
 const POLL_INTERVAL: Duration = Duration::from_millis(50);

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::process::{self, Command};
 use std::sync::OnceLock;
 
-use crate::children::own_executable;
+use crate::support::children::own_executable;
 
 /// The remedy for a test that needs more than `setpriv` can do.
 pub const INSTALL: &str =

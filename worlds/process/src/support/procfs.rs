@@ -8,14 +8,14 @@ pub use tribunal_agent::Process;
 use tribunal_agent::sockets::{self, parse_address};
 
 /// Returns the descendants of these processes, each with the pid of its ancestor among them.
-pub(super) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
+pub(crate) fn descendants(leaders: &BTreeSet<u32>) -> Vec<(u32, Process)> {
     let roots = leaders.iter().filter_map(|pid| Process::with_pid(*pid).ok());
     let of_root = |root: Process| root.descendants().into_iter().map(move |process| (root.pid, process));
     roots.flat_map(of_root).collect()
 }
 
 /// Returns the inodes of the TCP sockets with these local and remote addresses, in this network namespace.
-pub(super) fn socket_inodes(ends: &BTreeSet<(SocketAddr, SocketAddr)>) -> BTreeMap<(SocketAddr, SocketAddr), u64> {
+pub(crate) fn socket_inodes(ends: &BTreeSet<(SocketAddr, SocketAddr)>) -> BTreeMap<(SocketAddr, SocketAddr), u64> {
     if sockets::has_sock_diag() && ends.iter().all(|(local, _)| local.is_ipv4()) {
         let find = |&(local, remote)| Some(((local, remote), sockets::socket_inode(local, remote)?));
         return ends.iter().filter_map(find).collect();
