@@ -9,11 +9,11 @@ use tribunal_nemesis::{Effect, FaultError};
 
 use super::commands::CommandRunner;
 use super::kill_and_pause::first_responding;
-use super::layout::Layout;
 use super::monitor::Monitor;
 use super::supervisor::Supervisor;
 use crate::support::active_faults::ActiveFaults;
 use crate::system::file::SystemFile;
+use crate::system::layout::Layout;
 use crate::system::template::Template;
 
 /// Interval at which a running command is checked for a trigger that waits.

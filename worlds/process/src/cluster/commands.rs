@@ -11,7 +11,6 @@ use tokio::net::unix::pipe;
 use tribunal_history::NodeId;
 
 use super::launcher::Launcher;
-use super::layout::{Layout, make_directory};
 use super::log_summary::log_summary;
 use crate::host::{CommandLimits, CommandOutput};
 use crate::support::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
@@ -19,6 +18,7 @@ use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::log_tail;
 use crate::system::file::SystemFile;
+use crate::system::layout::{Layout, make_directory};
 use crate::system::template::{Template, Values};
 
 /// Maximum size of a command's output, in bytes.

@@ -13,6 +13,7 @@ use super::node::NodeProcess;
 use super::supervisor::Supervisor;
 use crate::support::active_faults::{ActiveFault, ActiveFaults};
 use crate::support::{helper, wait_until};
+use crate::system::layout::HEALTHY;
 
 /// Time for a node to exit after its disk failed in the last moment of a fault.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
@@ -22,16 +23,6 @@ const SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Time for a disk to simulate a power failure. It usually takes 10 ms.
 const POWER_FAILURE_TIMEOUT: Duration = Duration::from_millis(500);
-
-/// Normal settings, like those of many servers: on a faster disk a kill seldom interrupts a sync.
-pub(super) const HEALTHY: Faults = Faults {
-    usual_sync_ms: (2, 20),
-    sync_ms: None,
-    sync_errors_percent: 0,
-    write_errors_percent: 0,
-    is_full: false,
-    unreadable_sectors: 0,
-};
 
 /// Returns the settings for a disk fault; none if the file system does not support it.
 fn fault_settings(effect: DiskEffect) -> Option<Faults> {
@@ -60,7 +51,7 @@ pub(super) async fn sync_disk(control: &Control) -> io::Result<()> {
 /// disk that cannot respond, such as that of a paused node, loses all of its unsynced data when it is killed.
 pub(super) async fn cut_power(supervisor: &Supervisor, nodes: &[NodeId]) {
     let layout = &supervisor.layout;
-    if !layout.config.own_disks || layout.details.hosts.is_some() {
+    if !layout.config.own_disks || layout.details.has_other_hosts() {
         return;
     }
     let running = supervisor

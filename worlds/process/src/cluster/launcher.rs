@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use tribunal_history::{FaultKind, Incarnation, NodeId};
 
-use super::layout::Layout;
 use super::node::{Lifecycle, Node};
 use super::stop_windows::StopWindows;
 use crate::host::{Host, Job, RunningProgram};
@@ -15,6 +14,7 @@ use crate::network::{NodePorts, PortGuard};
 use crate::support::error::WorldError;
 use crate::system::NodeStart;
 use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};
+use crate::system::layout::Layout;
 use crate::system::template::{Place, Values};
 
 /// The hosts of a cluster, and the command lines for them.
@@ -85,8 +85,11 @@ impl Launcher {
             job = job.disk(layout.disk_control(node.id).folder());
         }
         let directory = layout.directory(node.id);
-        let assertions = directory.join(format!("{}{incarnation}.jsonl", super::ASSERTIONS_PREFIX));
-        let job = job.assertions(directory.join(super::ASSERTIONS_INBOX), assertions);
+        let assertions = directory.join(format!(
+            "{}{incarnation}.jsonl",
+            crate::system::layout::ASSERTIONS_PREFIX
+        ));
+        let job = job.assertions(directory.join(crate::system::layout::ASSERTIONS_INBOX), assertions);
         let program = self.host(node.id).start(job)?;
         self.ports.mark_started(node.id);
         Ok(program)

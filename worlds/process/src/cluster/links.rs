@@ -10,7 +10,6 @@ use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
-use super::layout::Layout;
 use crate::client::ClientPartitions;
 use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
 use crate::network::{Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
@@ -18,6 +17,7 @@ use crate::support::active_faults::{ActiveFault, ActiveFaults};
 use crate::support::children::Process;
 use crate::support::harness::Harness;
 use crate::support::{fault_error, lock};
+use crate::system::layout::Layout;
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]

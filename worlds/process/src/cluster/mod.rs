@@ -29,7 +29,6 @@ mod data_files;
 mod disks;
 mod kill_and_pause;
 mod launcher;
-mod layout;
 mod leaders;
 mod links;
 mod log_summary;
@@ -73,8 +72,6 @@ use self::commands::CommandRunner;
 pub use self::disks::PowerLoss;
 pub use self::disks::try_own_disks;
 use self::launcher::Launcher;
-use self::layout::Layout;
-pub(crate) use self::layout::node_directory;
 use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::UnexpectedExit;
@@ -89,94 +86,25 @@ pub use self::target::ClusterTarget;
 use crate::client::{ClientPartitions, TonicClient};
 use crate::host;
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
-use crate::network::{Dialer, NetworkMode};
+use crate::network::Dialer;
 use crate::support::children::Spawner;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 pub use crate::support::log_tail::log_tail;
 #[doc(hidden)]
 pub use crate::support::status_fields::LeaderAnswer;
-use crate::system::{DiskMode, Snapshots, System};
+pub use crate::system::config::ClusterConfig;
+pub use crate::system::layout::ASSERTIONS_PREFIX;
+use crate::system::layout::Layout;
+use crate::system::network_mode::NetworkMode;
+use crate::system::{DiskMode, System};
 #[doc(hidden)]
 pub use tribunal_agent::ThreadTimes;
 #[doc(hidden)]
 pub use tribunal_history::crash::{exception_at, stack_trace};
 
-/// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
-pub const ASSERTIONS_PREFIX: &str = "assertions-";
-
-/// The directory in a node's directory that holds the assertions of its processes while they run.
-pub(crate) const ASSERTIONS_INBOX: &str = "assertions";
-
 /// Time for nodes to exit on SIGTERM. etcd hands over its leadership within a second or two.
 const TERMINATE_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// The configuration of a cluster.
-#[derive(Clone, Debug)]
-pub struct ClusterConfig {
-    /// The system under test.
-    pub system: System,
-    /// Number of members at the start, 1 to [`NODES_MAX`](super::addresses::NODES_MAX) together with the spares.
-    pub nodes: u16,
-    /// Number of further nodes that can become members.
-    pub spares: u16,
-    /// The seed of the operator's random numbers.
-    pub seed: u64,
-    /// Directory of the run; created if missing.
-    pub run_dir: PathBuf,
-    /// The [helper](crate::helper) through which children start.
-    pub trampoline: PathBuf,
-    /// Interval between a leader's heartbeats.
-    pub heartbeat: Duration,
-    /// Time without a heartbeat after which a follower stands for election.
-    pub election: Duration,
-    /// Settings for snapshots and log compaction.
-    pub snapshots: Snapshots,
-    /// Another version of the system, which nodes run during the fault `upgrade`.
-    pub upgrade_to: Option<System>,
-    /// The client port of n1 on 127.0.0.1; see [`Addresses::claim_with_ports`](super::Addresses::claim_with_ports).
-    pub base_port: Option<u16>,
-    /// True if nodes connect to each other directly, so that they cannot be isolated.
-    pub bypass_links: bool,
-    /// True if each node has a simulated disk, which can fail and which loses unsynced data when the node is killed: a
-    /// file system in user space over its data directory.
-    pub own_disks: bool,
-    /// True if nodes of the bundled store write no evidence, whose cost would distort a measurement.
-    pub no_evidence: bool,
-    /// True if data directories are kept after the shutdown.
-    pub keep_data: bool,
-    /// Time limit for the start, until all nodes respond and agree on a leader.
-    pub start_timeout: Duration,
-}
-
-impl ClusterConfig {
-    /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or the
-    /// time that the system's file allows.
-    pub fn new(system: System, nodes: u16, run_dir: impl Into<PathBuf>) -> Self {
-        let start_timeout = match system.file() {
-            Some(file) => file.details().unwrap_or_default().timeouts.start,
-            None => Duration::from_secs(30),
-        };
-        Self {
-            system,
-            nodes,
-            spares: 0,
-            seed: 0,
-            run_dir: run_dir.into(),
-            trampoline: crate::support::helper::path(),
-            heartbeat: Duration::from_millis(100),
-            election: Duration::from_secs(1),
-            snapshots: Snapshots::default(),
-            upgrade_to: None,
-            no_evidence: false,
-            base_port: None,
-            bypass_links: false,
-            own_disks: false,
-            keep_data: false,
-            start_timeout,
-        }
-    }
-}
 
 /// A running cluster. Dropping it kills its children; [`Cluster::shutdown`] stops it gracefully.
 #[derive(Debug)]

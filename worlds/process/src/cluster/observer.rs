@@ -31,7 +31,7 @@ pub struct Running {
 /// # Errors
 /// Returns an error if the disk's control files cannot be written.
 pub fn keep_all_writes(run_dir: &Path, node: NodeId) -> io::Result<()> {
-    let control = super::layout::disk_control(run_dir, node);
+    let control = crate::system::layout::disk_control(run_dir, node);
     fs::create_dir_all(control.folder())?;
     control.keep_all_writes()
 }

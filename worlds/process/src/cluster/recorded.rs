@@ -18,11 +18,13 @@ use super::launcher::node_command;
 use super::monitor::LEADER_TIMEOUT;
 use super::node::Lifecycle;
 use super::probes::Probe;
-use super::{ASSERTIONS_PREFIX, Cluster, ClusterConfig, ClusterTarget, StartOptions, startup};
-use crate::network::NetworkMode;
+use super::{Cluster, ClusterTarget, StartOptions, startup};
 use crate::support::error::WorldError;
 use crate::support::log_tail::{log_size, read_tail};
+use crate::system::config::ClusterConfig;
 use crate::system::file::Route;
+use crate::system::layout::ASSERTIONS_PREFIX;
+use crate::system::network_mode::NetworkMode;
 use crate::system::{DiskMode, System};
 
 /// The cluster of a crash test. Nothing monitors or restarts its nodes.

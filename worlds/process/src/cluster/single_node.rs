@@ -9,10 +9,11 @@ use tribunal_disk::model::FileTree;
 use tribunal_disk::{Control, RecordingSettings};
 use tribunal_history::NodeId;
 
-use super::{Cluster, ClusterConfig, RecordedCluster, StartOptions};
-use crate::network::NetworkMode;
+use super::{Cluster, RecordedCluster, StartOptions};
 use crate::support::error::WorldError;
 use crate::system::System;
+use crate::system::config::ClusterConfig;
+use crate::system::network_mode::NetworkMode;
 
 const NODE: NodeId = NodeId(1);
 

@@ -8,11 +8,11 @@ use tribunal_clients::{BuiltInClient, ClientError};
 use tribunal_history::NodeId;
 
 use super::disks::sync_disk;
-use super::layout::make_directory;
 use super::monitor::Monitor;
 use super::probes::Probe;
 use crate::support::error::WorldError;
 use crate::system::file::{Route, SystemFile};
+use crate::system::layout::make_directory;
 
 /// Interval between attempts of a step that waits for the cluster.
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);

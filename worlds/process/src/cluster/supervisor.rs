@@ -18,7 +18,6 @@ use tribunal_world::recorder::ClusterRecorder;
 
 use super::disks::PowerLoss;
 use super::launcher::Launcher;
-use super::layout::{Layout, remove_directory};
 use super::links::ClusterNetwork;
 use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit};
 use super::port_in_use::{REUSE_ADDRESS, is_port_in_use};
@@ -27,6 +26,7 @@ use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::{log_size, read_tail};
 use crate::support::{lock, wait_until};
+use crate::system::layout::{Layout, remove_directory};
 use tribunal_history::status::Status;
 
 /// Time for a killed process to disappear. One that is in an fsync exits after it, which can take seconds.

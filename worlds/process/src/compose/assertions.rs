@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use tribunal_agent::AssertionInbox;
 use tribunal_history::NodeId;
 
-use crate::cluster::{ASSERTIONS_INBOX, ASSERTIONS_PREFIX, node_directory};
+use crate::system::layout::{ASSERTIONS_INBOX, ASSERTIONS_PREFIX, node_directory};
 
 /// The path of the directory inside a container.
 const MOUNT_POINT: &str = "/.tribunal-assertions";

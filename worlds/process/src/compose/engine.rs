@@ -9,11 +9,11 @@ use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::error::{ComposeError, EngineError};
 use crate::support::helper;
+use crate::system::file::compose::EngineKind;
 
 /// Timeout of a command that does not build or pull.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
@@ -22,30 +22,6 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 const OUTPUT_MAX: u64 = 16 << 20;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
-
-/// A container engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "lowercase")]
-#[non_exhaustive]
-pub enum EngineKind {
-    /// Docker Engine.
-    Docker,
-    /// Podman, with its API socket.
-    Podman,
-}
-
-impl EngineKind {
-    /// Every engine, in the order in which they are tried.
-    pub const ALL: &[Self] = &[Self::Docker, Self::Podman];
-
-    /// Returns the name of its program.
-    pub fn program(self) -> &'static str {
-        match self {
-            Self::Docker => "docker",
-            Self::Podman => "podman",
-        }
-    }
-}
 
 /// An engine on this machine.
 #[derive(Debug)]

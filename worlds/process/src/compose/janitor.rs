@@ -15,9 +15,10 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 
-use super::engine::{Engine, EngineKind};
+use super::engine::Engine;
 use super::error::{ComposeError, EngineError};
 use crate::support::children::Process;
+use crate::system::file::compose::EngineKind;
 use crate::system::versions::Versions;
 
 /// The label of everything that a run creates. Its value is an [`ClusterOwner`].

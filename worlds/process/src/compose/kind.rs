@@ -5,11 +5,12 @@ use std::sync::Arc;
 use tribunal_history::NodeId;
 
 use super::{Compose, Container, Project};
-use crate::cluster::ClusterConfig;
 use crate::host::{Deployment, Host, HostKind};
-use crate::network::{NetworkMode, NetworkWiring, PrivateNetwork};
+use crate::network::{NetworkWiring, PrivateNetwork};
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
+use crate::system::config::ClusterConfig;
+use crate::system::network_mode::NetworkMode;
 
 impl HostKind for Compose {
     /// Creates the switch and the host of the clients. Each container is attached when it has started.

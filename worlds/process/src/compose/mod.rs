@@ -32,11 +32,9 @@ use tribunal_history::{FaultKind, NodeId};
 use self::assertions::ContainerAssertions;
 use self::container::Container;
 use self::engine::Engine;
-pub use self::engine::EngineKind;
 use self::error::{ComposeError, EngineError};
 use self::janitor::{ClusterOwner, Janitor};
 pub use self::janitor::{remove_leftovers, serve_janitor};
-pub(crate) use self::mounts::MountMode;
 use self::mounts::PrivateMounts;
 #[doc(hidden)]
 pub use self::resolved::ResolvedProject;
@@ -45,7 +43,7 @@ use crate::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::log_tail;
-pub use crate::system::file::compose::{Compose, Service, services};
+pub use crate::system::file::compose::{Compose, EngineKind, Service, services};
 use crate::system::file::declared::project_files;
 use crate::system::file::{SystemFile, SystemFileError};
 

@@ -10,7 +10,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, lchown, symlink};
 use std::path::{Path, PathBuf};
 
-use serde::Deserialize;
+use crate::system::file::compose::MountMode;
 use serde_json::{Value, json};
 
 /// Maximum size of the copy of one mount, in bytes. Each entry counts as at least one block.
@@ -37,18 +37,6 @@ const CONFIGURATION_EXTENSIONS: [&str; 11] = [
     "sh",
     "pem",
 ];
-
-/// What a run does with a bind mount.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, schemars::JsonSchema)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum MountMode {
-    /// Each run gets a private copy.
-    Copy,
-    /// Each run gets an empty directory.
-    Empty,
-    /// The containers use the original, and can change it.
-    Share,
-}
 
 /// A mount that cannot be made private.
 #[derive(Debug, thiserror::Error)]

@@ -6,8 +6,9 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
-use super::engine::{Engine, EngineKind};
+use super::engine::Engine;
 use super::error::ComposeError;
+use crate::system::file::compose::EngineKind;
 use crate::system::file::declared::{ComposeFileError, project_files, project_services};
 
 /// The services that `docker compose up` would start.

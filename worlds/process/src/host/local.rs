@@ -13,12 +13,14 @@ use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
 use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, Listener, RunningProgram, SharedNetwork};
-use crate::cluster::{ClusterConfig, node_directory};
-use crate::network::{NetworkHost, NetworkMode, NetworkWiring};
+use crate::network::{NetworkHost, NetworkWiring};
 use crate::support::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::helper;
+use crate::system::config::ClusterConfig;
+use crate::system::layout::node_directory;
+use crate::system::network_mode::NetworkMode;
 
 /// Time for an agent to clean up and exit; a little more than it allows itself.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(12);

@@ -1,7 +1,7 @@
 //! The interface to the places where nodes run.
 //!
 //! The cluster uses only [`HostKind`], [`Host`] and [`RunningProgram`]. To add a kind of host, implement them in a module of
-//! its own, and let the system file's check (`system/file/document.rs`) put its settings into `Details::hosts`.
+//! its own, put its settings into `Details`, and add it to [`open_deployment`] and `Details::has_other_hosts`.
 
 mod connection;
 mod local;
@@ -20,18 +20,14 @@ pub(crate) use tribunal_agent::{Job, Listener, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, describe_unexpected_reply};
-use crate::cluster::ClusterConfig;
-use crate::network::{NetworkMode, NetworkWiring};
+use crate::network::NetworkWiring;
 use crate::support::children::{ExitStatus, Process};
 use crate::support::error::WorldError;
+use crate::system::config::ClusterConfig;
+use crate::system::network_mode::NetworkMode;
 
 /// A kind of host, with the settings that a system file has for it.
 pub(crate) trait HostKind: fmt::Debug + Send + Sync + RefUnwindSafe {
-    /// Returns the network to use if the user names none.
-    fn default_network(&self) -> Option<NetworkMode> {
-        None
-    }
-
     /// Connects the nodes, and opens a host for each of them. It may block.
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError>;
 }
@@ -64,8 +60,13 @@ pub(crate) fn open_deployment(
     mode: NetworkMode,
     nodes: &[NodeId],
 ) -> Result<Deployment, WorldError> {
-    let kind = config.system.details()?.hosts;
-    kind.as_deref().unwrap_or(&local::ThisMachine).open(config, mode, nodes)
+    let details = config.system.details()?;
+    let kind: &dyn HostKind = match (&details.ssh, &details.compose) {
+        (Some(ssh), _) => ssh,
+        (None, Some(compose)) => compose,
+        (None, None) => &local::ThisMachine,
+    };
+    kind.open(config, mode, nodes)
 }
 
 /// The place where one node runs. It outlasts the node's restarts. Dropping it stops everything that runs there.

@@ -8,11 +8,12 @@ use tokio::task::JoinSet;
 use tribunal_history::NodeId;
 
 use super::dialer::forward_client_ports;
-use super::{Dialer, NetworkMode, PrivateNetwork, SetupError};
-use crate::cluster::ClusterConfig;
+use super::{Dialer, PrivateNetwork, SetupError};
 use crate::link::{LinkEnd, Links};
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
+use crate::system::config::ClusterConfig;
+use crate::system::network_mode::NetworkMode;
 
 /// The addresses of a cluster's nodes, and the links between them.
 #[derive(Debug)]

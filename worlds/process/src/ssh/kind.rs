@@ -5,17 +5,15 @@ use std::io;
 use tribunal_history::NodeId;
 
 use super::{RemoteHost, SshError, SshFleet, map_concurrently};
-use crate::cluster::{ClusterConfig, node_directory};
 use crate::host::{Deployment, Host, HostKind};
-use crate::network::{NetworkMode, NetworkWiring};
+use crate::network::NetworkWiring;
 use crate::support::error::WorldError;
+use crate::system::config::ClusterConfig;
 use crate::system::file::SshHosts;
+use crate::system::layout::node_directory;
+use crate::system::network_mode::NetworkMode;
 
 impl HostKind for SshHosts {
-    fn default_network(&self) -> Option<NetworkMode> {
-        Some(NetworkMode::Auto)
-    }
-
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {
         let fleet = SshFleet::of(&config.system)
             .map_err(to_world_error)?

@@ -18,10 +18,11 @@ use tribunal_history::{FaultKind, NodeId};
 use self::error::HostError;
 use self::install::InstalledHost;
 use self::session::{HostCapabilities, RemoteHost, probe_capabilities};
-use crate::network::{NetworkMode, PRIVATE_FAULTS};
+use crate::network::PRIVATE_FAULTS;
 use crate::support::harness::Harness;
 use crate::system::System;
 use crate::system::file::SshHosts;
+use crate::system::network_mode::NetworkMode;
 
 /// An SSH host cannot be used. The message names the host, the cause and the remedy.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

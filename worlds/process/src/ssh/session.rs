@@ -24,13 +24,14 @@ use crate::host::{
     CommandLimits, CommandOutput, Connection, Host, Job, Listener, RunningProgram, SharedNetwork,
     describe_unexpected_reply,
 };
-use crate::network::{NetworkHost, NetworkMode, PrivateNetwork};
+use crate::network::{NetworkHost, PrivateNetwork};
 use crate::support::children::{Child, Spawner};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::helper;
 use crate::support::log_tail::log_tail;
 use crate::system::file::SshHosts;
+use crate::system::network_mode::NetworkMode;
 
 /// Interval at which the controls of a disk are mirrored. It adds to the delay of disk faults and triggers.
 const MIRROR_INTERVAL: Duration = Duration::from_millis(20);

@@ -1,9 +1,13 @@
-//! The system under test: its programs and their arguments.
+//! The description of the system under test: its programs and their arguments, its system file, and the layout of a
+//! cluster that runs it.
 
+pub(crate) mod config;
 mod etcd;
 pub mod file;
 #[doc(hidden)]
 pub mod fit;
+pub(crate) mod layout;
+pub(crate) mod network_mode;
 pub mod shipped;
 pub mod template;
 pub mod versions;

@@ -7,14 +7,12 @@ use std::path::{Path, PathBuf};
 use schemars::JsonSchema;
 use serde::Deserialize;
 
-use super::NodeCommand;
-use super::Spanned;
 use super::declared::{ComposeFileError, DeclaredService, file_services, project_services};
 use super::error::{SpannedError, unknown_name_message};
 use super::node::{self, NodeTable};
 use super::roles::{Role, Roles};
-use crate::NetworkMode;
-use crate::compose::{EngineKind, MountMode};
+use super::{NodeCommand, Spanned};
+use crate::system::network_mode::NetworkMode;
 use crate::system::template::Template;
 
 /// Maximum number of nodes.
@@ -23,6 +21,42 @@ const NODES_MAX: usize = 9;
 /// The error for a key that only a Compose file can have.
 pub(super) const NEEDS_COMPOSE: &str =
     "this key describes a Compose file; add `compose = \"compose.yaml\"`, or remove it";
+
+/// A container engine.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum EngineKind {
+    /// Docker Engine.
+    Docker,
+    /// Podman, with its API socket.
+    Podman,
+}
+
+impl EngineKind {
+    /// Every engine, in the order in which they are tried.
+    pub const ALL: &[Self] = &[Self::Docker, Self::Podman];
+
+    /// Returns the name of its program.
+    pub fn program(self) -> &'static str {
+        match self {
+            Self::Docker => "docker",
+            Self::Podman => "podman",
+        }
+    }
+}
+
+/// What a run does with a bind mount.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, JsonSchema)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum MountMode {
+    /// Each run gets a private copy.
+    Copy,
+    /// Each run gets an empty directory.
+    Empty,
+    /// The containers use the original, and can change it.
+    Share,
+}
 
 /// Nodes that are the services of a Compose file.
 #[derive(Clone, Debug)]

@@ -21,13 +21,11 @@ pub struct Details {
     /// The commands that change the members.
     pub(crate) membership: Option<super::MembershipCommands>,
     /// The network between the nodes, if the file chooses one.
-    pub network: Option<crate::NetworkMode>,
-    /// The kind of host on which the nodes run, unless that is this machine.
-    pub(crate) hosts: Option<std::sync::Arc<dyn crate::host::HostKind>>,
+    pub network: Option<crate::system::network_mode::NetworkMode>,
     /// The SSH hosts on which the nodes run.
     pub(crate) ssh: Option<super::SshHosts>,
     /// The services of a Compose file, if they are the nodes.
-    pub compose: Option<crate::compose::Compose>,
+    pub compose: Option<super::compose::Compose>,
     /// The kinds of node.
     pub roles: Roles,
     /// The nodes to which clients send their requests.
@@ -67,6 +65,11 @@ impl Details {
     /// Returns the guarantees of the workloads that [`SystemFile::guarantees`] cannot name.
     pub fn more_guarantees(&self) -> &[(String, String)] {
         &self.more_guarantees
+    }
+
+    /// Returns true if the nodes run on SSH hosts or in containers, and not directly on this machine.
+    pub(crate) fn has_other_hosts(&self) -> bool {
+        self.ssh.is_some() || self.compose.is_some()
     }
 
     /// Returns the value of `PATH` for the nodes and their commands, unless it is that of Tribunal.

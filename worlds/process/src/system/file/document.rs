@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -10,7 +9,7 @@ use serde::de::IgnoredAny;
 
 use super::client::{ClientTable, parse_workload};
 use super::command::{Words, parse_command, parse_probe, parse_steps};
-use super::compose::{self, ClientPorts, ComposeKeys};
+use super::compose::{self, ClientPorts, ComposeKeys, EngineKind, MountMode};
 use super::error::SpannedError;
 use super::faults::{self, FaultTable, MembershipTable};
 use super::node::{self, NodeTable, validate_endpoints};
@@ -20,9 +19,7 @@ use super::requires::{self, Requires};
 use super::ssh::{self, SshTable};
 use super::timeouts::TimeoutsTable;
 use super::{ClientKind, Details, Functions, Nodes, Roles, Spanned, StatusChecks, SystemFile};
-use crate::NetworkMode;
-use crate::compose::{EngineKind, MountMode};
-use crate::host::HostKind;
+use crate::system::network_mode::NetworkMode;
 use crate::system::template::Template;
 
 /// A system file describes how to start a system, how to reach it, and what it guarantees.
@@ -139,10 +136,6 @@ pub struct Document {
     #[serde(default, rename = "search")]
     #[schemars(skip)]
     _search: IgnoredAny,
-}
-
-fn host_kind(settings: &Option<impl HostKind + Clone + 'static>) -> Option<Arc<dyn HostKind>> {
-    Some(Arc::new(settings.clone()?))
 }
 
 /// Returns a probe that is either a top-level command or a request that `[client]` declares.
@@ -284,7 +277,6 @@ impl Document {
             named_faults,
             membership: membership.transpose()?,
 
-            hosts: host_kind(&ssh).or(host_kind(&compose)),
             ssh,
             network: compose
                 .as_ref()

@@ -4,10 +4,9 @@ use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use nix::sys::signal::Signal;
-use tribunal_agent::ImageOptions;
+use tribunal_agent::{ImageOptions, Job};
 use tribunal_image::{Image, User};
 
-use crate::host::Job;
 use crate::support::error::WorldError;
 use crate::support::helper;
 use crate::system::versions::{NO_HOME, Versions};

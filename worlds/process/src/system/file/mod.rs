@@ -195,7 +195,7 @@ impl SystemFile {
     pub fn require_installed(&self) -> Result<(), SystemFileError> {
         let mut details = self.details()?;
         let has_image = details.roles.iter().any(|(role, _)| role.image.is_some());
-        if details.hosts.is_some() || has_image {
+        if details.has_other_hosts() || has_image {
             details.requires.forget_programs();
         }
         let search_path = details.search_path().or_else(|| std::env::var_os("PATH"));

@@ -7,57 +7,72 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use tribunal_disk::Control;
+use tribunal_disk::{Control, Faults};
 use tribunal_history::{Incarnation, NodeId};
 use tribunal_world::operator::Membership;
 
-use super::ClusterConfig;
-use super::disks::HEALTHY;
+use super::config::ClusterConfig;
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
 use crate::system::System;
 use crate::system::file::{Details, SystemFile, SystemFileError};
 
+/// Start of the names of the files in a node's directory with the assertions of an Antithesis SDK.
+pub const ASSERTIONS_PREFIX: &str = "assertions-";
+
+/// The directory in a node's directory that holds the assertions of its processes while they run.
+pub(crate) const ASSERTIONS_INBOX: &str = "assertions";
+
+/// Normal settings of a disk, like those of many servers: on a faster disk a kill seldom interrupts a sync.
+pub(crate) const HEALTHY: Faults = Faults {
+    usual_sync_ms: (2, 20),
+    sync_ms: None,
+    sync_errors_percent: 0,
+    write_errors_percent: 0,
+    is_full: false,
+    unreadable_sectors: 0,
+};
+
 /// The description of a cluster that all of its parts share. Only the membership changes.
 #[derive(Debug)]
-pub(super) struct Layout {
-    pub(super) config: ClusterConfig,
+pub(crate) struct Layout {
+    pub(crate) config: ClusterConfig,
     /// The further settings of the system file, or the defaults if there is no file.
-    pub(super) details: Details,
-    pub(super) addresses: Addresses,
+    pub(crate) details: Details,
+    pub(crate) addresses: Addresses,
     /// All nodes in order: the members and the spares.
-    pub(super) nodes: Vec<NodeId>,
-    pub(super) membership: Arc<Membership>,
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) membership: Arc<Membership>,
 }
 
 impl Layout {
-    pub(super) fn system_file(&self) -> Option<&SystemFile> {
+    pub(crate) fn system_file(&self) -> Option<&SystemFile> {
         self.config.system.file()
     }
 
     /// Returns the error for a built-in client that cannot use the nodes.
-    pub(super) fn client_error(&self, error: &tribunal_clients::ClientError) -> WorldError {
+    pub(crate) fn client_error(&self, error: &tribunal_clients::ClientError) -> WorldError {
         SystemFileError::at(self.config.system.program(), "", 0, format!("[client]: {error}")).into()
     }
 
     /// Returns the system under test, or its other version.
-    pub(super) fn system(&self, is_upgraded: bool) -> &System {
+    pub(crate) fn system(&self, is_upgraded: bool) -> &System {
         let other = self.config.upgrade_to.as_ref().filter(|_| is_upgraded);
         other.unwrap_or(&self.config.system)
     }
 
-    pub(super) fn members(&self) -> Vec<NodeId> {
+    pub(crate) fn members(&self) -> Vec<NodeId> {
         self.membership.members().into_keys().collect()
     }
 
     /// Returns those of `nodes` to which clients connect.
-    pub(super) fn serving_nodes(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
+    pub(crate) fn serving_nodes(&self, mut nodes: Vec<NodeId>) -> Vec<NodeId> {
         nodes.retain(|node| self.details.roles.serves_clients(*node));
         nodes
     }
 
     /// Returns the address that a node's peers use.
-    pub(super) fn advertised_address(&self, node: NodeId) -> SocketAddr {
+    pub(crate) fn advertised_address(&self, node: NodeId) -> SocketAddr {
         match self.config.bypass_links {
             true => self.addresses.peer(node),
             false => self.addresses.link(node),
@@ -65,47 +80,47 @@ impl Layout {
     }
 
     /// Returns the `HOST:PORT` at which a node listens for clients.
-    pub(super) fn client_address(&self, node: NodeId) -> String {
+    pub(crate) fn client_address(&self, node: NodeId) -> String {
         let endpoint = self.system_file().and_then(|file| file.endpoint(node));
         endpoint.map_or_else(|| self.addresses.client(node).to_string(), str::to_owned)
     }
 
-    pub(super) fn directory(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn directory(&self, node: NodeId) -> PathBuf {
         node_directory(&self.config.run_dir, node)
     }
 
-    pub(super) fn data_dir(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn data_dir(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("data")
     }
 
-    pub(super) fn log_path(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn log_path(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("log")
     }
 
-    pub(super) fn command_log(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn command_log(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("commands.log")
     }
 
-    pub(super) fn client_log(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn client_log(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("clients.log")
     }
 
     /// Returns the directory with the copies and the originals of a node's damaged files.
-    pub(super) fn backup_dir(&self, node: NodeId) -> PathBuf {
+    pub(crate) fn backup_dir(&self, node: NodeId) -> PathBuf {
         self.directory(node).join("set-aside")
     }
 
-    pub(super) fn evidence_path(&self, node: NodeId, incarnation: Incarnation) -> PathBuf {
+    pub(crate) fn evidence_path(&self, node: NodeId, incarnation: Incarnation) -> PathBuf {
         let name = format!("{node}-{incarnation}.bin");
         self.config.run_dir.join("evidence").join(name)
     }
 
     /// Returns the control files of a node's volatile disk.
-    pub(super) fn disk_control(&self, node: NodeId) -> Control {
+    pub(crate) fn disk_control(&self, node: NodeId) -> Control {
         disk_control(&self.config.run_dir, node)
     }
 
-    pub(super) fn make_directories(&self, node: NodeId) -> Result<(), WorldError> {
+    pub(crate) fn make_directories(&self, node: NodeId) -> Result<(), WorldError> {
         make_directory(&self.directory(node))?;
         if self.config.own_disks {
             let control = self.disk_control(node);
@@ -122,7 +137,7 @@ impl Layout {
     }
 
     /// Removes the data of all nodes, unless it is to be kept.
-    pub(super) fn remove_data(&self) -> Result<(), WorldError> {
+    pub(crate) fn remove_data(&self) -> Result<(), WorldError> {
         let nodes = self.nodes.iter().filter(|_| !self.config.keep_data);
         let mut directories = nodes.flat_map(|node| [self.data_dir(*node), self.backup_dir(*node)]);
         directories.try_for_each(|directory| remove_directory(&directory))
@@ -134,15 +149,15 @@ pub(crate) fn node_directory(run_dir: &Path, node: NodeId) -> PathBuf {
     run_dir.join("nodes").join(node.to_string())
 }
 
-pub(super) fn disk_control(run_dir: &Path, node: NodeId) -> Control {
+pub(crate) fn disk_control(run_dir: &Path, node: NodeId) -> Control {
     Control::new(node_directory(run_dir, node).join("disk"))
 }
 
-pub(super) fn make_directory(path: &Path) -> Result<(), WorldError> {
+pub(crate) fn make_directory(path: &Path) -> Result<(), WorldError> {
     fs::create_dir_all(path).map_err(WorldError::file_error_mapper("make", path))
 }
 
-pub(super) fn remove_directory(path: &Path) -> Result<(), WorldError> {
+pub(crate) fn remove_directory(path: &Path) -> Result<(), WorldError> {
     match fs::remove_dir_all(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
         removed => removed.map_err(WorldError::file_error_mapper("remove", path)),

@@ -1,0 +1,73 @@
+//! The configuration of a cluster.
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::{Snapshots, System};
+
+/// The configuration of a cluster.
+#[derive(Clone, Debug)]
+pub struct ClusterConfig {
+    /// The system under test.
+    pub system: System,
+    /// Number of members at the start, 1 to [`NODES_MAX`](crate::addresses::NODES_MAX) together with the spares.
+    pub nodes: u16,
+    /// Number of further nodes that can become members.
+    pub spares: u16,
+    /// The seed of the operator's random numbers.
+    pub seed: u64,
+    /// Directory of the run; created if missing.
+    pub run_dir: PathBuf,
+    /// The [helper](crate::helper) through which children start.
+    pub trampoline: PathBuf,
+    /// Interval between a leader's heartbeats.
+    pub heartbeat: Duration,
+    /// Time without a heartbeat after which a follower stands for election.
+    pub election: Duration,
+    /// Settings for snapshots and log compaction.
+    pub snapshots: Snapshots,
+    /// Another version of the system, which nodes run during the fault `upgrade`.
+    pub upgrade_to: Option<System>,
+    /// The client port of n1 on 127.0.0.1; see [`Addresses::claim_with_ports`](crate::Addresses::claim_with_ports).
+    pub base_port: Option<u16>,
+    /// True if nodes connect to each other directly, so that they cannot be isolated.
+    pub bypass_links: bool,
+    /// True if each node has a simulated disk, which can fail and which loses unsynced data when the node is killed: a
+    /// file system in user space over its data directory.
+    pub own_disks: bool,
+    /// True if nodes of the bundled store write no evidence, whose cost would distort a measurement.
+    pub no_evidence: bool,
+    /// True if data directories are kept after the shutdown.
+    pub keep_data: bool,
+    /// Time limit for the start, until all nodes respond and agree on a leader.
+    pub start_timeout: Duration,
+}
+
+impl ClusterConfig {
+    /// Returns the default configuration for a system: etcd's timers, links that can be cut, 30 seconds to start, or the
+    /// time that the system's file allows.
+    pub fn new(system: System, nodes: u16, run_dir: impl Into<PathBuf>) -> Self {
+        let start_timeout = match system.file() {
+            Some(file) => file.details().unwrap_or_default().timeouts.start,
+            None => Duration::from_secs(30),
+        };
+        Self {
+            system,
+            nodes,
+            spares: 0,
+            seed: 0,
+            run_dir: run_dir.into(),
+            trampoline: crate::support::helper::path(),
+            heartbeat: Duration::from_millis(100),
+            election: Duration::from_secs(1),
+            snapshots: Snapshots::default(),
+            upgrade_to: None,
+            no_evidence: false,
+            base_port: None,
+            bypass_links: false,
+            own_disks: false,
+            keep_data: false,
+            start_timeout,
+        }
+    }
+}
