@@ -15,23 +15,20 @@
 
 pub mod client;
 pub mod cluster;
-pub mod compose;
 mod declared;
-mod host;
-pub mod link;
+mod hosts;
 pub mod logs;
 pub mod messages;
-pub mod network;
-pub mod ssh;
 mod support;
 pub mod system;
 mod world;
 
 pub use client::TonicClient;
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
-pub use link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
+pub use hosts::link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
+pub use hosts::network::NetworkMode;
+pub use hosts::{compose, link, network, ssh};
 pub use messages::{MessageClient, ProtocolErrors};
-pub use network::NetworkMode;
 pub use support::addresses::Addresses;
 pub use support::children::{
     CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,
@@ -50,4 +47,7 @@ pub use world::{ProcessClient, ProcessWorld};
 // Names from earlier releases.
 #[cfg(not(without_aliases))]
 #[doc(hidden)]
-pub use {link::Blocked, link::Terms, messages::Troubles, support::children::Ending, support::children::Surroundings};
+pub use {
+    hosts::link::Blocked, hosts::link::Terms, messages::Troubles, support::children::Ending,
+    support::children::Surroundings,
+};

@@ -36,10 +36,9 @@ use tribunal_world::operator::Membership;
 
 use crate::support::env::ToolEnv;
 
-mod cuts;
 mod watch;
 
-pub(crate) use cuts::ClientPartitions;
+use crate::hosts::network::ClientPartitions;
 use watch::GrpcWatchStream;
 
 /// Metadata key of the operation's number, a decimal number unique in the run; bundled nodes include it in their

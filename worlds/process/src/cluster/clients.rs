@@ -8,11 +8,11 @@ use tribunal_history::NodeId;
 use super::commands::launch_from_argv;
 use super::launcher::Launcher;
 use crate::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
+use crate::hosts::network::{Dialer, NetworkHost};
 use crate::messages::{
     BuiltInConnection, ClientProcessConfig, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors,
     Transport,
 };
-use crate::network::{Dialer, NetworkHost};
 use crate::support::children::Spawner;
 use crate::system::file::{ClientKind, Route};
 

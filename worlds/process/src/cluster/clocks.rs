@@ -13,7 +13,7 @@ use tribunal_nemesis::{Effect, FaultError};
 
 use super::slow_process::SlowFaults;
 use super::supervisor::Supervisor;
-use crate::host::ClockChange;
+use crate::hosts::host::ClockChange;
 use crate::support::{fault_error, lock};
 
 /// The nodes whose clocks are skewed, each with the effect and with the targets of the fault that caused it.

@@ -12,7 +12,7 @@ use tribunal_history::NodeId;
 
 use super::launcher::Launcher;
 use super::log_summary::log_summary;
-use crate::host::{CommandLimits, CommandOutput};
+use crate::hosts::host::{CommandLimits, CommandOutput};
 use crate::support::children::{Child, ExitStatus, Launch, NOT_FOUND, SpawnOptions, Spawner};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;

@@ -9,8 +9,8 @@ use tribunal_history::{FaultKind, Incarnation, NodeId};
 
 use super::node::{Lifecycle, Node};
 use super::stop_windows::StopWindows;
-use crate::host::{Host, Job, RunningProgram};
-use crate::network::{NodePorts, PortGuard};
+use crate::hosts::host::{Host, Job, RunningProgram};
+use crate::hosts::network::{NodePorts, PortGuard};
 use crate::support::error::WorldError;
 use crate::system::NodeStart;
 use crate::system::file::{NodeCommand, Nodes, Role, SystemFile};

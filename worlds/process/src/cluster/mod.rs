@@ -30,7 +30,6 @@ mod disks;
 mod kill_and_pause;
 mod launcher;
 mod leaders;
-mod links;
 mod log_summary;
 mod members;
 mod monitor;
@@ -72,7 +71,6 @@ use self::commands::CommandRunner;
 pub use self::disks::PowerLoss;
 pub use self::disks::try_own_disks;
 use self::launcher::Launcher;
-use self::links::ClusterNetwork;
 use self::monitor::Monitor;
 pub use self::node::UnexpectedExit;
 use self::probes::ProbeRunner;
@@ -83,10 +81,11 @@ pub use self::status::NodeStatus;
 pub(crate) use self::stop_windows::StopWindows;
 use self::supervisor::Supervisor;
 pub use self::target::ClusterTarget;
-use crate::client::{ClientPartitions, TonicClient};
-use crate::host;
+use crate::client::TonicClient;
+use crate::hosts::links::ClusterNetwork;
+use crate::hosts::network::{ClientPartitions, Dialer};
+use crate::hosts::{host, open_deployment};
 use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
-use crate::network::Dialer;
 use crate::support::children::Spawner;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
@@ -191,7 +190,7 @@ impl Cluster {
         options: StartOptions,
     ) -> Result<(Arc<Monitor>, host::StartHook), WorldError> {
         let nodes: Vec<NodeId> = (1..=config.nodes.saturating_add(config.spares)).map(NodeId).collect();
-        let deployment = host::open_deployment(&config, mode, &nodes)?;
+        let deployment = open_deployment(&config, mode, &nodes)?;
         let spawner = Arc::new(Spawner::of_trees(config.trampoline.clone())?);
         let (founders, spares) = nodes.split_at(usize::from(config.nodes));
         // The founders report their ids once they respond.

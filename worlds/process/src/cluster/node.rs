@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tribunal_history::{Incarnation, NodeId};
 
 use super::damage::NodeFileDamage;
-use crate::host::RunningProgram;
+use crate::hosts::host::RunningProgram;
 use crate::support::children::ExitStatus;
 
 /// A node of the cluster and its state.

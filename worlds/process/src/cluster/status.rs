@@ -19,7 +19,7 @@ use tribunal_proto::etcdserverpb::watch_client::WatchClient;
 use tribunal_proto::etcdserverpb::watch_request::RequestUnion;
 use tribunal_proto::etcdserverpb::{ResponseHeader, StatusRequest, WatchCreateRequest, WatchRequest};
 
-use crate::network::Dialer;
+use crate::hosts::network::Dialer;
 
 /// Timeout of a status request. A node answers from memory, within a millisecond; a slower one counts as silent, and
 /// the nemesis must not wait for it.

@@ -18,10 +18,10 @@ use tribunal_world::recorder::ClusterRecorder;
 
 use super::disks::PowerLoss;
 use super::launcher::Launcher;
-use super::links::ClusterNetwork;
 use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit};
 use super::port_in_use::{REUSE_ADDRESS, is_port_in_use};
-use crate::host::RunningProgram;
+use crate::hosts::host::RunningProgram;
+use crate::hosts::links::ClusterNetwork;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::{log_size, read_tail};

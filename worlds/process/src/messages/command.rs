@@ -22,7 +22,7 @@ use tribunal_maelstrom::{Body, Lines, Message};
 use tribunal_workload::Failure;
 
 use super::ProtocolErrors;
-use crate::network::PortGuard;
+use crate::hosts::network::PortGuard;
 use crate::support::children::{Launch, Spawner};
 use crate::support::error::WorldError;
 use crate::support::log_tail::log_tail;

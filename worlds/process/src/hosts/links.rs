@@ -10,9 +10,8 @@ use tribunal_nemesis::links::{CUT, Pair, pairs};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_switch::Impairment;
 
-use crate::client::ClientPartitions;
-use crate::link::{BlockedTraffic, LinkConfig, Links, bypass};
-use crate::network::{Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
+use crate::hosts::link::{BlockedTraffic, LinkConfig, Links, bypass};
+use crate::hosts::network::{ClientPartitions, Dialer, LinkLayer, NetworkHost, PortGuard, RuleGuard, unix_sockets};
 use crate::support::active_faults::{ActiveFault, ActiveFaults};
 use crate::support::children::Process;
 use crate::support::harness::Harness;
@@ -21,10 +20,10 @@ use crate::system::layout::Layout;
 
 /// The links of a cluster, with the faults in effect on them.
 #[derive(Debug)]
-pub(super) struct ClusterNetwork {
+pub(crate) struct ClusterNetwork {
     layout: Arc<Layout>,
-    pub(super) dialer: Dialer,
-    pub(super) client_cuts: ClientPartitions,
+    pub(crate) dialer: Dialer,
+    pub(crate) client_cuts: ClientPartitions,
     /// Locked before `faults`, whenever both are needed.
     links: Mutex<LinkLayer>,
     faults: ActiveFaults<ImpairedLinks>,
@@ -62,7 +61,7 @@ fn degradation(fault: &Fault) -> Option<LinkEffect> {
 }
 
 /// Returns whether a fault is a link fault.
-pub(super) fn is_link_fault(fault: &Fault) -> bool {
+pub(crate) fn is_link_fault(fault: &Fault) -> bool {
     matches!(
         fault,
         Fault::Isolate { .. }
@@ -75,7 +74,7 @@ pub(super) fn is_link_fault(fault: &Fault) -> bool {
 }
 
 impl ClusterNetwork {
-    pub(super) fn new(
+    pub(crate) fn new(
         layout: Arc<Layout>,
         links: LinkLayer,
         ports: Arc<PortGuard>,
@@ -94,16 +93,16 @@ impl ClusterNetwork {
     }
 
     /// Returns true if the links between the nodes can be impaired.
-    pub(super) fn has_links(&self) -> bool {
+    pub(crate) fn has_links(&self) -> bool {
         self.layout.nodes.len() > 1 && !matches!(*lock(&self.links), LinkLayer::Direct)
     }
 
-    pub(super) fn has_faults(&self) -> bool {
+    pub(crate) fn has_faults(&self) -> bool {
         !self.faults.lock().is_empty()
     }
 
     /// Returns whether faults cut all links from a node, or all links to it.
-    pub(super) fn is_isolated(&self, node: NodeId) -> bool {
+    pub(crate) fn is_isolated(&self, node: NodeId) -> bool {
         let others = || self.layout.nodes.iter().copied().filter(|other| *other != node);
         others().next().is_some()
             && (others().all(|other| self.is_partitioned((other, node)))
@@ -116,7 +115,7 @@ impl ClusterNetwork {
     }
 
     /// Tells the proxies which process belongs to a node, so that they can identify its connections.
-    pub(super) fn set_process(&self, node: NodeId, process: Option<Process>) {
+    pub(crate) fn set_process(&self, node: NodeId, process: Option<Process>) {
         match process {
             Some(process) => lock(&self.processes).insert(node, process),
             None => lock(&self.processes).remove(&node),
@@ -127,7 +126,7 @@ impl ClusterNetwork {
     }
 
     /// Returns the number of bytes that a node has received from other nodes so far.
-    pub(super) fn received_bytes(&self, node: NodeId) -> u64 {
+    pub(crate) fn received_bytes(&self, node: NodeId) -> u64 {
         match &*lock(&self.links) {
             LinkLayer::Direct => 0,
             LinkLayer::Proxies(proxies) => proxies.received_bytes(node),
@@ -142,7 +141,7 @@ impl ClusterNetwork {
         }
     }
 
-    pub(super) fn start(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
+    pub(crate) fn start(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let pairs = pairs(fault, nodes, &self.layout.membership.concerned(fault));
         let links = lock(&self.links);
         let rule = match &*links {
@@ -171,7 +170,7 @@ impl ClusterNetwork {
     }
 
     /// Ends a fault, and undoes the effects that no other fault needs.
-    pub(super) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
+    pub(crate) fn stop(&self, fault: &Fault, nodes: &[NodeId]) {
         let links = lock(&self.links);
         if let Some((ended, proxies)) = self.faults.remove(fault, nodes).zip(links.proxies()) {
             proxies.heal(
@@ -185,7 +184,7 @@ impl ClusterNetwork {
         }
     }
 
-    pub(super) fn heal_all(&self) {
+    pub(crate) fn heal_all(&self) {
         let links = lock(&self.links);
         self.faults.remove_all(None);
         if let Some(proxies) = links.proxies() {
@@ -194,7 +193,7 @@ impl ClusterNetwork {
     }
 
     /// Stops the proxies or the switch.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         let links = std::mem::take(&mut *lock(&self.links));
         // This waits for a thread, so the lock is released first.
         drop(links);
@@ -217,7 +216,7 @@ impl ClusterNetwork {
     }
 
     /// Returns whether a fault has affected traffic. The proof names the paths that could lead around the switch.
-    pub(super) async fn observed_effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
+    pub(crate) async fn observed_effect(&self, harness: &Harness, fault: &Fault, nodes: &[NodeId]) -> Effect {
         let effect = self.effect_on_links(harness, fault, nodes).await;
         let Effect::Proved(proof) = &effect else { return effect };
         let bypasses = self.faults.with_oldest_match(fault, nodes, |active| {
@@ -304,7 +303,7 @@ impl ClusterNetwork {
         path.map_or(effect, |path| unverified_effect(&path))
     }
 
-    pub(super) fn find_proxy_bypass(&self) -> Option<String> {
+    pub(crate) fn find_proxy_bypass(&self) -> Option<String> {
         let processes = lock(&self.links).proxies()?.processes();
         let nodes = &self.layout.nodes;
         let pairs = nodes.iter().flat_map(|from| nodes.iter().map(|to| (*from, *to)));

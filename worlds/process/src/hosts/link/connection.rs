@@ -14,7 +14,6 @@ use super::delayed::DelayedStream;
 use super::dialler::LookupHandle;
 use super::table::{LinkRules, LinkTable, Route};
 use super::{LinkEnd, PROXY, ProxyState};
-use crate::network::accept;
 use crate::support::harness::Harness;
 
 /// Size of one read, and so the maximum that is held in one direction of a connection: a few batches of a busy leader,
@@ -216,4 +215,19 @@ async fn wait_until_healed(rules: &mut RulesReceiver, routes: [Route; 2]) {
 fn reset(stream: TcpStream) {
     // If this fails, the other side sees an orderly close, and dials again as well.
     let _ = stream.set_zero_linger();
+}
+
+/// Accepts the next connection. If the listener cannot, it reports a harness error of the component `name`, because
+/// the node behind it would appear unreachable.
+pub(crate) async fn accept(listener: &TcpListener, name: &str) -> Option<(TcpStream, SocketAddr)> {
+    loop {
+        match listener.accept().await {
+            Ok(accepted) => return Some(accepted),
+            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
+            Err(error) => {
+                Harness::current().report(format_args!("{name} cannot accept a connection: {error}"));
+                return None;
+            }
+        }
+    }
 }

@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use tribunal_agent::wire::{Order, Reply};
 
 use super::error::HostError;
-use crate::host::{Connection, describe_unexpected_reply};
+use crate::hosts::host::{Connection, describe_unexpected_reply};
 use crate::system::file::SshHosts;
 
 /// Size of the parts in which a file is sent. One must arrive well within the agent's lease, also at 1 Mbit/s.

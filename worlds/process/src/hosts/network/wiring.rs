@@ -9,7 +9,7 @@ use tribunal_history::NodeId;
 
 use super::dialer::forward_client_ports;
 use super::{Dialer, PrivateNetwork, SetupError};
-use crate::link::{LinkEnd, Links};
+use crate::hosts::link::{LinkEnd, Links};
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
 use crate::system::config::ClusterConfig;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use tribunal_history::NodeId;
 
 use super::{Compose, Container, Project};
-use crate::host::{Deployment, Host, HostKind};
-use crate::network::{NetworkWiring, PrivateNetwork};
+use crate::hosts::host::{Deployment, Host, HostKind};
+use crate::hosts::network::{NetworkWiring, PrivateNetwork};
 use crate::support::addresses::Addresses;
 use crate::support::error::WorldError;
 use crate::system::config::ClusterConfig;

@@ -10,15 +10,15 @@
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
+use std::panic::RefUnwindSafe;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
-use std::{io, thread};
+use std::{fmt, io, thread};
 
 use futures_util::future::try_join_all;
-use tribunal_agent::SocketOwner;
+use tribunal_agent::{Listener, SocketOwner};
 use tribunal_history::NodeId;
 
-use crate::host::{Listener, SharedNetwork};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 
@@ -35,6 +35,15 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Timeout for connecting to another machine.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The network of a machine on which other programs could take a node's ports.
+pub(crate) trait SharedNetwork: fmt::Debug + Send + Sync + RefUnwindSafe {
+    /// Returns the name of the machine, unless it is this one.
+    fn remote_name(&self) -> Option<&str>;
+
+    /// Returns the sockets that listen on these addresses. It blocks.
+    fn listeners(&self, addresses: &[SocketAddr]) -> io::Result<Vec<Listener>>;
+}
 
 /// The ports of a node that shares its network with other programs.
 #[derive(Debug)]

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use super::error::ComposeError;
 use super::{Project, ServiceContainer};
-use crate::network::Dialer;
+use crate::hosts::network::Dialer;
 use crate::support::children::Process;
 
 /// Interval between checks whether a service has exited.

@@ -21,8 +21,8 @@ use tribunal_history::{FaultKind, NodeId};
 
 use super::error::{ComposeError, EngineError};
 use super::{Project, engine};
-use crate::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram, SharedNetwork};
-use crate::network::Dialer;
+use crate::hosts::host::{ClockChange, CommandLimits, CommandOutput, Host, Job, ProcessState, RunningProgram};
+use crate::hosts::network::{Dialer, SharedNetwork};
 use crate::support::children::{ExitStatus, Process};
 use crate::support::error::WorldError;
 

@@ -1,5 +1,6 @@
 //! The network between the nodes of a cluster.
 
+mod cuts;
 mod dialer;
 mod placement;
 mod ports;
@@ -12,8 +13,9 @@ use std::path::Path;
 use tribunal_history::FaultKind;
 pub use tribunal_switch::{SetupError, Step};
 
-pub(crate) use self::dialer::{Dialer, accept};
-pub(crate) use self::ports::{NodePorts, PortGuard};
+pub(crate) use self::cuts::ClientPartitions;
+pub(crate) use self::dialer::Dialer;
+pub(crate) use self::ports::{NodePorts, PortGuard, SharedNetwork};
 pub use self::private::try_private_network;
 pub(crate) use self::private::{NetworkHost, PrivateNetwork, RoutedAddresses, RuleGuard};
 pub(crate) use self::wiring::{LinkLayer, NetworkWiring};

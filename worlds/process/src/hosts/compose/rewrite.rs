@@ -12,7 +12,7 @@ use tribunal_history::NodeId;
 
 use super::error::ComposeError;
 use super::janitor::LABEL;
-use crate::network::{NetworkHost, RoutedAddresses};
+use crate::hosts::network::{NetworkHost, RoutedAddresses};
 
 /// Maximum number of replicas of a service. A /24 network has no addresses for more.
 const REPLICAS_MAX: u64 = 250;

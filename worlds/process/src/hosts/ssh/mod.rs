@@ -18,7 +18,7 @@ use tribunal_history::{FaultKind, NodeId};
 use self::error::HostError;
 use self::install::InstalledHost;
 use self::session::{HostCapabilities, RemoteHost, probe_capabilities};
-use crate::network::PRIVATE_FAULTS;
+use crate::hosts::network::PRIVATE_FAULTS;
 use crate::support::harness::Harness;
 use crate::system::System;
 use crate::system::file::SshHosts;

@@ -39,7 +39,7 @@ use self::mounts::PrivateMounts;
 #[doc(hidden)]
 pub use self::resolved::ResolvedProject;
 use self::rewrite::IsolatedProject;
-use crate::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};
+use crate::hosts::network::{Dialer, NetworkHost, RoutedAddresses, try_private_network};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
 use crate::support::log_tail::log_tail;

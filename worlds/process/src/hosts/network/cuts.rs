@@ -21,7 +21,7 @@ use tribunal_history::{Direction, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_switch::Impairment;
 
-use crate::network::{Dialer, NetworkHost, RuleGuard};
+use super::{Dialer, NetworkHost, RuleGuard};
 
 /// The cuts in force. Clones share them.
 #[derive(Clone, Debug, Default)]
@@ -99,7 +99,7 @@ impl ClientPartitions {
     }
 
     /// Connects to a node as soon as it is not cut off.
-    pub(super) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<PartitionableSocket>> {
+    pub(crate) async fn connect(self, node: NodeId, uri: Uri) -> io::Result<TokioIo<PartitionableSocket>> {
         poll_fn(|context| self.poll_unblocked(node, Direction::Both, context)).await;
         let host = uri.host().unwrap_or_default();
         let address = format!("{host}:{}", uri.port_u16().unwrap_or(80));
@@ -130,7 +130,7 @@ impl ClientPartitions {
 }
 
 /// A connection to a node that stalls while the node is cut off.
-pub(super) struct PartitionableSocket {
+pub(crate) struct PartitionableSocket {
     stream: TcpStream,
     node: NodeId,
     cuts: ClientPartitions,

@@ -38,6 +38,7 @@ use tribunal_history::NodeId;
 use crate::support::harness::Harness;
 use crate::support::procfs::Process;
 pub use config::LinkConfig;
+pub(crate) use connection::accept;
 pub use table::BlockedTraffic;
 use table::{LinkTable, Route};
 

@@ -1,14 +1,13 @@
 //! The interface to the places where nodes run.
 //!
 //! The cluster uses only [`HostKind`], [`Host`] and [`RunningProgram`]. To add a kind of host, implement them in a module of
-//! its own, put its settings into `Details`, and add it to [`open_deployment`] and `Details::has_other_hosts`.
+//! its own, put its settings into `Details`, and add it to `open_deployment` and `Details::has_other_hosts`.
 
 mod connection;
-mod local;
+pub(super) mod local;
 
 use std::fmt;
 use std::io;
-use std::net::SocketAddr;
 use std::panic::RefUnwindSafe;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -20,7 +19,7 @@ pub(crate) use tribunal_agent::{Job, Listener, ProcessState};
 use tribunal_history::{ClockEffect, FaultKind, NodeId};
 
 pub(crate) use self::connection::{Connection, describe_unexpected_reply};
-use crate::network::NetworkWiring;
+use crate::hosts::network::{NetworkWiring, SharedNetwork};
 use crate::support::children::{ExitStatus, Process};
 use crate::support::error::WorldError;
 use crate::system::config::ClusterConfig;
@@ -52,21 +51,6 @@ impl Deployment {
             after_build: Box::new(|| Ok(())),
         }
     }
-}
-
-/// Opens the hosts that the system file chooses. By default, the nodes run on this machine.
-pub(crate) fn open_deployment(
-    config: &ClusterConfig,
-    mode: NetworkMode,
-    nodes: &[NodeId],
-) -> Result<Deployment, WorldError> {
-    let details = config.system.details()?;
-    let kind: &dyn HostKind = match (&details.ssh, &details.compose) {
-        (Some(ssh), _) => ssh,
-        (None, Some(compose)) => compose,
-        (None, None) => &local::ThisMachine,
-    };
-    kind.open(config, mode, nodes)
 }
 
 /// The place where one node runs. It outlasts the node's restarts. Dropping it stops everything that runs there.
@@ -105,15 +89,6 @@ pub(crate) trait Host: fmt::Debug + Send + Sync {
 
     /// Stops everything that runs here, and waits for that. Nothing can be started afterwards.
     fn close(&self);
-}
-
-/// The network of a machine on which other programs could take a node's ports.
-pub(crate) trait SharedNetwork: fmt::Debug + Send + Sync + RefUnwindSafe {
-    /// Returns the name of the machine, unless it is this one.
-    fn remote_name(&self) -> Option<&str>;
-
-    /// Returns the sockets that listen on these addresses. It blocks.
-    fn listeners(&self, addresses: &[SocketAddr]) -> io::Result<Vec<Listener>>;
 }
 
 /// One incarnation of a node's program, with all of its descendants.

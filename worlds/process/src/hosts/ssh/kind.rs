@@ -5,8 +5,8 @@ use std::io;
 use tribunal_history::NodeId;
 
 use super::{RemoteHost, SshError, SshFleet, map_concurrently};
-use crate::host::{Deployment, Host, HostKind};
-use crate::network::NetworkWiring;
+use crate::hosts::host::{Deployment, Host, HostKind};
+use crate::hosts::network::NetworkWiring;
 use crate::support::error::WorldError;
 use crate::system::config::ClusterConfig;
 use crate::system::file::SshHosts;

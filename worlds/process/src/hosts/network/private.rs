@@ -16,7 +16,7 @@ use tribunal_history::NodeId;
 use tribunal_switch::{Device, Host, Hosts, Impairment, Link, RuleId, SetupError, Step, Switch};
 
 use super::placement::ServicePlacement;
-use crate::link::BlockedTraffic;
+use crate::hosts::link::BlockedTraffic;
 use crate::support::addresses::{private_address, private_client_address};
 use crate::support::harness::Harness;
 use crate::support::helper;

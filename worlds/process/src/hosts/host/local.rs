@@ -12,8 +12,8 @@ use tribunal_agent::{ListenerScanner, Process};
 use tribunal_history::{FaultKind, NodeId};
 
 use super::connection::Connection;
-use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, Listener, RunningProgram, SharedNetwork};
-use crate::network::{NetworkHost, NetworkWiring};
+use super::{CommandLimits, CommandOutput, Deployment, Host, HostKind, Job, Listener, RunningProgram};
+use crate::hosts::network::{NetworkHost, NetworkWiring, SharedNetwork};
 use crate::support::children::{Child, Launch, SpawnOptions, Spawner, own_executable};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;
@@ -69,7 +69,7 @@ enum Agent {
 
 /// The default kind of host.
 #[derive(Debug)]
-pub(super) struct ThisMachine;
+pub(crate) struct ThisMachine;
 
 impl HostKind for ThisMachine {
     fn open(&self, config: &ClusterConfig, mode: NetworkMode, nodes: &[NodeId]) -> Result<Deployment, WorldError> {

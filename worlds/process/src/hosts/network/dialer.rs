@@ -1,7 +1,7 @@
 //! Connections to the client ports of nodes from outside the private network.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::TcpListener;
 use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 
@@ -11,6 +11,7 @@ use tribunal_history::NodeId;
 
 use super::ports::{ClientPort, PortGuard};
 use super::private::{NetworkHost, PrivateNetwork};
+use crate::hosts::link::accept;
 use crate::support::addresses::Addresses;
 use crate::support::harness::Harness;
 
@@ -103,21 +104,6 @@ async fn run_forwarder(listener: tokio::net::TcpListener, network: Weak<PrivateN
     while let Some((stream, _)) = accept(&listener, FORWARDER).await {
         while connections.try_join_next().is_some() {}
         connections.spawn(Harness::current().supervised(FORWARDER, relay_connection(stream, network.clone(), to)));
-    }
-}
-
-/// Accepts the next connection. If the listener cannot, it reports a harness error of the component `name`, because
-/// the node behind it would appear unreachable.
-pub(crate) async fn accept(listener: &tokio::net::TcpListener, name: &str) -> Option<(TcpStream, SocketAddr)> {
-    loop {
-        match listener.accept().await {
-            Ok(accepted) => return Some(accepted),
-            Err(error) if error.kind() == io::ErrorKind::ConnectionAborted => {}
-            Err(error) => {
-                Harness::current().report(format_args!("{name} cannot accept a connection: {error}"));
-                return None;
-            }
-        }
     }
 }
 

@@ -110,7 +110,7 @@ mod tests {
     use std::net::{TcpListener, TcpStream};
 
     use super::*;
-    use crate::link::LinkTable;
+    use crate::hosts::link::LinkTable;
 
     /// Goal: all concurrent requests are answered, including those whose dialler is unknown. Method: connections of
     /// this process to itself, with the process registered as a node.

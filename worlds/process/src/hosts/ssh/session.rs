@@ -20,11 +20,10 @@ use super::error::HostError;
 use super::install::{CACHE, InstalledHost};
 use super::upload::upload;
 use super::{SshError, SshFleet};
-use crate::host::{
-    CommandLimits, CommandOutput, Connection, Host, Job, Listener, RunningProgram, SharedNetwork,
-    describe_unexpected_reply,
+use crate::hosts::host::{
+    CommandLimits, CommandOutput, Connection, Host, Job, Listener, RunningProgram, describe_unexpected_reply,
 };
-use crate::network::{NetworkHost, PrivateNetwork};
+use crate::hosts::network::{NetworkHost, PrivateNetwork, SharedNetwork};
 use crate::support::children::{Child, Spawner};
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;

@@ -1,0 +1,33 @@
+//! The places where nodes run, and the network between them.
+//!
+//! `link/` has the proxies, and `network/` chooses between them and the private network. `links.rs` keeps the faults in
+//! effect on either. `host/` is the interface to a place, which this machine, `ssh/` and `compose/` implement.
+
+pub mod compose;
+pub(crate) mod host;
+pub mod link;
+pub(crate) mod links;
+pub mod network;
+pub mod ssh;
+
+use tribunal_history::NodeId;
+
+use self::host::{Deployment, HostKind, local};
+use crate::support::error::WorldError;
+use crate::system::config::ClusterConfig;
+use crate::system::network_mode::NetworkMode;
+
+/// Opens the hosts that the system file chooses. By default, the nodes run on this machine.
+pub(crate) fn open_deployment(
+    config: &ClusterConfig,
+    mode: NetworkMode,
+    nodes: &[NodeId],
+) -> Result<Deployment, WorldError> {
+    let details = config.system.details()?;
+    let kind: &dyn HostKind = match (&details.ssh, &details.compose) {
+        (Some(ssh), _) => ssh,
+        (None, Some(compose)) => compose,
+        (None, None) => &local::ThisMachine,
+    };
+    kind.open(config, mode, nodes)
+}
