@@ -17,6 +17,7 @@ pub mod client;
 pub mod cluster;
 mod declared;
 mod hosts;
+mod lifecycle;
 pub mod logs;
 pub mod messages;
 mod support;

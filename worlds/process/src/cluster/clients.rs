@@ -5,10 +5,10 @@ use std::sync::Arc;
 use tribunal_clients::{BuiltInClient, ClientError, Dial, Endpoint};
 use tribunal_history::NodeId;
 
-use super::commands::launch_from_argv;
-use super::launcher::Launcher;
 use crate::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
 use crate::hosts::network::{Dialer, NetworkHost};
+use crate::lifecycle::commands::launch_from_argv;
+use crate::lifecycle::launcher::Launcher;
 use crate::messages::{
     BuiltInConnection, ClientProcessConfig, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors,
     Transport,

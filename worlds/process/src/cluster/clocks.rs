@@ -12,8 +12,8 @@ use tribunal_history::{ClockEffect, FaultKind, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::slow_process::SlowFaults;
-use super::supervisor::Supervisor;
 use crate::hosts::host::ClockChange;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::{fault_error, lock};
 
 /// The nodes whose clocks are skewed, each with the effect and with the targets of the fault that caused it.

@@ -7,10 +7,10 @@ use tokio::task::JoinHandle;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::commands::CommandRunner;
 use super::kill_and_pause::first_responding;
 use super::monitor::Monitor;
-use super::supervisor::Supervisor;
+use crate::lifecycle::commands::CommandRunner;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::active_faults::ActiveFaults;
 use crate::system::file::SystemFile;
 use crate::system::layout::Layout;

@@ -20,8 +20,9 @@ use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{DiskEffect, Fault, FaultKind, FolderEffect, NodeId};
 use tribunal_nemesis::Effect;
 
-use super::node::Lifecycle;
-use super::supervisor::Supervisor;
+use crate::lifecycle::file_changes::FileChange;
+use crate::lifecycle::node::Lifecycle;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::error::WorldError;
 
 /// Separates these random numbers from the schedule's.
@@ -32,14 +33,6 @@ const SECTOR_BYTES: u64 = 512;
 
 /// Time for which a node keeps running after its files were copied.
 const COPY_AGE: Duration = Duration::from_millis(300);
-
-/// The damage to the files of one node that has not been undone.
-#[derive(Debug, Default)]
-pub(super) struct NodeFileDamage {
-    changes: Vec<FileChange>,
-    /// The effect of the last attempt to damage a file.
-    last_effect: Option<Effect>,
-}
 
 /// The reason why a fault damaged no file.
 #[derive(Debug, thiserror::Error)]
@@ -52,26 +45,6 @@ enum DamageError {
     OtherFault(FaultKind),
     #[error("{}: {}", .0.display(), .1)]
     Io(PathBuf, io::Error),
-}
-
-/// A change to a file, with the data needed to undo it.
-#[derive(Debug, PartialEq, Eq)]
-enum FileChange {
-    /// A byte with another value.
-    Flipped {
-        path: PathBuf,
-        offset: u64,
-        before: u8,
-        after: u8,
-    },
-    /// A file that was truncated to `length`; the rest is kept in another file.
-    Truncated { path: PathBuf, length: u64, rest: PathBuf },
-    /// A file that was replaced by a copy with this digest; the original is kept as `newer`.
-    Replaced {
-        path: PathBuf,
-        digest: [u8; 32],
-        newer: PathBuf,
-    },
 }
 
 impl FileChange {

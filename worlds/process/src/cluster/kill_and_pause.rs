@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tribunal_history::NodeId;
 use tribunal_nemesis::Effect;
 
-use super::node::Lifecycle;
-use super::supervisor::Supervisor;
+use crate::lifecycle::node::Lifecycle;
+use crate::lifecycle::supervisor::Supervisor;
 
 /// Time for a server that still runs to close a connection on which nothing was sent. It delays the proof of a pause.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);

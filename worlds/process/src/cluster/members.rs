@@ -14,7 +14,7 @@ use tribunal_world::operator::RemovalPermit;
 
 use super::admin::{MEMBERS_MIN, removal_permit};
 use super::monitor::Monitor;
-use super::supervisor::Supervisor;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::{fault_error, lock};
 use crate::system::file::{MembershipCommands, SystemFile};
 use crate::system::template::Template;

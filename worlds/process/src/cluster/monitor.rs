@@ -12,14 +12,14 @@ use futures_util::future::join_all;
 use tonic::transport::Channel;
 use tribunal_history::{MemberId, NodeId};
 
-use super::commands::FatalError;
 use super::leaders::{LeaderClaim, LeaderTracker};
-use super::log_summary::log_summary;
 use super::named_leaders::ReportedLeaders;
-use super::node::{Lifecycle, Node, NodeProcess};
 use super::probes::{Probe, ProbeError, ProbeRunner};
 use super::status::{self, EtcdStatus, NodeStatus, StatusError, Statuses};
-use super::supervisor::Supervisor;
+use crate::lifecycle::commands::FatalError;
+use crate::lifecycle::log_summary::log_summary;
+use crate::lifecycle::node::{Lifecycle, Node, NodeProcess};
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::error::WorldError;
 use crate::support::lock;
 use crate::system::file::SystemFile;

@@ -10,7 +10,7 @@ pub use tribunal_disk::{DiskProgress, SyncActivity, SyncGate};
 use tribunal_history::{Incarnation, NodeId};
 
 use super::Cluster;
-use super::supervisor::Supervisor;
+use crate::lifecycle::supervisor::Supervisor;
 
 /// A view of a cluster that is cheap enough to poll every few milliseconds.
 #[derive(Clone, Debug)]

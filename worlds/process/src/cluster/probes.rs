@@ -16,7 +16,7 @@ use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::clients::ClientFactory;
-use super::commands::{CommandError, CommandRunner};
+use crate::lifecycle::commands::{CommandError, CommandRunner};
 use crate::messages::MessageClient;
 use crate::support::harness::Harness;
 use crate::support::lock;

@@ -5,7 +5,7 @@ use std::path::Path;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
-use super::supervisor::Supervisor;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::active_faults::ActiveFaults;
 use crate::support::fault_error;
 

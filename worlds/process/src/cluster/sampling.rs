@@ -11,9 +11,9 @@ use tribunal_history::status::{NodeRole, Status};
 use tribunal_history::{Incarnation, NodeId, Term};
 
 use super::monitor::{Monitor, POLL_INTERVAL};
-use super::node::NodeProcess;
 use super::probes::ProbeError;
 use super::status::StatusError;
+use crate::lifecycle::node::NodeProcess;
 use crate::support::lock;
 use crate::support::status_fields::LeaderAnswer;
 use crate::system::file::{ClientKind, Nodes, SystemFile};

@@ -11,8 +11,8 @@ use tokio::time::timeout;
 use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::Effect;
 
-use super::node::NodeProcess;
-use super::supervisor::Supervisor;
+use crate::lifecycle::node::NodeProcess;
+use crate::lifecycle::supervisor::Supervisor;
 use crate::support::active_faults::ActiveFaults;
 
 /// The period in which a slowed process is stopped and continued once.

@@ -24,7 +24,7 @@ use super::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
 use super::value::{Selection, integer_or_text, json_to_text};
 use super::versions::{KnownVersions, VersionedRead};
 use super::wire::{Connection, Response, Status, SurplusReplies, WireError, exchange_resp};
-use crate::cluster::StopWindows;
+use crate::lifecycle::stop_windows::StopWindows;
 use crate::system::template::Values;
 
 /// Maximum number of exchanges that are kept for `tribunal doctor`.

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::sync::Mutex;
 
 use super::*;
-use crate::cluster::StopWindows;
+use crate::lifecycle::stop_windows::StopWindows;
 
 const CONSUL: &str = include_str!("../../../../../docs/guide/consul.toml");
 const ETCD: &str = include_str!("../../../../../docs/guide/etcd-gateway.toml");

@@ -21,7 +21,7 @@ struct NodeWindows {
 }
 
 /// Closes a window when it is dropped.
-pub(super) struct OpenWindow<'a>(&'a StopWindows, Vec<NodeId>);
+pub(crate) struct OpenWindow<'a>(&'a StopWindows, Vec<NodeId>);
 
 impl StopWindows {
     pub(crate) fn may_have_stopped(&self, node: NodeId, since: Instant) -> bool {
@@ -30,7 +30,7 @@ impl StopWindows {
             .is_some_and(|windows| windows.open > 0 || windows.last_closed >= Some(since))
     }
 
-    pub(super) fn open_for_scope(&self, nodes: &[NodeId]) -> OpenWindow<'_> {
+    pub(crate) fn open_for_scope(&self, nodes: &[NodeId]) -> OpenWindow<'_> {
         self.open(nodes);
         OpenWindow(self, nodes.to_vec())
     }
@@ -41,7 +41,7 @@ impl StopWindows {
         }
     }
 
-    pub(super) fn close(&self, nodes: &[NodeId]) {
+    pub(crate) fn close(&self, nodes: &[NodeId]) {
         let mut all = lock(&self.0);
         for &node in nodes {
             let windows = all.entry(node).or_default();

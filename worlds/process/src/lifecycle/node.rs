@@ -5,34 +5,34 @@ use std::sync::Arc;
 
 use tribunal_history::{Incarnation, NodeId};
 
-use super::damage::NodeFileDamage;
+use super::file_changes::NodeFileDamage;
 use crate::hosts::host::RunningProgram;
 use crate::support::children::ExitStatus;
 
 /// A node of the cluster and its state.
 #[derive(Debug, Default)]
-pub(super) struct Node {
-    pub(super) id: NodeId,
+pub(crate) struct Node {
+    pub(crate) id: NodeId,
     /// The current incarnation, or the last one.
-    pub(super) incarnation: Incarnation,
-    pub(super) lifecycle: Lifecycle,
+    pub(crate) incarnation: Incarnation,
+    pub(crate) lifecycle: Lifecycle,
     /// The size of its log when that incarnation started.
-    pub(super) log_start: u64,
+    pub(crate) log_start: u64,
     /// True if its member was added to a running cluster, and is not a founder.
     pub(super) has_joined: bool,
     /// True if its member is being removed, so that the node may exit by itself.
-    pub(super) is_leaving: bool,
+    pub(crate) is_leaving: bool,
     /// True if it runs the other version of the system from its next start on.
-    pub(super) is_upgraded: bool,
+    pub(crate) is_upgraded: bool,
     /// Number of disk faults in effect because of which a correct node may exit.
-    pub(super) failing_disk_faults: u32,
+    pub(crate) failing_disk_faults: u32,
     /// The damage to its files that has not been undone. A correct node may exit because of it.
-    pub(super) damage: Option<NodeFileDamage>,
+    pub(crate) damage: Option<NodeFileDamage>,
 }
 
 /// The state of a node's process.
 #[derive(Debug, Default)]
-pub(super) enum Lifecycle {
+pub(crate) enum Lifecycle {
     #[default]
     NotStarted,
     /// Its member was removed. The node may be started again as another member, without the old data.
@@ -50,14 +50,14 @@ pub(super) enum Lifecycle {
 
 /// The process of a node that is up.
 #[derive(Debug)]
-pub(super) struct NodeProcess {
-    pub(super) program: Arc<dyn RunningProgram>,
+pub(crate) struct NodeProcess {
+    pub(crate) program: Arc<dyn RunningProgram>,
     /// True once it has responded.
-    pub(super) is_ready: bool,
+    pub(crate) is_ready: bool,
     /// True if we sent SIGSTOP.
-    pub(super) is_paused: bool,
+    pub(crate) is_paused: bool,
     /// True if we sent SIGKILL, so that it exits at any moment.
-    pub(super) is_killed: bool,
+    pub(crate) is_killed: bool,
     /// True if we sent SIGTERM and start the node again once it has exited.
     pub(super) is_terminated: bool,
     /// What its volatile disk has lost in the power failure that precedes its kill.
@@ -76,7 +76,7 @@ impl NodeProcess {
         }
     }
 
-    pub(super) fn is_running(&self) -> bool {
+    pub(crate) fn is_running(&self) -> bool {
         !self.is_paused && !self.is_killed
     }
 }
@@ -86,7 +86,7 @@ impl Node {
         Self { id, ..Self::default() }
     }
 
-    pub(super) fn process(&self) -> Option<&NodeProcess> {
+    pub(crate) fn process(&self) -> Option<&NodeProcess> {
         match &self.lifecycle {
             Lifecycle::Up(process) => Some(process),
             _ => None,
@@ -100,7 +100,7 @@ impl Node {
         }
     }
 
-    pub(super) fn is_up(&self) -> bool {
+    pub(crate) fn is_up(&self) -> bool {
         self.process().is_some()
     }
 }

@@ -29,7 +29,7 @@ const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The failure of a command.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum CommandError {
+pub(crate) enum CommandError {
     #[error(transparent)]
     Start(#[from] WorldError),
     #[error(transparent)]
@@ -45,26 +45,26 @@ pub(super) enum CommandError {
 }
 
 /// One run of a command.
-pub(super) struct Invocation<'a> {
+pub(crate) struct Invocation<'a> {
     pub(super) file: &'a SystemFile,
     pub(super) command: &'a Template,
-    pub(super) values: Values,
+    pub(crate) values: Values,
     /// The node on which it runs. Without one, it runs on this machine.
     pub(super) node: Option<NodeId>,
     pub(super) log: PathBuf,
-    pub(super) limits: CommandLimits,
+    pub(crate) limits: CommandLimits,
     /// True if processes that it leaves behind continue to run.
-    pub(super) leaves_others: bool,
+    pub(crate) leaves_others: bool,
     /// True if it undoes a fault.
-    pub(super) is_cleanup: bool,
+    pub(crate) is_cleanup: bool,
 }
 
 /// A failure that waiting cannot fix, such as a missing program.
 #[derive(Clone, Debug)]
-pub(super) struct FatalError {
-    pub(super) node: NodeId,
-    pub(super) reason: String,
-    pub(super) log: PathBuf,
+pub(crate) struct FatalError {
+    pub(crate) node: NodeId,
+    pub(crate) reason: String,
+    pub(crate) log: PathBuf,
 }
 
 impl From<FatalError> for WorldError {
@@ -80,16 +80,16 @@ impl From<FatalError> for WorldError {
 
 /// Runs commands on the nodes' hosts or on this machine.
 #[derive(Debug)]
-pub(super) struct CommandRunner {
-    pub(super) launcher: Arc<Launcher>,
+pub(crate) struct CommandRunner {
+    pub(crate) launcher: Arc<Launcher>,
     /// Starts the commands that belong to no started node.
     spawner: Arc<Spawner>,
     /// The first fatal error of a command or a client. It ends the start of the cluster early.
-    pub(super) fatal: OnceLock<FatalError>,
+    pub(crate) fatal: OnceLock<FatalError>,
 }
 
 impl CommandRunner {
-    pub(super) fn new(launcher: Arc<Launcher>, spawner: Arc<Spawner>) -> Self {
+    pub(crate) fn new(launcher: Arc<Launcher>, spawner: Arc<Spawner>) -> Self {
         Self {
             launcher,
             spawner,
@@ -97,12 +97,12 @@ impl CommandRunner {
         }
     }
 
-    pub(super) fn layout(&self) -> &Layout {
+    pub(crate) fn layout(&self) -> &Layout {
         &self.launcher.layout
     }
 
     /// Returns the usual invocation of a command on a node.
-    pub(super) fn invocation_on_node<'a>(
+    pub(crate) fn invocation_on_node<'a>(
         &self,
         file: &'a SystemFile,
         command: &'a Template,
@@ -125,7 +125,7 @@ impl CommandRunner {
     }
 
     /// Runs a command to its end, and returns the beginning of its output.
-    pub(super) async fn run(&self, call: Invocation<'_>) -> Result<String, CommandError> {
+    pub(crate) async fn run(&self, call: Invocation<'_>) -> Result<String, CommandError> {
         // The command that undoes a fault must run even after a conflict.
         if !call.is_cleanup {
             self.launcher.ports.check_all().await?;
@@ -165,7 +165,7 @@ impl CommandRunner {
         Err(error)
     }
 
-    pub(super) fn set_fatal(&self, node: NodeId, error: &impl ToString, log: PathBuf) {
+    pub(crate) fn set_fatal(&self, node: NodeId, error: &impl ToString, log: PathBuf) {
         self.fatal.get_or_init(|| FatalError {
             node,
             reason: error.to_string(),
@@ -196,7 +196,7 @@ impl CommandRunner {
     }
 
     /// Runs the system's build command, if its file has one.
-    pub(super) async fn run_build_command(&self) -> Result<(), WorldError> {
+    pub(crate) async fn run_build_command(&self) -> Result<(), WorldError> {
         let layout = self.layout();
         let Some((file, build)) = layout.system_file().and_then(|file| Some((file, file.build.as_ref()?))) else {
             return Ok(());
@@ -219,7 +219,7 @@ impl CommandRunner {
 
     /// Prepares the empty data directory of a node: writes its files and runs `init`. No volatile disk is mounted yet,
     /// so all of it is durable.
-    pub(super) async fn prepare_node(&self, file: &SystemFile, node: NodeId) -> Result<(), WorldError> {
+    pub(crate) async fn prepare_node(&self, file: &SystemFile, node: NodeId) -> Result<(), WorldError> {
         self.launcher.ports.claim(node)?;
 
         let layout = self.layout();
@@ -233,7 +233,7 @@ impl CommandRunner {
     }
 
     /// Runs a command of the key `init` or `setup`.
-    pub(super) async fn run_step(
+    pub(crate) async fn run_step(
         &self,
         file: &SystemFile,
         key: &str,
@@ -250,7 +250,7 @@ impl CommandRunner {
 }
 
 /// Returns the launch of a command line.
-pub(super) fn launch_from_argv(words: Vec<OsString>, log: &Path) -> Launch {
+pub(crate) fn launch_from_argv(words: Vec<OsString>, log: &Path) -> Launch {
     let mut words = words.into_iter();
     Launch {
         program: words.next().unwrap_or_default().into(),

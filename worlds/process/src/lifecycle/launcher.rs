@@ -19,18 +19,18 @@ use crate::system::template::{Place, Values};
 
 /// The hosts of a cluster, and the command lines for them.
 #[derive(Debug)]
-pub(super) struct Launcher {
-    pub(super) layout: Arc<Layout>,
+pub(crate) struct Launcher {
+    pub(crate) layout: Arc<Layout>,
     hosts: BTreeMap<NodeId, Box<dyn Host>>,
-    pub(super) ports: Arc<PortGuard>,
-    pub(super) stops: Arc<StopWindows>,
+    pub(crate) ports: Arc<PortGuard>,
+    pub(crate) stops: Arc<StopWindows>,
     etcd_flags: Vec<String>,
     workload: Option<String>,
 }
 
 impl Launcher {
     /// Creates a launcher with one host for each node, in order.
-    pub(super) fn new(
+    pub(crate) fn new(
         layout: Arc<Layout>,
         hosts: Vec<Box<dyn Host>>,
         etcd_flags: Vec<String>,
@@ -55,7 +55,7 @@ impl Launcher {
     }
 
     /// Returns true if every host allows the fault, or if the system file injects it with commands of its own.
-    pub(super) fn supports(&self, fault: FaultKind) -> bool {
+    pub(crate) fn supports(&self, fault: FaultKind) -> bool {
         let is_replaced = self
             .layout
             .system_file()
@@ -63,7 +63,7 @@ impl Launcher {
         is_replaced || self.hosts.values().all(|host| host.lacks(fault).is_none())
     }
 
-    pub(super) fn mark_ready(&self) {
+    pub(crate) fn mark_ready(&self) {
         self.hosts.values().for_each(|host| host.mark_ready());
     }
 
@@ -206,7 +206,7 @@ impl Launcher {
     }
 
     /// Returns the node that has this name, address or URL, unless several have it.
-    pub(super) fn node_named(&self, text: &str) -> Option<NodeId> {
+    pub(crate) fn node_named(&self, text: &str) -> Option<NodeId> {
         let file = self.layout.system_file()?;
         let nodes = Vec::from_iter(
             self.layout
@@ -235,7 +235,7 @@ impl Launcher {
     }
 
     /// Returns the values of the placeholders in the system file for a node.
-    pub(super) fn placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
+    pub(crate) fn placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let members: BTreeSet<NodeId> = self.layout.members().into_iter().chain([node]).collect();
         let members = members
             .into_iter()
@@ -244,7 +244,7 @@ impl Launcher {
     }
 
     /// Like [`Launcher::placeholder_values`], without the placeholders that list the members.
-    pub(super) fn node_placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
+    pub(crate) fn node_placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let layout = &self.layout;
         let role = layout.details.roles.name_of(node);
         let clients = layout.nodes.iter().map(|&node| (node, layout.client_address(node)));
@@ -280,7 +280,7 @@ fn shared_ports(layout: &Layout, node: NodeId, host: &dyn Host) -> Option<NodePo
 }
 
 /// Returns the command and the files of a role's nodes.
-pub(super) fn node_command<'a>(file: &'a SystemFile, role: &'a Role) -> Result<&'a NodeCommand, WorldError> {
+pub(crate) fn node_command<'a>(file: &'a SystemFile, role: &'a Role) -> Result<&'a NodeCommand, WorldError> {
     match (&role.node, &file.nodes) {
         (Some(node), _) | (None, Nodes::Started(node)) => Ok(node),
         (None, Nodes::Running(_)) => Err(WorldError::Closed),

@@ -16,10 +16,10 @@ use tribunal_history::evidence::MAGIC;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
 use tribunal_world::recorder::ClusterRecorder;
 
-use super::disks::PowerLoss;
 use super::launcher::Launcher;
 use super::node::{Lifecycle, Node, NodeProcess, UnexpectedExit};
 use super::port_in_use::{REUSE_ADDRESS, is_port_in_use};
+use super::power::PowerLoss;
 use crate::hosts::host::RunningProgram;
 use crate::hosts::links::ClusterNetwork;
 use crate::support::error::WorldError;
@@ -50,11 +50,11 @@ const CAUSE_BYTES_MAX: u64 = 256 << 10;
 const REJECTION_WINDOW: Duration = Duration::from_secs(2);
 
 /// The owner of the nodes' processes.
-pub(super) struct Supervisor {
-    pub(super) layout: Arc<Layout>,
-    pub(super) launcher: Arc<Launcher>,
-    pub(super) network: ClusterNetwork,
-    pub(super) harness: Harness,
+pub(crate) struct Supervisor {
+    pub(crate) layout: Arc<Layout>,
+    pub(crate) launcher: Arc<Launcher>,
+    pub(crate) network: ClusterNetwork,
+    pub(crate) harness: Harness,
     recorder: Arc<dyn ClusterRecorder>,
     /// Other locks of the cluster may be taken while this one is held, but never the other way around.
     table: Mutex<NodeTable>,
@@ -62,41 +62,41 @@ pub(super) struct Supervisor {
 
 /// The states of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct NodeTable {
+pub(crate) struct NodeTable {
     nodes: BTreeMap<NodeId, Node>,
     exits: Vec<UnexpectedExit>,
-    pub(super) crashes: Vec<NodeExit>,
-    pub(super) power_losses: Vec<PowerLoss>,
+    pub(crate) crashes: Vec<NodeExit>,
+    pub(crate) power_losses: Vec<PowerLoss>,
     /// Describes the first of those exits that the simulated disk has caused.
-    pub(super) exit_caused_by_disk: Option<String>,
+    pub(crate) exit_caused_by_disk: Option<String>,
     /// The node that was restarted last, if any.
-    pub(super) restarted: Option<NodeId>,
+    pub(crate) restarted: Option<NodeId>,
     /// True while a trigger waits for the nemesis, which then does not wait for restarted nodes.
-    pub(super) is_hurried: bool,
+    pub(crate) is_hurried: bool,
     /// True once the shutdown has begun. Nothing is started or recorded from then on.
-    pub(super) is_closed: bool,
+    pub(crate) is_closed: bool,
 }
 
 impl NodeTable {
     /// Returns a node of this cluster; panics if there is none with this id.
-    pub(super) fn node(&mut self, id: NodeId) -> &mut Node {
+    pub(crate) fn node(&mut self, id: NodeId) -> &mut Node {
         let node = self.nodes.get_mut(&id);
         node.unwrap_or_else(|| panic!("{id} is not a node of this cluster"))
     }
 
-    pub(super) fn nodes(&self) -> impl Iterator<Item = &Node> {
+    pub(crate) fn nodes(&self) -> impl Iterator<Item = &Node> {
         self.nodes.values()
     }
 
     /// Returns those of `nodes` that are up with a process for which `is_wanted` holds.
-    pub(super) fn filter_up_nodes(&self, nodes: &[NodeId], is_wanted: impl Fn(&NodeProcess) -> bool) -> Vec<NodeId> {
+    pub(crate) fn filter_up_nodes(&self, nodes: &[NodeId], is_wanted: impl Fn(&NodeProcess) -> bool) -> Vec<NodeId> {
         let is_selected = |id: &NodeId| self.nodes[id].process().is_some_and(&is_wanted);
         nodes.iter().copied().filter(is_selected).collect()
     }
 
     /// Signals those of `nodes` that are up, as close together as one thread can, and calls `mark` for each. Returns
     /// the nodes that got the signal.
-    pub(super) fn signal(
+    pub(crate) fn signal(
         &mut self,
         nodes: &[NodeId],
         signal: Signal,
@@ -129,7 +129,7 @@ impl fmt::Debug for Supervisor {
 }
 
 impl Supervisor {
-    pub(super) fn new(launcher: Arc<Launcher>, network: ClusterNetwork, recorder: Arc<dyn ClusterRecorder>) -> Self {
+    pub(crate) fn new(launcher: Arc<Launcher>, network: ClusterNetwork, recorder: Arc<dyn ClusterRecorder>) -> Self {
         let layout = Arc::clone(&launcher.layout);
         let table = NodeTable {
             nodes: layout.nodes.iter().map(|&id| (id, Node::new(id))).collect(),
@@ -145,12 +145,12 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn lock(&self) -> MutexGuard<'_, NodeTable> {
+    pub(crate) fn lock(&self) -> MutexGuard<'_, NodeTable> {
         lock(&self.table)
     }
 
     /// Like [`Supervisor::lock`], and first reaps the nodes that have exited.
-    pub(super) fn lock_and_reap(&self) -> MutexGuard<'_, NodeTable> {
+    pub(crate) fn lock_and_reap(&self) -> MutexGuard<'_, NodeTable> {
         let mut table = self.lock();
         let is_closed = table.is_closed;
         let (exits, crashes): (Vec<_>, Vec<_>) = table
@@ -262,12 +262,12 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
+    pub(crate) fn unexpected_exits(&self) -> Vec<UnexpectedExit> {
         self.lock_and_reap().exits.clone()
     }
 
     /// Returns the program of a node that is up.
-    pub(super) fn program(&self, node: NodeId) -> Option<Arc<dyn RunningProgram>> {
+    pub(crate) fn program(&self, node: NodeId) -> Option<Arc<dyn RunningProgram>> {
         self.lock()
             .node(node)
             .process()
@@ -275,12 +275,12 @@ impl Supervisor {
     }
 
     /// Returns true if a node is ready, and none of our faults keeps the others from reaching it.
-    pub(super) fn is_reachable(&self, node: NodeId) -> bool {
+    pub(crate) fn is_reachable(&self, node: NodeId) -> bool {
         let is_serving = |process: &NodeProcess| process.is_ready && process.is_running();
         self.lock().node(node).process().is_some_and(is_serving) && !self.network.is_isolated(node)
     }
 
-    pub(super) fn cpu_time(&self) -> io::Result<Duration> {
+    pub(crate) fn cpu_time(&self) -> io::Result<Duration> {
         let roots: Vec<_> = self
             .lock()
             .nodes()
@@ -295,7 +295,7 @@ impl Supervisor {
         Ok(sum)
     }
 
-    pub(super) fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
+    pub(crate) fn thread_times(&self) -> BTreeMap<(NodeId, u32), ThreadTimes> {
         let root = |node: &Node| Some((node.id, node.process()?.program.root()?));
         let roots: Vec<_> = self.lock().nodes().filter_map(root).collect();
         let mut all = BTreeMap::new();
@@ -316,14 +316,14 @@ impl Supervisor {
         }
     }
 
-    pub(super) fn record_leader(&self, table: &NodeTable, node: NodeId, term: Term) {
+    pub(crate) fn record_leader(&self, table: &NodeTable, node: NodeId, term: Term) {
         if !table.is_closed {
             self.recorder.leader(node, term);
         }
     }
 
     /// Records the status of a process, unless it has ended since it was asked.
-    pub(super) fn record_status(&self, id: NodeId, incarnation: Incarnation, status: &Status) {
+    pub(crate) fn record_status(&self, id: NodeId, incarnation: Incarnation, status: &Status) {
         let mut table = self.lock();
         let is_current = table.node(id).incarnation == incarnation && table.node(id).is_up();
         if !table.is_closed && (is_current || self.layout.config.system.is_running()) {
@@ -332,7 +332,7 @@ impl Supervisor {
     }
 
     /// Records the first response of a node's current incarnation.
-    pub(super) fn set_ready(&self, table: &mut NodeTable, id: NodeId) {
+    pub(crate) fn set_ready(&self, table: &mut NodeTable, id: NodeId) {
         if let Some(process) = table.node(id).process_mut().filter(|process| !process.is_ready) {
             process.is_ready = true;
             self.record_node_state(table, id, NodeState::Ready);
@@ -340,7 +340,7 @@ impl Supervisor {
     }
 
     /// Starts the next incarnation of a node, unless it is up.
-    pub(super) fn start(&self, table: &mut NodeTable, id: NodeId) -> Result<(), WorldError> {
+    pub(crate) fn start(&self, table: &mut NodeTable, id: NodeId) -> Result<(), WorldError> {
         if table.is_closed {
             return Err(WorldError::Closed);
         }
@@ -367,7 +367,7 @@ impl Supervisor {
     }
 
     /// Starts those of `nodes` that are down because of a fault. With `also_crashed`, it starts all that are down.
-    pub(super) fn restart(&self, nodes: &[NodeId], also_crashed: bool) -> Result<(), WorldError> {
+    pub(crate) fn restart(&self, nodes: &[NodeId], also_crashed: bool) -> Result<(), WorldError> {
         let mut table = self.lock_and_reap();
         let mut result = Ok(());
         for &id in nodes {
@@ -382,7 +382,7 @@ impl Supervisor {
     }
 
     /// Sends SIGSTOP to those of `nodes` that are up, and returns them.
-    pub(super) fn pause(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+    pub(crate) fn pause(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
         let mut table = self.lock_and_reap();
         let paused = table.signal(nodes, Signal::SIGSTOP, |process| process.is_paused = true)?;
         for &node in &paused {
@@ -391,7 +391,7 @@ impl Supervisor {
         Ok(paused)
     }
 
-    pub(super) fn resume(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+    pub(crate) fn resume(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
         let mut table = self.lock_and_reap();
         let paused = table.filter_up_nodes(nodes, |process| process.is_paused);
         for node in table.signal(&paused, Signal::SIGCONT, |process| process.is_paused = false)? {
@@ -401,10 +401,10 @@ impl Supervisor {
     }
 
     /// Kills those of `nodes` that are up, and returns them once they have been reaped.
-    pub(super) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
+    pub(crate) async fn kill(&self, nodes: &[NodeId]) -> Result<Vec<NodeId>, WorldError> {
         let _window = self.launcher.stops.open_for_scope(nodes);
         nodes.iter().for_each(|node| self.launcher.ports.mark_stopping(*node));
-        super::disks::cut_power(self, nodes).await;
+        super::power::cut_power(self, nodes).await;
         let killed = self
             .lock_and_reap()
             .signal(nodes, Signal::SIGKILL, |process| process.is_killed = true)?;
@@ -413,7 +413,7 @@ impl Supervisor {
     }
 
     /// Waits until those of `nodes` that were killed have been reaped.
-    pub(super) async fn wait_until_reaped(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+    pub(crate) async fn wait_until_reaped(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
         let survivor = || {
             self.lock_and_reap()
                 .filter_up_nodes(nodes, |process| process.is_killed)
@@ -432,7 +432,7 @@ impl Supervisor {
     }
 
     /// Terminates a node, or kills it if that takes too long. Returns the time that it took to exit.
-    pub(super) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
+    pub(crate) async fn terminate(&self, node: NodeId) -> Result<Duration, WorldError> {
         let began = Instant::now();
         let _window = self.launcher.stops.open_for_scope(&[node]);
         self.launcher.ports.mark_stopping(node);
@@ -448,7 +448,7 @@ impl Supervisor {
 
     /// Terminates a node and starts it again. Returns the time that it took to exit, or `None` if its member was
     /// removed in the meantime, since it then stays down.
-    pub(super) async fn restart_gracefully(&self, node: NodeId) -> Result<Option<Duration>, WorldError> {
+    pub(crate) async fn restart_gracefully(&self, node: NodeId) -> Result<Option<Duration>, WorldError> {
         let took = self.terminate(node).await?;
         {
             let mut table = self.lock();
@@ -463,7 +463,7 @@ impl Supervisor {
     }
 
     /// Waits a while for a node that is starting, and returns whether it is ready.
-    pub(super) async fn wait_until_serving(&self, node: NodeId) -> bool {
+    pub(crate) async fn wait_until_serving(&self, node: NodeId) -> bool {
         let is_ready = || self.lock().node(node).process().map(|process| process.is_ready);
         wait_until(SERVE_TIMEOUT, || is_ready() != Some(false)).await;
         is_ready() == Some(true)
@@ -471,7 +471,7 @@ impl Supervisor {
 
     /// Waits a while for restarted nodes of a system file. Runtimes such as the JVM start slowly, and a fault on a node
     /// that is still starting has no visible effect.
-    pub(super) async fn wait_for_slow_starts(&self, nodes: &[NodeId]) {
+    pub(crate) async fn wait_for_slow_starts(&self, nodes: &[NodeId]) {
         let is_over = || {
             let table = self.lock_and_reap();
             table.is_hurried
@@ -485,7 +485,7 @@ impl Supervisor {
     }
 
     /// Stops a node whose member was removed, and deletes its data. Only [`Supervisor::start_new_member`] starts it again.
-    pub(super) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
+    pub(crate) async fn wipe(&self, id: NodeId) -> Result<(), WorldError> {
         self.kill(&[id]).await?;
         let mut table = self.lock();
         let node = table.node(id);
@@ -496,7 +496,7 @@ impl Supervisor {
     }
 
     /// Starts a new member on a node without data.
-    pub(super) fn start_new_member(&self, id: NodeId) -> Result<(), WorldError> {
+    pub(crate) fn start_new_member(&self, id: NodeId) -> Result<(), WorldError> {
         let mut table = self.lock();
         if table.node(id).is_up() {
             return Ok(());
@@ -507,7 +507,7 @@ impl Supervisor {
     }
 
     /// Heals the links, sends SIGTERM to every node, and waits at most `timeout` for them to exit.
-    pub(super) async fn terminate_all(&self, timeout: Duration) {
+    pub(crate) async fn terminate_all(&self, timeout: Duration) {
         self.lock().is_closed = true;
         self.network.heal_all();
         // A node that cannot be signaled is killed afterwards.
@@ -519,7 +519,7 @@ impl Supervisor {
     }
 
     /// Kills and reaps all remaining nodes, and closes the hosts and the network. It needs no async runtime.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.lock().is_closed = true;
         let deadline = Instant::now() + REAP_TIMEOUT;
         // Closing a host also stops a node that cannot be signaled.

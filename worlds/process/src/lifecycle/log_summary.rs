@@ -21,7 +21,7 @@ const SEARCHED_BYTES: u64 = 1 << 20;
 
 /// Returns the lines of a log that report a problem, each kind once, and its last lines. If no line looks like a report,
 /// it returns more of the last ones.
-pub(super) fn log_summary(log: &Path) -> String {
+pub(crate) fn log_summary(log: &Path) -> String {
     let text = read_tail(log, SEARCHED_BYTES);
     let lines: Vec<&str> = text.lines().filter(|line| !line.trim().is_empty()).collect();
     let mut kinds = BTreeSet::new();
