@@ -13,23 +13,22 @@
     reason = "processes, sockets and their timeouts are this world's own; no code under simulation is here"
 )]
 
-pub mod client;
+mod clients;
 pub mod cluster;
-mod declared;
 mod hosts;
 mod lifecycle;
 pub mod logs;
-pub mod messages;
 mod support;
 pub mod system;
 mod world;
 
-pub use client::TonicClient;
+pub use clients::client::TonicClient;
+pub use clients::messages::{MessageClient, ProtocolErrors};
+pub use clients::{client, messages};
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
 pub use hosts::link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use hosts::network::NetworkMode;
 pub use hosts::{compose, link, network, ssh};
-pub use messages::{MessageClient, ProtocolErrors};
 pub use support::addresses::Addresses;
 pub use support::children::{
     CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,
@@ -49,6 +48,6 @@ pub use world::{ProcessClient, ProcessWorld};
 #[cfg(not(without_aliases))]
 #[doc(hidden)]
 pub use {
-    hosts::link::Blocked, hosts::link::Terms, messages::Troubles, support::children::Ending,
+    clients::messages::Troubles, hosts::link::Blocked, hosts::link::Terms, support::children::Ending,
     support::children::Surroundings,
 };

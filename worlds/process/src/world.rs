@@ -8,9 +8,9 @@ use std::time::Duration;
 use tribunal_history::NodeId;
 use tribunal_workload::{Call, Client, Exchange, Failure, FaultyClient, Lie, Response, Service, ServiceResponse};
 
-use crate::client::TonicClient;
+use crate::clients::client::TonicClient;
+use crate::clients::messages::MessageClient;
 use crate::cluster::{Cluster, ClusterTarget};
-use crate::messages::MessageClient;
 use crate::support::env::ToolEnv;
 use tribunal_world::{TaskLost, World};
 

@@ -19,7 +19,7 @@ use tribunal_nemesis::Effect;
 use tribunal_workload::Failure;
 
 use super::monitor::Monitor;
-use crate::client::{catch_panics, status_to_failure};
+use crate::clients::client::{catch_panics, status_to_failure};
 use crate::lifecycle::supervisor::Supervisor;
 use crate::support::active_faults::ActiveFaults;
 use crate::support::env::{ToolEnv, ToolRuntime};

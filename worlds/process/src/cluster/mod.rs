@@ -20,7 +20,6 @@
 pub mod observer;
 
 mod admin;
-mod clients;
 mod clocks;
 mod command_faults;
 mod damage;
@@ -58,7 +57,6 @@ use tribunal_history::{MemberId, NodeId};
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
 
-use self::clients::ClientFactory;
 pub use self::disks::try_own_disks;
 use self::monitor::Monitor;
 use self::probes::ProbeRunner;
@@ -67,7 +65,9 @@ pub use self::single_node::SingleNode;
 pub use self::start_options::StartOptions;
 pub use self::status::NodeStatus;
 pub use self::target::ClusterTarget;
-use crate::client::TonicClient;
+use crate::clients::client::TonicClient;
+use crate::clients::factory::ClientFactory;
+use crate::clients::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::hosts::links::ClusterNetwork;
 use crate::hosts::network::{ClientPartitions, Dialer};
 use crate::hosts::{host, open_deployment};
@@ -77,7 +77,6 @@ pub use crate::lifecycle::node::UnexpectedExit;
 #[doc(hidden)]
 pub use crate::lifecycle::power::PowerLoss;
 use crate::lifecycle::supervisor::Supervisor;
-use crate::messages::{KnownLeader, MessageClient, ProtocolErrors};
 use crate::support::children::Spawner;
 use crate::support::error::WorldError;
 use crate::support::harness::Harness;

@@ -15,9 +15,9 @@ use serde_json::Value;
 use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 
-use super::clients::ClientFactory;
+use crate::clients::factory::ClientFactory;
+use crate::clients::messages::MessageClient;
 use crate::lifecycle::commands::{CommandError, CommandRunner};
-use crate::messages::MessageClient;
 use crate::support::harness::Harness;
 use crate::support::lock;
 use crate::support::status_fields::{FieldError, LeaderAnswer, item_to_text, json_to_text, parse_leader, parse_status};

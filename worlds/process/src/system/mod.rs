@@ -2,6 +2,7 @@
 //! cluster that runs it.
 
 pub(crate) mod config;
+pub(crate) mod declared;
 mod etcd;
 pub mod file;
 #[doc(hidden)]

@@ -14,7 +14,7 @@ use tribunal_workload::{Function, MORE_WORKLOADS, Workload};
 use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
 use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
-use crate::declared::{
+use crate::system::declared::{
     ClientDeclaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest, StatusTable, TlsTable,
 };
 use crate::system::template::{Template, Values};

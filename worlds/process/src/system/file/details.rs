@@ -42,7 +42,7 @@ pub struct Details {
     /// The built-in client, unless it is that of etcd.
     pub api: Option<super::ApiSettings>,
     /// The client that the file declares.
-    pub(crate) declared: Option<std::sync::Arc<crate::declared::ClientDeclaration>>,
+    pub(crate) declared: Option<std::sync::Arc<crate::system::declared::ClientDeclaration>>,
     /// The value of `client.workload`.
     pub(super) default_workload: Option<String>,
     /// The functions that the client supports for the workloads that [`SystemFile::functions`] has no key for.

@@ -9,7 +9,8 @@ use hyper::{HeaderMap, Method};
 use tribunal_clients::net::http::RESPONSE_BYTES_MAX;
 use tribunal_maelstrom::excerpt;
 
-use super::wire::{Response, Status, WireError};
+use super::wire::WireError;
+use crate::system::declared::response::{Response, Status};
 
 pub(super) fn decode_response(method: &Method, message: hyper::Response<Bytes>) -> Result<Response, WireError> {
     let (head, mut body) = message.into_parts();

@@ -7,34 +7,23 @@
 //! register.write = { send = "PUT /keys/{key}", body = "{value}", ok = 204 }
 //! ```
 //!
-//! A wrong definite result would cause a false violation, so the client assumes nothing. An operation succeeded or
-//! failed only if a rule says so, or if its request was never sent. Everything else is indeterminate. A request is sent
-//! a second time only after a `redirect`, which the file declares to have no effect.
+//! This module checks the declaration. `clients/declared/` sends the requests.
 
-mod advice;
-mod client;
 mod errors;
-mod function;
-mod http;
-mod redirect;
-mod request;
-mod resp;
+pub(crate) mod function;
+pub(crate) mod request;
+pub(crate) mod response;
 mod rule;
 mod status;
 mod table;
-mod template;
-#[cfg(test)]
-mod tests;
-mod value;
-mod versions;
-mod wire;
+pub(crate) mod template;
+pub(crate) mod value;
 
 use std::collections::BTreeSet;
 
 use regex_lite::Regex;
 use tribunal_clients::net::TlsOptions;
 
-pub(crate) use self::client::{DeclaredClient, DeclaredCluster, NodeEndpoint};
 use self::function::DeclaredFunction;
 pub(crate) use self::request::Headers;
 use self::request::RequestTemplate;
@@ -71,17 +60,17 @@ impl Protocol {
 #[derive(Debug)]
 pub(crate) struct ClientDeclaration {
     pub(crate) protocol: Protocol,
-    functions: Vec<DeclaredFunction>,
-    status_fields: FieldRules,
-    tls: Option<TlsOptions>,
+    pub(crate) functions: Vec<DeclaredFunction>,
+    pub(crate) status_fields: FieldRules,
+    pub(crate) tls: Option<TlsOptions>,
     /// The name in the nodes' certificates, unless it is their address.
-    server_name: Option<TextTemplate>,
+    pub(crate) server_name: Option<TextTemplate>,
     /// The store's own name for a node.
-    node_id: Option<TextTemplate>,
+    pub(crate) node_id: Option<TextTemplate>,
     /// Matches the lines that are not responses.
-    ignore: Option<Regex>,
+    pub(crate) ignore: Option<Regex>,
     /// The commands with which each connection begins.
-    on_connect: Vec<RequestTemplate>,
+    pub(crate) on_connect: Vec<RequestTemplate>,
 }
 
 impl ClientDeclaration {
@@ -98,7 +87,7 @@ impl ClientDeclaration {
     }
 
     /// Returns a function of a workload. Without a workload, returns the first one with this name.
-    fn find_function(&self, workload: Option<&str>, name: &str) -> Option<&DeclaredFunction> {
+    pub(crate) fn find_function(&self, workload: Option<&str>, name: &str) -> Option<&DeclaredFunction> {
         self.functions.iter().find(|function| {
             let signature = function.signature;
             signature.name == name && (workload.is_none() || workload == signature.workload)

@@ -5,8 +5,8 @@ use hyper::header::{CONTENT_LENGTH, CONTENT_TYPE, LOCATION};
 use hyper::{Method, Uri};
 use tribunal_history::NodeId;
 
-use super::request::Request;
-use super::wire::{Response, Status};
+use crate::system::declared::request::Request;
+use crate::system::declared::response::{Response, Status};
 
 /// One destination of an operation's request.
 #[derive(Clone, Debug, PartialEq, Eq)]

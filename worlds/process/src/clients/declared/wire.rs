@@ -1,12 +1,10 @@
 //! Sends a request and reads its response, in bounded memory.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{fmt, io};
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
-use hyper::HeaderMap;
-use hyper::header::{HeaderName, LOCATION};
 use regex_lite::Regex;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tribunal_clients::net::Stream;
@@ -16,31 +14,9 @@ use tribunal_maelstrom::excerpt;
 use tribunal_workload::Failure;
 
 use super::http::decode_response;
-use super::request::Request;
 use super::resp::{PUSH, encode_command, parse_reply};
-
-/// Maximum number of characters of a response in a message.
-const SHOWN_CHARS_MAX: usize = 300;
-
-/// What the protocol says about a response.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
-    Http(u16),
-    RespError,
-    /// A line, or a response of Redis' protocol that is not an error.
-    Plain,
-}
-
-/// A response, as rules see it.
-#[derive(Clone, Debug)]
-pub(super) struct Response {
-    pub status: Status,
-    /// The body or the line, without white space around it.
-    pub text: String,
-    pub headers: HeaderMap,
-    /// True if only the end of the connection has ended the body, and a kill could explain that.
-    pub may_be_cut: bool,
-}
+use crate::system::declared::request::Request;
+use crate::system::declared::response::{Response, Status};
 
 /// The reason why a request that may have been sent has no response.
 #[derive(Debug, thiserror::Error)]
@@ -210,41 +186,5 @@ fn connection_closed_error(received: &[u8]) -> WireError {
         WireError::Closed
     } else {
         WireError::Incomplete(excerpt(received))
-    }
-}
-
-impl Response {
-    pub(super) fn new(status: Status, text: &str) -> Self {
-        Self {
-            status,
-            text: text.trim().to_owned(),
-            headers: HeaderMap::new(),
-            may_be_cut: false,
-        }
-    }
-
-    pub(super) fn header(&self, name: &HeaderName) -> Option<String> {
-        Some(String::from_utf8_lossy(self.headers.get(name)?.as_bytes()).into_owned())
-    }
-}
-
-impl fmt::Display for Response {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let printable = self.text.chars().map(|c| if c.is_control() { ' ' } else { c });
-        let mut text: String = printable.take(SHOWN_CHARS_MAX).collect();
-        if self.text.chars().nth(SHOWN_CHARS_MAX).is_some() {
-            text.push('…');
-        }
-
-        match (self.status, self.header(&LOCATION)) {
-            (Status::Http(status @ 300..=399), Some(location)) => {
-                write!(f, "{status} to {}", excerpt(location.as_bytes()))
-            }
-            (Status::Http(status), _) if text.is_empty() => write!(f, "{status}"),
-            (Status::Http(status), _) => write!(f, "{status} {text}"),
-            (Status::RespError, _) => write!(f, "(error) {text}"),
-            (Status::Plain, _) if text.is_empty() => f.write_str("(empty)"),
-            (Status::Plain, _) => f.write_str(&text),
-        }
     }
 }

@@ -19,7 +19,7 @@ use tribunal_history::NodeId;
 use tribunal_maelstrom::{Body, ErrorCode};
 use tribunal_workload::{Call, Client, Exchange, Failure, Response};
 
-use crate::declared::DeclaredClient;
+use crate::clients::declared::DeclaredClient;
 
 /// Maximum number of different errors; further ones are only counted.
 const PROTOCOL_ERRORS_MAX: usize = 20;

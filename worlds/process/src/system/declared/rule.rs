@@ -8,9 +8,9 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::Deserialize;
 
 use super::Protocol;
+use super::response::{Response, Status};
 use super::template::{Arguments, Escaping, TextTemplate};
 use super::value::{Selection, json_to_text, parse_document};
-use super::wire::{Response, Status};
 use crate::system::file::Spanned;
 use crate::system::file::error::{SpannedError, unknown_name_message};
 
@@ -35,7 +35,7 @@ impl JsonSchema for RuleValue {
 
 /// Conditions that a response must all meet.
 #[derive(Clone, Debug, Default)]
-pub(super) struct ResponseRule {
+pub(crate) struct ResponseRule {
     status: Option<u16>,
     /// Selects a header in place of the body.
     header: Option<HeaderName>,

@@ -15,16 +15,17 @@ use tribunal_history::{CauseCode, NodeId};
 use tribunal_maelstrom::{Body, ErrorCode, excerpt};
 use tribunal_workload::{Exchange, Failure};
 
-use super::ClientDeclaration;
 use super::advice::SentRequest;
-use super::function::{DeclaredFunction, OutputKind, RuleKind};
 use super::redirect::Hop;
-use super::request::Request;
-use super::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
-use super::value::{Selection, integer_or_text, json_to_text};
 use super::versions::{KnownVersions, VersionedRead};
-use super::wire::{Connection, Response, Status, SurplusReplies, WireError, exchange_resp};
+use super::wire::{Connection, SurplusReplies, WireError, exchange_resp};
 use crate::lifecycle::stop_windows::StopWindows;
+use crate::system::declared::ClientDeclaration;
+use crate::system::declared::function::{DeclaredFunction, OutputKind, RuleKind};
+use crate::system::declared::request::Request;
+use crate::system::declared::response::{Response, Status};
+use crate::system::declared::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
+use crate::system::declared::value::{Selection, integer_or_text, json_to_text};
 use crate::system::template::Values;
 
 /// Maximum number of exchanges that are kept for `tribunal doctor`.

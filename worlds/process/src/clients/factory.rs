@@ -5,31 +5,31 @@ use std::sync::Arc;
 use tribunal_clients::{BuiltInClient, ClientError, Dial, Endpoint};
 use tribunal_history::NodeId;
 
-use crate::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
-use crate::hosts::network::{Dialer, NetworkHost};
-use crate::lifecycle::commands::launch_from_argv;
-use crate::lifecycle::launcher::Launcher;
-use crate::messages::{
+use crate::clients::declared::{DeclaredClient, DeclaredCluster, NodeEndpoint};
+use crate::clients::messages::{
     BuiltInConnection, ClientProcessConfig, CommandClient, KnownLeader, MessageClient, Padding, ProtocolErrors,
     Transport,
 };
+use crate::hosts::network::{Dialer, NetworkHost};
+use crate::lifecycle::commands::launch_from_argv;
+use crate::lifecycle::launcher::Launcher;
 use crate::support::children::Spawner;
 use crate::system::file::{ClientKind, Route};
 
 /// Creates the clients of a system whose clients use messages.
 #[derive(Debug)]
-pub(super) struct ClientFactory {
-    pub(super) launcher: Arc<Launcher>,
-    pub(super) spawner: Arc<Spawner>,
-    pub(super) dialer: Dialer,
+pub(crate) struct ClientFactory {
+    pub(crate) launcher: Arc<Launcher>,
+    pub(crate) spawner: Arc<Spawner>,
+    pub(crate) dialer: Dialer,
     /// The built-in client that the file names with `api`. Its endpoints are the nodes that serve clients.
-    pub(super) built_in: Option<Arc<BuiltInClient>>,
+    pub(crate) built_in: Option<Arc<BuiltInClient>>,
     /// The shared state of the client that the file declares.
-    pub(super) declared: Option<Arc<DeclaredCluster>>,
+    pub(crate) declared: Option<Arc<DeclaredCluster>>,
     /// The protocol errors of the workload's clients.
-    pub(super) errors: ProtocolErrors,
+    pub(crate) errors: ProtocolErrors,
     /// The leader of the monitor's last poll, which routed clients follow.
-    pub(super) leader: KnownLeader,
+    pub(crate) leader: KnownLeader,
 }
 
 impl ClientFactory {
@@ -48,7 +48,7 @@ impl ClientFactory {
     }
 
     /// Gives the declared client, if there is one, the addresses of the nodes.
-    pub(super) fn configure_declared_client(&mut self) {
+    pub(crate) fn configure_declared_client(&mut self) {
         let layout = &self.launcher.layout;
         let (Some(declaration), Some(file)) = (&layout.details.declared, layout.system_file()) else {
             return;
@@ -76,7 +76,7 @@ impl ClientFactory {
     }
 
     /// Gives the built-in client, if there is one, the addresses of the nodes.
-    pub(super) fn configure_built_in_client(&self) -> Result<(), ClientError> {
+    pub(crate) fn configure_built_in_client(&self) -> Result<(), ClientError> {
         let layout = &self.launcher.layout;
         let (Some(client), Some(settings), Some(file)) = (&self.built_in, &layout.details.api, layout.system_file())
         else {
@@ -96,7 +96,7 @@ impl ClientFactory {
     }
 
     /// Returns client `number` of the workload, which starts at `node`.
-    pub(super) fn workload_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
+    pub(crate) fn workload_client(&self, node: NodeId, number: u32) -> Option<MessageClient> {
         let layout = &self.launcher.layout;
         let transport = |node| self.new_transport(node, Some(number), self.errors.clone());
         let mut client = MessageClient::new(node, transport(node)?);
@@ -114,7 +114,7 @@ impl ClientFactory {
     }
 
     /// Returns a client for the probes of `node`.
-    pub(super) fn probe_client(&self, node: NodeId) -> Option<MessageClient> {
+    pub(crate) fn probe_client(&self, node: NodeId) -> Option<MessageClient> {
         Some(MessageClient::new(
             node,
             self.new_transport(node, None, ProtocolErrors::default())?,

@@ -3,10 +3,10 @@
 use tribunal_history::CauseCode;
 use tribunal_workload::{Exchange, Failure};
 
-use super::function::{DeclaredFunction, RuleKind, Signature};
-use super::request::Request;
-use super::wire::{Response, Status};
-use super::{ClientDeclaration, Protocol};
+use crate::system::declared::function::{DeclaredFunction, RuleKind, Signature};
+use crate::system::declared::request::Request;
+use crate::system::declared::response::{Response, Status};
+use crate::system::declared::{ClientDeclaration, Protocol};
 
 const LOGIN_WORDS: [&str; 5] = ["auth", "password", "wrongpass", "noperm", "denied"];
 const SYNTAX_WORDS: [&str; 5] = ["unknown", "unrecognized", "syntax", "arguments", "usage"];

@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::Protocol;
 use super::request::Headers;
+use super::response::Response;
 use super::rule::{ResponseRule, RuleValue};
 use super::table::RequestTable;
 use super::template::Arguments;
 use super::value::{Selection, parse_document};
-use super::wire::Response;
 use crate::support::status_fields::fields_in;
 use crate::system::file::Spanned;
 use crate::system::file::error::SpannedError;
@@ -74,7 +74,7 @@ impl From<StatusTable> for StatusRequest {
 
 /// The alternatives that select each field that has a rule.
 #[derive(Debug, Default)]
-pub(super) struct FieldRules(Vec<(&'static str, Vec<ResponseRule>)>);
+pub(crate) struct FieldRules(Vec<(&'static str, Vec<ResponseRule>)>);
 
 impl FieldRules {
     pub(super) fn parse(status: &StatusRequest, protocol: Protocol) -> Result<Self, SpannedError> {
@@ -95,7 +95,7 @@ impl FieldRules {
     }
 
     /// Returns the fields of a response, of which `ok` has `selected` a part. A field with a rule comes only from that.
-    pub(super) fn select(&self, selected: &Selection, response: &Response, arguments: &Arguments) -> Value {
+    pub(crate) fn select(&self, selected: &Selection, response: &Response, arguments: &Arguments) -> Value {
         let text = selected.to_text();
         // A digest may be a number with more than 64 bits.
         let exact = parse_document(&text)

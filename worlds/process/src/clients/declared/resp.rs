@@ -6,8 +6,9 @@
 use serde_json::Value;
 use tribunal_maelstrom::excerpt;
 
-use super::value::json_to_text;
-use super::wire::{Response, Status, WireError};
+use super::wire::WireError;
+use crate::system::declared::response::{Response, Status};
+use crate::system::declared::value::json_to_text;
 
 /// Maximum depth of nested aggregates, which bounds the recursion.
 const DEPTH_MAX: usize = 64;

@@ -13,7 +13,7 @@ use crate::system::file::error::{SpannedError, unknown_name_message};
 use crate::system::template::syntax::{TemplatePart, parse_template};
 
 /// The placeholders of a node that a request may use.
-pub(super) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
+pub(crate) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
 
 /// The placeholders that send a parameter of a function in another form, each after that parameter.
 pub(super) const DERIVED_PLACEHOLDERS: [(&str, &str); 6] = [
@@ -29,11 +29,11 @@ pub(super) const DERIVED_PLACEHOLDERS: [(&str, &str); 6] = [
 const RESERVED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_').remove(b'~');
 
 /// The values of the placeholders in one request. Those in Base64 are encoded when they are used.
-pub(super) type Arguments = BTreeMap<&'static str, Value>;
+pub(crate) type Arguments = BTreeMap<&'static str, Value>;
 
 /// The syntax around a placeholder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Escaping {
+pub(crate) enum Escaping {
     Plain,
     /// A path, a query or a form.
     Url,
@@ -50,7 +50,7 @@ enum TemplateSegment {
 
 /// A text with placeholders.
 #[derive(Clone, Debug)]
-pub(super) struct TextTemplate(Vec<TemplateSegment>);
+pub(crate) struct TextTemplate(Vec<TemplateSegment>);
 
 impl TextTemplate {
     /// Parses a text that is at `span` in the file, and may use the `known` placeholders.
@@ -87,7 +87,7 @@ impl TextTemplate {
         }
     }
 
-    pub(super) fn render(&self, arguments: &Arguments, escaping: Escaping) -> String {
+    pub(crate) fn render(&self, arguments: &Arguments, escaping: Escaping) -> String {
         let rendered = self.0.iter().map(|segment| match segment {
             TemplateSegment::Text(text) => text.clone(),
             TemplateSegment::Placeholder { name, is_in_quotes } => {

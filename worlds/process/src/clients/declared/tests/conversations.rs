@@ -6,8 +6,8 @@ use std::sync::Mutex;
 use super::*;
 use crate::lifecycle::stop_windows::StopWindows;
 
-const CONSUL: &str = include_str!("../../../../../docs/guide/consul.toml");
-const ETCD: &str = include_str!("../../../../../docs/guide/etcd-gateway.toml");
+const CONSUL: &str = include_str!("../../../../../../docs/guide/consul.toml");
+const ETCD: &str = include_str!("../../../../../../docs/guide/etcd-gateway.toml");
 
 const ETAG: &str = r#"api = "http"
 register.read = { send = "GET /{key}", ok = 200, absent = 404, version.header = "ETag" }

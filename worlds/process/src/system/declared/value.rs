@@ -7,11 +7,11 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use serde_json::Value;
 
-pub(super) use crate::support::status_fields::{item_to_text, json_to_text};
+pub(crate) use crate::support::status_fields::{item_to_text, json_to_text};
 
 /// The part of a response that a rule selects.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Selection {
+pub(crate) enum Selection {
     /// Text as it was received, with any quotes.
     Text(String),
     /// A part of a JSON document. The parser has removed the quotes of its strings.
@@ -19,7 +19,7 @@ pub(super) enum Selection {
 }
 
 impl Selection {
-    pub(super) fn to_text(&self) -> String {
+    pub(crate) fn to_text(&self) -> String {
         match self {
             Self::Text(text) => text.clone(),
             Self::Json(value) => json_to_text(value),
@@ -34,7 +34,7 @@ impl Selection {
     }
 
     /// Returns the stored value: a number, null, a JSON collection, or else text.
-    pub(super) fn into_value(self) -> Value {
+    pub(crate) fn into_value(self) -> Value {
         let value = self.unquote();
         let text = json_to_text(&value);
         match parse_document(&text) {
@@ -108,7 +108,7 @@ fn whole_number(number: &serde_json::Number) -> Option<i64> {
 }
 
 /// Returns a number if it prints as exactly this text, and otherwise the text.
-pub(super) fn integer_or_text(text: &str) -> Value {
+pub(crate) fn integer_or_text(text: &str) -> Value {
     let number = text
         .parse::<serde_json::Number>()
         .ok()
@@ -145,8 +145,8 @@ mod tests {
     use rand_chacha::ChaCha8Rng;
     use serde_json::json;
 
-    use super::super::tests::random_text;
     use super::*;
+    use crate::clients::declared::tests::random_text;
 
     #[test]
     fn values_are_unquoted_once() {

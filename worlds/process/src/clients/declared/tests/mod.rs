@@ -16,13 +16,14 @@ use tribunal_history::NodeId;
 use tribunal_maelstrom::Body;
 use tribunal_workload::Failure;
 
-use super::function::RuleKind;
-use super::request::Request;
 use super::resp::parse_reply;
-use super::template::Arguments;
-use super::value::Selection;
-use super::wire::{Response, Status};
-use super::{ClientDeclaration, DeclaredClient, DeclaredCluster, NodeEndpoint};
+use super::{DeclaredClient, DeclaredCluster, NodeEndpoint};
+use crate::system::declared::ClientDeclaration;
+use crate::system::declared::function::RuleKind;
+use crate::system::declared::request::Request;
+use crate::system::declared::response::{Response, Status};
+use crate::system::declared::template::Arguments;
+use crate::system::declared::value::Selection;
 use crate::system::file::{SystemFile, SystemFileError};
 use crate::system::template::Values;
 
@@ -280,7 +281,7 @@ fn declaration_errors_have_line_numbers() {
     }
 }
 
-pub(super) fn random_text(rng: &mut ChaCha8Rng) -> String {
+pub(crate) fn random_text(rng: &mut ChaCha8Rng) -> String {
     let pieces = Vec::from_iter("a|1|é| |\"|'|\\|/|~|%|&|=|?|#|+|{|}|{key}|\r\n|\0|(|[|*|$|-|:|>|_".split('|'));
     (0..rng.random_range(1..8))
         .map(|_| *pieces.choose(rng).unwrap())

@@ -4,7 +4,7 @@
 
 use serde_json::Value;
 
-use super::wire::Status;
+use super::response::Status;
 
 const ERROR_WORDS: [&str; 8] = [
     "err",

@@ -11,14 +11,14 @@ use tribunal_maelstrom::{Body, ErrorCode};
 
 use super::errors::is_error;
 use super::request::RequestTemplate;
+use super::response::{Response, Status};
 use super::rule::ResponseRule;
 use super::template::Arguments;
 use super::value::{Selection, integer_or_text};
-use super::wire::{Response, Status};
 
 /// What a function returns if it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum OutputKind {
+pub(crate) enum OutputKind {
     Nothing,
     /// A value, or null.
     Value,
@@ -33,7 +33,7 @@ pub(super) enum OutputKind {
 
 /// A function of the client protocol.
 #[derive(Debug)]
-pub(super) struct Signature {
+pub(crate) struct Signature {
     /// `None` for a probe.
     pub workload: Option<&'static str>,
     pub name: &'static str,
@@ -89,18 +89,18 @@ pub(super) const SIGNATURES: &[Signature] = &[
 
 impl Signature {
     /// Returns its key in `[client]`, such as `register.read`.
-    pub(super) fn key(&self) -> String {
+    pub(crate) fn key(&self) -> String {
         self.workload
             .map_or_else(|| self.name.to_owned(), |workload| format!("{workload}.{}", self.name))
     }
 
     /// Returns true if the function returns stored data, of which there may be none.
-    pub(super) fn returns_data(&self) -> bool {
+    pub(crate) fn returns_data(&self) -> bool {
         matches!(self.output, OutputKind::Value | OutputKind::Count | OutputKind::List)
     }
 
     /// Returns true if the function may change the store.
-    pub(super) fn is_mutation(&self) -> bool {
+    pub(crate) fn is_mutation(&self) -> bool {
         self.workload.is_some() && !matches!(self.name, "read" | "list")
     }
 
@@ -116,7 +116,7 @@ impl Signature {
 
 /// The key of a rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum RuleKind {
+pub(crate) enum RuleKind {
     Ok,
     Absent,
     Mismatch,
@@ -125,7 +125,7 @@ pub(super) enum RuleKind {
 }
 
 impl RuleKind {
-    pub(super) fn name(self) -> &'static str {
+    pub(crate) fn name(self) -> &'static str {
         match self {
             Self::Ok => "ok",
             Self::Absent => "absent",
@@ -148,7 +148,7 @@ impl RuleKind {
 
 /// The reason why a response is indeterminate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum IndeterminateReason {
+pub(crate) enum IndeterminateReason {
     // Histories store this text before the response, so it is part of the IDs of outages and must stay.
     #[error("no rule matches")]
     NoRule,
@@ -160,7 +160,7 @@ pub(super) enum IndeterminateReason {
 
 /// A declared function.
 #[derive(Debug)]
-pub(super) struct DeclaredFunction {
+pub(crate) struct DeclaredFunction {
     pub signature: &'static Signature,
     pub request: RequestTemplate,
     /// The first rule that matches decides.
@@ -175,7 +175,7 @@ pub(super) struct DeclaredFunction {
 
 impl DeclaredFunction {
     /// Returns the kind of the rule that matches a response, and the value that it selects.
-    pub(super) fn classify(
+    pub(crate) fn classify(
         &self,
         response: &Response,
         arguments: &Arguments,
@@ -219,7 +219,7 @@ impl DeclaredFunction {
     }
 
     /// Returns the version in the response to a read. It keeps its quotes, which are part of an entity tag.
-    pub(super) fn select_version(&self, response: &Response, arguments: &Arguments) -> Option<Value> {
+    pub(crate) fn select_version(&self, response: &Response, arguments: &Arguments) -> Option<Value> {
         let rules = self.version_rules.iter();
         let mut rules = rules.filter(|rule| rule.matches_status(response) != Some(false));
         match rules.find_map(|rule| rule.select(response, &response.text, arguments))? {
@@ -229,7 +229,7 @@ impl DeclaredFunction {
     }
 
     /// Returns the cause to record for a response that no rule has decided. A bad reply may hide a wrong value.
-    pub(super) fn cause_of_unmatched(&self, response: &Response, reason: IndeterminateReason) -> CauseCode {
+    pub(crate) fn cause_of_unmatched(&self, response: &Response, reason: IndeterminateReason) -> CauseCode {
         let may_be_cut = matches!(reason, IndeterminateReason::BodyMayBeCut(_));
         match may_be_cut || self.reports_error(response) {
             true => CauseCode::Unknown,
@@ -237,7 +237,7 @@ impl DeclaredFunction {
         }
     }
 
-    pub(super) fn reports_error(&self, response: &Response) -> bool {
+    pub(crate) fn reports_error(&self, response: &Response) -> bool {
         is_error(response.status, &self.without_padding(&response.text))
     }
 
@@ -252,7 +252,7 @@ impl DeclaredFunction {
     }
 
     /// Translates a classified response into the client protocol.
-    pub(super) fn to_reply_body(&self, kind: RuleKind, selected: Selection, response: &Response) -> Body {
+    pub(crate) fn to_reply_body(&self, kind: RuleKind, selected: Selection, response: &Response) -> Body {
         let error = |code| Body::error(code, response.to_string());
         let selected = match (kind, self.signature.name) {
             (RuleKind::Rejected | RuleKind::Redirect, _) => return error(ErrorCode::TEMPORARILY_UNAVAILABLE),

@@ -21,7 +21,7 @@ const FORM: &str = "application/x-www-form-urlencoded";
 
 /// A request that is ready to be sent.
 #[derive(Clone, Debug)]
-pub(super) enum Request {
+pub(crate) enum Request {
     Http(Box<hyper::Request<Bytes>>),
     Resp(Vec<String>),
     /// A line with its ending.
@@ -30,7 +30,7 @@ pub(super) enum Request {
 
 /// A request with placeholders.
 #[derive(Debug)]
-pub(super) enum RequestTemplate {
+pub(crate) enum RequestTemplate {
     Http {
         method: Method,
         target: TextTemplate,
@@ -98,7 +98,7 @@ impl RequestTemplate {
     }
 
     /// Returns the path of an HTTP request, with the same word for every placeholder.
-    pub(super) fn path(&self) -> Option<String> {
+    pub(crate) fn path(&self) -> Option<String> {
         let Self::Http { target, .. } = self else { return None };
         target
             .render(&Arguments::new(), Escaping::Url)
@@ -107,7 +107,7 @@ impl RequestTemplate {
             .map(str::to_owned)
     }
 
-    pub(super) fn render(&self, arguments: &Arguments) -> Result<Request, hyper::http::Error> {
+    pub(crate) fn render(&self, arguments: &Arguments) -> Result<Request, hyper::http::Error> {
         let plain = |template: &TextTemplate| template.render(arguments, Escaping::Plain);
         match self {
             Self::Resp(words) => Ok(Request::Resp(words.iter().map(plain).collect())),

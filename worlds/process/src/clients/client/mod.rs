@@ -319,7 +319,7 @@ impl Client for TonicClient {
 }
 
 /// Converts the status of a failed request.
-pub(super) fn status_to_failure(status: &Status) -> Failure {
+pub(crate) fn status_to_failure(status: &Status) -> Failure {
     // tonic keeps the source of every status that it makes from an error; a status in a response has none.
     if let Some(source) = status.source() {
         let reasons = || std::iter::successors(Some(source), |reason| (*reason).source());
@@ -365,11 +365,11 @@ fn format_error_chain(error: &(dyn Error + 'static)) -> String {
 
 /// The error for a panic that a node's response caused in a library.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct CaughtPanic;
+pub(crate) struct CaughtPanic;
 
 /// Awaits `future` and catches its panics: tonic panics on a malformed `grpc-status-details-bin`, and no response of a
 /// node may end the run. The future is dropped afterwards, so an inconsistent state is never seen.
-pub(super) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, CaughtPanic> {
+pub(crate) async fn catch_panics<F: Future>(future: F) -> Result<F::Output, CaughtPanic> {
     let mut future = pin!(future);
     poll_fn(|context| {
         let polled = catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(context)));
