@@ -17,7 +17,7 @@ mod clients;
 pub mod cluster;
 mod hosts;
 mod lifecycle;
-pub mod logs;
+mod observation;
 mod support;
 pub mod system;
 mod world;
@@ -29,6 +29,7 @@ pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedE
 pub use hosts::link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use hosts::network::NetworkMode;
 pub use hosts::{compose, link, network, ssh};
+pub use observation::logs;
 pub use support::addresses::Addresses;
 pub use support::children::{
     CANNOT_EXECUTE, Child, ExitStatus, Launch, NOT_FOUND, Process, SpawnOptions, Spawner, own_executable,

@@ -18,9 +18,9 @@ use tribunal_history::{Fault, MemberId, NodeId};
 use tribunal_nemesis::Effect;
 use tribunal_workload::Failure;
 
-use super::monitor::Monitor;
 use crate::clients::client::{catch_panics, status_to_failure};
 use crate::lifecycle::supervisor::Supervisor;
+use crate::observation::monitor::Monitor;
 use crate::support::active_faults::ActiveFaults;
 use crate::support::env::{ToolEnv, ToolRuntime};
 use tribunal_world::operator::{

@@ -8,9 +8,9 @@ use tribunal_history::{Fault, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 
 use super::kill_and_pause::first_responding;
-use super::monitor::Monitor;
 use crate::lifecycle::commands::CommandRunner;
 use crate::lifecycle::supervisor::Supervisor;
+use crate::observation::monitor::Monitor;
 use crate::support::active_faults::ActiveFaults;
 use crate::system::file::SystemFile;
 use crate::system::layout::Layout;

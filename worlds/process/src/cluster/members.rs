@@ -13,8 +13,8 @@ use tribunal_nemesis::{Effect, FaultError};
 use tribunal_world::operator::RemovalPermit;
 
 use super::admin::{MEMBERS_MIN, removal_permit};
-use super::monitor::Monitor;
 use crate::lifecycle::supervisor::Supervisor;
+use crate::observation::monitor::Monitor;
 use crate::support::{fault_error, lock};
 use crate::system::file::{MembershipCommands, SystemFile};
 use crate::system::template::Template;

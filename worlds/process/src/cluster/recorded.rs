@@ -14,11 +14,11 @@ use tribunal_history::NodeId;
 use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_world::recorder::NoRecorder;
 
-use super::monitor::LEADER_TIMEOUT;
-use super::probes::Probe;
 use super::{Cluster, ClusterTarget, StartOptions, startup};
 use crate::lifecycle::launcher::node_command;
 use crate::lifecycle::node::Lifecycle;
+use crate::observation::monitor::LEADER_TIMEOUT;
+use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
 use crate::support::log_tail::{log_size, read_tail};
 use crate::system::config::ClusterConfig;

@@ -8,8 +8,8 @@ use tribunal_clients::{BuiltInClient, ClientError};
 use tribunal_history::NodeId;
 
 use super::disks::sync_disk;
-use super::monitor::Monitor;
-use super::probes::Probe;
+use crate::observation::monitor::Monitor;
+use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
 use crate::system::file::{Route, SystemFile};
 use crate::system::layout::make_directory;

@@ -39,7 +39,7 @@ const LOGGED_ERRORS_MAX: usize = 20;
 
 /// A request of the client protocol that is not part of a workload.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Probe {
+pub(crate) enum Probe {
     Ready,
     Leader,
     Status,
@@ -61,7 +61,7 @@ impl Probe {
 
 /// The failure of a probe.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum ProbeError {
+pub(crate) enum ProbeError {
     #[error(transparent)]
     Command(#[from] CommandError),
     #[error("{0} accepts no connection: {1}")]
@@ -88,9 +88,9 @@ pub(super) enum ProbeError {
 
 /// Runs the probes of a system file.
 #[derive(Debug)]
-pub(super) struct ProbeRunner {
-    pub(super) commands: CommandRunner,
-    pub(super) clients: ClientFactory,
+pub(crate) struct ProbeRunner {
+    pub(crate) commands: CommandRunner,
+    pub(crate) clients: ClientFactory,
     /// The client that is kept for each node, once a probe has needed it.
     kept: Mutex<BTreeMap<NodeId, Arc<tokio::sync::Mutex<MessageClient>>>>,
     /// The errors of `leader` and `status` that have been logged.
@@ -98,7 +98,7 @@ pub(super) struct ProbeRunner {
 }
 
 impl ProbeRunner {
-    pub(super) fn new(commands: CommandRunner, clients: ClientFactory) -> Self {
+    pub(crate) fn new(commands: CommandRunner, clients: ClientFactory) -> Self {
         Self {
             commands,
             clients,
@@ -108,12 +108,12 @@ impl ProbeRunner {
     }
 
     /// Ends the clients that are kept. The next probe starts a new one.
-    pub(super) fn close_clients(&self) {
+    pub(crate) fn close_clients(&self) {
         lock(&self.kept).clear();
     }
 
     /// Runs a probe on a node, and returns its output.
-    pub(super) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
+    pub(crate) async fn run(&self, file: &SystemFile, probe: Probe, node: NodeId) -> Result<String, ProbeError> {
         let details = &self.commands.layout().details;
         let role = details.roles.role_of(node);
         let timeouts = &details.timeouts;
@@ -188,7 +188,7 @@ impl ProbeRunner {
     }
 
     /// Sends a request to the client that is kept for a node. Returns the response as a program would print it.
-    pub(super) async fn probe_through_client(
+    pub(crate) async fn probe_through_client(
         &self,
         node: NodeId,
         probe: Probe,
@@ -234,7 +234,7 @@ impl ProbeRunner {
     }
 
     /// Returns the output of `holds` on each member, if the system file has that probe.
-    pub(super) async fn dump_members(&self) -> Option<Vec<(NodeId, Result<String, ProbeError>)>> {
+    pub(crate) async fn dump_members(&self) -> Option<Vec<(NodeId, Result<String, ProbeError>)>> {
         let layout = self.commands.layout();
         let file = layout.system_file().filter(|file| file.holds.is_some())?;
         let dump = |node| async move { (node, self.run(file, Probe::Holds, node).await) };
@@ -242,7 +242,7 @@ impl ProbeRunner {
     }
 
     /// Runs `leader` on a node.
-    pub(super) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
+    pub(crate) async fn ask_for_leader(&self, file: &SystemFile, asked: NodeId) -> Result<LeaderAnswer, ProbeError> {
         let output = self.run(file, Probe::Leader, asked).await;
         let answer = output.and_then(|output| Ok(parse_leader(&output, |name| self.node_named(name))?));
         answer.inspect_err(|error| self.log_error(Probe::Leader, asked, error))

@@ -79,7 +79,7 @@ impl EtcdStatus {
 
 /// The failure of a status request.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum StatusError {
+pub(crate) enum StatusError {
     #[error("there is no {0}")]
     UnknownNode(NodeId),
     #[error("no response within {STATUS_TIMEOUT:?}")]

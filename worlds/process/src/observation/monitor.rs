@@ -25,10 +25,10 @@ use crate::support::lock;
 use crate::system::file::SystemFile;
 
 /// Interval at which the nodes are polled. A leader that lasts for one election timeout is seen several times.
-pub(super) const POLL_INTERVAL: Duration = Duration::from_millis(100);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Time within which the nemesis needs the leader. After 2 seconds it would choose another node.
-pub(super) const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
+pub(crate) const LEADER_TIMEOUT: Duration = Duration::from_millis(1_800);
 
 /// Bounds of the interval between checks whether the nodes are ready. It grows, so that the checks do not take CPU time
 /// from a system that starts slowly.
@@ -36,12 +36,12 @@ const READY_INTERVAL: (Duration, Duration) = (Duration::from_millis(50), Duratio
 
 /// The observer of the nodes' readiness and of their leader.
 #[derive(Debug)]
-pub(super) struct Monitor {
-    pub(super) supervisor: Arc<Supervisor>,
-    pub(super) probes: ProbeRunner,
+pub(crate) struct Monitor {
+    pub(crate) supervisor: Arc<Supervisor>,
+    pub(crate) probes: ProbeRunner,
     /// True once all nodes of a system file have been ready. Until then, only the start probes them.
-    pub(super) has_started: AtomicBool,
-    pub(super) channels: BTreeMap<NodeId, Channel>,
+    pub(crate) has_started: AtomicBool,
+    pub(crate) channels: BTreeMap<NodeId, Channel>,
     leaders: Mutex<LeaderTracker>,
     pub(super) named_leaders: Mutex<ReportedLeaders>,
     /// The time at which each node was asked for the status that was recorded last.
@@ -49,7 +49,7 @@ pub(super) struct Monitor {
 }
 
 impl Monitor {
-    pub(super) fn new(supervisor: Arc<Supervisor>, probes: ProbeRunner) -> Self {
+    pub(crate) fn new(supervisor: Arc<Supervisor>, probes: ProbeRunner) -> Self {
         let channel = |&id| {
             (
                 id,
@@ -72,7 +72,7 @@ impl Monitor {
     }
 
     /// Monitors the nodes until the future is dropped.
-    pub(super) async fn run(self: Arc<Self>) {
+    pub(crate) async fn run(self: Arc<Self>) {
         let nodes = async {
             loop {
                 match self.supervisor.layout.system_file() {
@@ -92,7 +92,7 @@ impl Monitor {
     }
 
     /// Returns the current leader, as far as the nodes that respond know.
-    pub(super) async fn leader(&self) -> Option<NodeId> {
+    pub(crate) async fn leader(&self) -> Option<NodeId> {
         match self.supervisor.layout.system_file() {
             Some(file) if self.supervisor.layout.details.timeouts.leader <= LEADER_TIMEOUT => {
                 self.sample_leader(file).await
@@ -108,7 +108,7 @@ impl Monitor {
     }
 
     /// Requests the status of a node, whatever its state.
-    pub(super) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
+    pub(crate) async fn status(&self, node: NodeId) -> Result<NodeStatus, StatusError> {
         Ok(self.etcd_status(node).await?.member)
     }
 
@@ -177,7 +177,7 @@ impl Monitor {
     }
 
     /// Waits until the members respond and agree on a leader. While the cluster `is_starting`, an exit is an error.
-    pub(super) async fn wait_until_ready(&self, timeout: Duration, is_starting: bool) -> Result<(), WorldError> {
+    pub(crate) async fn wait_until_ready(&self, timeout: Duration, is_starting: bool) -> Result<(), WorldError> {
         let began = Instant::now();
         loop {
             let unready = match self.supervisor.layout.system_file() {
@@ -203,7 +203,7 @@ impl Monitor {
     }
 
     /// Returns the error for a start that took too long, with the log of `node`.
-    pub(super) fn not_ready_error(&self, node: NodeId, within: Duration, what: String) -> WorldError {
+    pub(crate) fn not_ready_error(&self, node: NodeId, within: Duration, what: String) -> WorldError {
         let log = self.supervisor.layout.log_path(node);
         WorldError::NotReady {
             within,
@@ -214,7 +214,7 @@ impl Monitor {
     }
 
     /// Returns an error if the start cannot succeed any more: a node has exited, or one of its commands cannot work.
-    pub(super) fn check_startup(&self) -> Result<(), WorldError> {
+    pub(crate) fn check_startup(&self) -> Result<(), WorldError> {
         let table = self.supervisor.lock_and_reap();
         let exited = table.nodes().find_map(|node| match node.lifecycle {
             Lifecycle::Down { status, .. } => Some(FatalError {

@@ -24,7 +24,7 @@ const SLOW_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The reason why a node has no status.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum SampleError {
+pub(crate) enum SampleError {
     #[error(transparent)]
     Probe(#[from] ProbeError),
     #[error(transparent)]
@@ -33,7 +33,7 @@ pub(super) enum SampleError {
 
 impl Monitor {
     /// Samples the nodes until the future is dropped, if they are those of a system file and have a status.
-    pub(super) async fn sample_repeatedly(&self) {
+    pub(crate) async fn sample_repeatedly(&self) {
         let layout = &self.supervisor.layout;
         let Some(file) = layout.system_file() else { return };
         let interval = match &layout.details.status {
@@ -60,12 +60,12 @@ impl Monitor {
     }
 
     /// Returns the leader as one node sees it.
-    pub(super) async fn leader_reported_by(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
+    pub(crate) async fn leader_reported_by(&self, file: &SystemFile, node: NodeId) -> Option<NodeId> {
         leader_in(&self.fetch_status(file, node).await.ok()?, node)
     }
 
     /// Asks a node for its status, in whichever way the file allows.
-    pub(super) async fn fetch_status(&self, file: &SystemFile, node: NodeId) -> Result<Status, SampleError> {
+    pub(crate) async fn fetch_status(&self, file: &SystemFile, node: NodeId) -> Result<Status, SampleError> {
         let is_etcd = matches!(file.client, ClientKind::Etcd(_));
         let own = self.supervisor.layout.details.status.as_ref();
         let mut status = match own.or(file.leader.as_ref()) {
