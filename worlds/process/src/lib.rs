@@ -15,16 +15,17 @@
 
 mod clients;
 pub mod cluster;
+mod faults;
 mod hosts;
 mod lifecycle;
 mod observation;
 mod support;
 pub mod system;
-mod world;
 
 pub use clients::client::TonicClient;
 pub use clients::messages::{MessageClient, ProtocolErrors};
 pub use clients::{client, messages};
+pub use cluster::world::{ProcessClient, ProcessWorld};
 pub use cluster::{Cluster, ClusterConfig, ClusterTarget, NodeStatus, UnexpectedExit, log_tail, try_own_disks};
 pub use hosts::link::{BlockedTraffic, LinkConfig, LinkEnd, Links};
 pub use hosts::network::NetworkMode;
@@ -43,7 +44,6 @@ pub use support::supervisor;
 pub use support::{addresses, children, embedded, env, error, helper};
 pub use system::{Builtin, DiskMode, Etcd, Snapshots, System, SystemFile, sha256_file};
 pub use tribunal_disk as disk;
-pub use world::{ProcessClient, ProcessWorld};
 
 // Names from earlier releases.
 #[cfg(not(without_aliases))]

@@ -19,21 +19,12 @@
 
 pub mod observer;
 
-mod admin;
-mod clocks;
-mod command_faults;
-mod damage;
 mod data_files;
-mod disks;
-mod kill_and_pause;
-mod members;
 mod recorded;
-mod restarts;
 mod single_node;
-mod slow_process;
 mod start_options;
 mod startup;
-mod target;
+pub(crate) mod world;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -51,14 +42,14 @@ use tribunal_history::{MemberId, NodeId};
 use tribunal_world::operator::Membership;
 use tribunal_world::recorder::ClusterRecorder;
 
-pub use self::disks::try_own_disks;
 pub use self::recorded::RecordedCluster;
 pub use self::single_node::SingleNode;
 pub use self::start_options::StartOptions;
-pub use self::target::ClusterTarget;
 use crate::clients::client::TonicClient;
 use crate::clients::factory::ClientFactory;
 use crate::clients::messages::{KnownLeader, MessageClient, ProtocolErrors};
+pub use crate::faults::disks::try_own_disks;
+pub use crate::faults::target::ClusterTarget;
 use crate::hosts::links::ClusterNetwork;
 use crate::hosts::network::{ClientPartitions, Dialer};
 use crate::hosts::{host, open_deployment};

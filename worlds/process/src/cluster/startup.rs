@@ -7,7 +7,7 @@ use futures_util::future::try_join_all;
 use tribunal_clients::{BuiltInClient, ClientError};
 use tribunal_history::NodeId;
 
-use super::disks::sync_disk;
+use crate::faults::disks::sync_disk;
 use crate::observation::monitor::Monitor;
 use crate::observation::probes::Probe;
 use crate::support::error::WorldError;

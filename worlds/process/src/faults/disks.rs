@@ -35,7 +35,7 @@ fn fault_settings(effect: DiskEffect) -> Option<Faults> {
 }
 
 /// Makes everything durable that a running node has written to its volatile disk.
-pub(super) async fn sync_disk(control: &Control) -> io::Result<()> {
+pub(crate) async fn sync_disk(control: &Control) -> io::Result<()> {
     control.request_sync()?;
     match wait_until(SYNC_TIMEOUT, || !control.is_sync_pending()).await {
         true => Ok(()),

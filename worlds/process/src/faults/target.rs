@@ -30,8 +30,8 @@ use crate::system::System;
 /// A handle to a cluster. Clones refer to the same cluster; none of them keeps it alive.
 #[derive(Clone, Debug)]
 pub struct ClusterTarget {
-    pub(super) supervisor: Arc<Supervisor>,
-    pub(super) monitor: Arc<Monitor>,
+    pub(crate) supervisor: Arc<Supervisor>,
+    pub(crate) monitor: Arc<Monitor>,
     requests: Arc<AdminRequests>,
     faults: Arc<NodeFaults>,
 }
@@ -48,7 +48,7 @@ struct NodeFaults {
 }
 
 impl ClusterTarget {
-    pub(super) fn new(monitor: Arc<Monitor>) -> Self {
+    pub(crate) fn new(monitor: Arc<Monitor>) -> Self {
         Self {
             supervisor: Arc::clone(&monitor.supervisor),
             requests: Arc::new(AdminRequests::new(Arc::clone(&monitor))),
