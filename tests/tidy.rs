@@ -328,16 +328,21 @@ fn cli_prints_only_through_output_module() {
     }
 }
 
-/// Returns the product code of the runner and the command line: each file's path, and its lines without comments.
-fn runner_code() -> Vec<(String, Vec<String>)> {
+/// Returns the product code in some directories: each file's path, and its lines without comments.
+fn product_code(directories: &[&str]) -> Vec<(String, Vec<String>)> {
     let is_product =
-        |path: &PathBuf| (path.starts_with("runner/src") || path.starts_with("src")) && !path.ends_with("tests.rs");
+        |path: &PathBuf| directories.iter().any(|directory| path.starts_with(directory)) && !path.ends_with("tests.rs");
     let read = |path: PathBuf| {
         let text = fs::read_to_string(root().join(&path)).expect("a source file");
         let code = text.lines().map(str::trim).filter(|line| !line.starts_with("//"));
         (path.display().to_string(), code.map(str::to_owned).collect())
     };
     sources().into_iter().filter(is_product).map(read).collect()
+}
+
+/// Returns the product code of the runner and the command line.
+fn runner_code() -> Vec<(String, Vec<String>)> {
+    product_code(&["runner/src", "src"])
 }
 
 /// Returns true if a line of code asks which backend, system or kind of host a run has.
@@ -399,55 +404,91 @@ fn product_code_does_not_use_compat_items() {
     assert!(!uses_compat("pub use crate::compat::run;") && !uses_compat("use tribunal_nemesis::Plan;"));
 }
 
-/// The directories of `runner/src`, from the bottom up. Each may use only those before it.
-const RUNNER_LAYERS: [&str; 9] = [
-    "support",
-    "verdict",
-    "config",
-    "checks",
-    "output",
-    "execution",
-    "backend",
-    "batch",
-    "commands",
-];
+/// The layers of a crate.
+struct Layers {
+    /// The directory of its sources.
+    source: &'static str,
+    /// The directories in it, from the bottom up. Each may use only those before it.
+    order: &'static [&'static str],
+    /// The files and directories of the public API, which may use every layer.
+    api: &'static [&'static str],
+}
 
-/// Returns true if a line of the file at `path` uses a higher layer of the runner, or could hide that it does.
-fn breaks_the_layers(path: &str, line: &str) -> bool {
-    let is_its_layer = |layer: &&str| path.starts_with(&format!("runner/src/{layer}/"));
-    let Some(layer) = RUNNER_LAYERS.iter().position(is_its_layer) else {
-        return false;
-    };
+const RUNNER_LAYERS: Layers = Layers {
+    source: "runner/src/",
+    order: &[
+        "support",
+        "verdict",
+        "config",
+        "checks",
+        "output",
+        "execution",
+        "backend",
+        "batch",
+        "commands",
+    ],
+    api: &["lib.rs", "builder.rs", "compat"],
+};
 
-    // The root of the crate re-exports items of every layer.
-    let depth = path.split('/').count() - 2 - usize::from(path.ends_with("/mod.rs"));
-    let reaches_the_root = line.contains(&"super::".repeat(depth));
+const PROCESS_LAYERS: Layers = Layers {
+    source: "worlds/process/src/",
+    order: &[
+        "support",
+        "system",
+        "hosts",
+        "lifecycle",
+        "clients",
+        "observation",
+        "faults",
+        "cluster",
+    ],
+    api: &["lib.rs"],
+};
 
-    let is_allowed = |rest: &str| {
-        let first = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
-        first.is_some_and(|first| RUNNER_LAYERS[..=layer].contains(&first))
-    };
-    let is_released_path = line.starts_with("pub use crate::compat::");
-    reaches_the_root || !is_released_path && !line.split("crate::").skip(1).all(is_allowed)
+impl Layers {
+    /// Returns true if a line uses a higher layer, or could hide that it does. `path` is relative to the sources.
+    fn are_broken_by(&self, path: &str, line: &str) -> bool {
+        let is_its_layer = |layer: &&str| path.starts_with(&format!("{layer}/"));
+        let Some(layer) = self.order.iter().position(is_its_layer) else {
+            return false;
+        };
+
+        // The root of the crate re-exports items of every layer.
+        let depth = path.split('/').count() - usize::from(path.ends_with("/mod.rs"));
+        let reaches_the_root = line.contains(&"super::".repeat(depth));
+
+        let is_allowed = |rest: &str| {
+            let first = rest.split(|c: char| !c.is_alphanumeric() && c != '_').next();
+            first.is_some_and(|first| self.order[..=layer].contains(&first))
+        };
+        let is_released_path = line.starts_with("pub use crate::compat::");
+        reaches_the_root || !is_released_path && !line.split("crate::").skip(1).all(is_allowed)
+    }
 }
 
 #[test]
-fn runner_layers_use_only_lower_ones() {
-    for (path, lines) in runner_code() {
-        let Some(inside) = path.strip_prefix("runner/src/") else {
-            continue;
-        };
-        let top = inside.split('/').next().expect("a name");
-        let is_api = ["lib.rs", "builder.rs", "compat"].contains(&top);
-        assert!(is_api || RUNNER_LAYERS.contains(&top), "{path} is in no layer");
+fn layers_use_only_lower_ones() {
+    for layers in [RUNNER_LAYERS, PROCESS_LAYERS] {
+        for (path, lines) in product_code(&[layers.source]) {
+            let inside = path.strip_prefix(layers.source).expect("a file of the crate");
+            let top = inside.split('/').next().expect("a name");
+            assert!(
+                layers.api.contains(&top) || layers.order.contains(&top),
+                "{path} is in no layer"
+            );
 
-        let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
-        assert_eq!(product.find(|line| breaks_the_layers(&path, line)), None, "{path}");
+            let mut product = lines.iter().take_while(|line| !line.ends_with("mod tests {"));
+            assert_eq!(product.find(|line| layers.are_broken_by(inside, line)), None, "{path}");
+        }
     }
 
-    let breaks = |line| breaks_the_layers("runner/src/checks/load.rs", line);
+    let breaks = |line| RUNNER_LAYERS.are_broken_by("checks/load.rs", line);
     assert!(breaks("use crate::backend::Test;") && breaks("use crate::Test;") && breaks("use super::super::Test;"));
     assert!(!breaks("use crate::config::Check;") && !breaks("use super::agreement;"));
+
+    let breaks = |line| PROCESS_LAYERS.are_broken_by("hosts/mod.rs", line);
+    assert!(breaks("use crate::cluster::Cluster;") && breaks("use super::Cluster;"));
+    assert!(!breaks("use crate::system::System;"));
 }
 
 /// Returns true if a line creates a pass, and does not just compare something with one.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use tribunal_history::NodeId;
 
 use super::Cluster;
-use crate::SystemFile;
 use crate::lifecycle::launcher::node_command;
+use crate::system::file::SystemFile;
 
 /// A file with one of these in its path holds no data of a store.
 const NOT_DATA: [&str; 7] = [

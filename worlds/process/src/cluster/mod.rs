@@ -1,7 +1,7 @@
 //! A cluster of processes: start, monitoring, faults, heal and shutdown.
 //!
 //! [`Cluster`] owns the processes: dropping it kills every child. [`ClusterTarget`] is the handle for the nemesis and
-//! all others. Behind them, each part owns its state:
+//! all others. Behind them, each part owns its state, and lives in one of the lower layers:
 //!
 //! | Part | Responsibility |
 //! |---|---|
@@ -255,14 +255,14 @@ impl Cluster {
 
     /// Runs the system file's `leader` on one node.
     #[doc(hidden)]
-    pub async fn ask_for_leader(&self, file: &crate::SystemFile, node: NodeId) -> LeaderAnswer {
+    pub async fn ask_for_leader(&self, file: &crate::system::file::SystemFile, node: NodeId) -> LeaderAnswer {
         let answer = self.target.monitor.probes.ask_for_leader(file, node).await;
         answer.unwrap_or_else(|error| LeaderAnswer::Unknown(error.to_string()))
     }
 
     /// Runs the system file's `status` on one node. The error is human-readable.
     #[doc(hidden)]
-    pub async fn ask_for_status(&self, file: &crate::SystemFile, node: NodeId) -> Result<Status, String> {
+    pub async fn ask_for_status(&self, file: &crate::system::file::SystemFile, node: NodeId) -> Result<Status, String> {
         let status = self.target.monitor.fetch_status(file, node).await;
         status.map_err(|error| error.to_string())
     }

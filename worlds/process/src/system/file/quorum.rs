@@ -96,7 +96,7 @@ impl DeclaredQuorum {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::SystemFile;
+    use crate::system::file::SystemFile;
 
     fn parse(value: &str) -> Result<Option<DeclaredQuorum>, String> {
         let text = format!("name = 's'\nquorum = {value}\nnode.command = 'true'");
