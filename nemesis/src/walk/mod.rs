@@ -13,6 +13,7 @@
 //! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk/` makes them, and the clients of
 //! the run follow the orders in a [`WalkLink`].
 
+mod moves;
 pub mod plan;
 
 use std::collections::{BTreeSet, VecDeque};
@@ -21,7 +22,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use tribunal_history::fault::Injected;
-use tribunal_history::{Fault, NodeId, Schedule, Step};
+use tribunal_history::{Fault, FaultKind, NodeId, Schedule, Step};
 
 use self::plan::Move;
 use crate::drive::StoreObserver;
@@ -107,6 +108,12 @@ pub struct WalkRules {
     pub compares_after_restarts: bool,
     /// True if the nodes report how far they have come, and must catch up.
     pub can_await_followers: bool,
+    /// True if the walk may also change the members and hand over the leadership, as far as the cluster can.
+    pub may_operate: bool,
+    /// True if a member change need not be complete before the next move.
+    pub overlaps_member_changes: bool,
+    /// The faults that the store claims to tolerate, beyond cuts and restarts.
+    pub claimed: Vec<FaultKind>,
     /// The moves of every round. If there are none, the seed chooses them.
     pub moves: Vec<Move>,
     /// The time within which any majority must acknowledge a write, if the store promises that.

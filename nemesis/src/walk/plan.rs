@@ -12,6 +12,8 @@ use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{FaultKind, NodeId};
 
 use super::Load;
+pub use super::moves::{Connect, Move, Operation, Until};
+use crate::links::Pair;
 
 /// Random stream of these draws, apart from those of other schedules.
 const STREAM: u64 = 9 << 32;
@@ -19,103 +21,55 @@ const STREAM: u64 = 9 << 32;
 /// The length of a rush that only has to fill the links.
 pub(crate) const SHORT_RUSH: f64 = 0.1;
 
-const OPENINGS: [Opening; 4] = [
+/// The openings that every store gets.
+const OPENINGS: [Opening; 7] = [
     Opening::MissedElection,
     Opening::EmptyTerms,
     Opening::SimultaneousTimeouts,
     Opening::LateVotes,
+    Opening::WaitingCandidate,
+    Opening::LongAbsence,
+    Opening::Flicker,
 ];
 
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Debug)]
 enum Opening {
     None,
     MissedElection,
     EmptyTerms,
     SimultaneousTimeouts,
     LateVotes,
+    WaitingCandidate,
+    LongAbsence,
+    Flicker,
+    MemberChange,
+    HandOver,
+    ClaimedFault,
 }
 
-/// A change of the connected nodes, and what happens until the next one.
-#[derive(Clone, Debug, PartialEq)]
-#[non_exhaustive]
-pub struct Move {
-    /// The nodes to connect.
-    pub connect: Connect,
-    /// The preferred way to cut off the other nodes.
-    pub cut: FaultKind,
-    /// True if those nodes can still send.
-    pub is_one_way: bool,
-    /// True if they are also paused, so that their timers fire only when they return.
-    pub pauses: bool,
-    /// True if the shared node restarts between the two majorities.
-    pub restarts: bool,
-    /// A fault on the links of the majority, which keeps messages in flight when the next move comes.
-    pub impairment: Option<FaultKind>,
-    /// The number of writes for a leader that the move cuts off.
-    pub burst: u32,
-    /// The requests for the connected nodes.
-    pub load: Load,
-    /// The event that the move waits for.
-    pub until: Until,
-    /// The time for which the move lasts after that event.
-    pub linger: f64,
-    /// The time after that in which the leader gets many writes, so that the move ends with some in flight.
-    pub rush: f64,
+/// What a store offers or claims, beyond cuts and restarts.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Repertoire {
+    pub changes_members: bool,
+    pub hands_over: bool,
+    pub claimed: Vec<FaultKind>,
 }
 
-impl Move {
-    /// Creates a move that isolates the other nodes, and lasts until a write succeeds.
-    pub fn new(connect: Connect) -> Self {
-        Self {
-            connect,
-            cut: FaultKind::Isolate,
-            is_one_way: false,
-            pauses: false,
-            restarts: false,
-            impairment: None,
-            burst: 0,
-            load: Load::Mixed,
-            until: Until::Write,
-            linger: 0.0,
-            rush: 0.0,
-        }
-    }
-}
-
-/// The nodes that a move connects, by their roles.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Connect {
-    /// All nodes.
-    All,
-    /// No two nodes.
-    None,
-    /// The same nodes as before.
-    Same,
-    /// A majority that shares a follower with the last one.
-    WithoutLeader,
-    /// A majority that shares the leader.
-    WithLeader,
-    /// A majority that shares the same node as the last two did.
-    SameSharedNode,
-}
-
-/// The event that a move waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Until {
-    /// Only the time to linger counts.
-    Time,
-    /// A new leader.
-    Election,
-    /// An acknowledged write.
-    Write,
+/// One of the short faults of a flicker.
+pub(crate) struct Flick {
+    pub link: Pair,
+    /// True if its messages arrive later, and false if they are dropped.
+    pub holds: bool,
+    pub length: f64,
+    /// The time until the next one starts.
+    pub gap: f64,
 }
 
 pub(crate) struct WalkPlan {
     /// The rounds depend only on the seed, so a repetition has the same ones under other leaders.
     rounds: ChaCha8Rng,
     openings: Vec<Opening>,
+    repertoire: Repertoire,
     nodes: ChaCha8Rng,
     members: Vec<NodeId>,
     /// The members that must stay connected.
@@ -127,7 +81,7 @@ pub(crate) struct WalkPlan {
 
 impl WalkPlan {
     /// `label` tells several walks of one run apart. There must be a member.
-    pub fn new(seed: u64, label: u64, members: Vec<NodeId>, protected: Vec<NodeId>) -> Self {
+    pub fn new(seed: u64, label: u64, members: Vec<NodeId>, protected: Vec<NodeId>, repertoire: Repertoire) -> Self {
         let rng = |b| {
             let purpose = Purpose::Nemesis;
             seeded(seed, 0, Stream { purpose, a: label, b })
@@ -141,14 +95,14 @@ impl WalkPlan {
             shared: members[0],
             members,
             protected,
+            repertoire,
         }
     }
 
     pub fn next_round(&mut self) -> Vec<Move> {
         // A short walk has few rounds, so the openings take turns.
         if self.openings.is_empty() {
-            self.openings = OPENINGS.into();
-            self.openings.shuffle(&mut self.rounds);
+            self.draw_openings();
         }
         let mut moves = match self.openings.pop() {
             Some(Opening::MissedElection) => self.missed_election(),
@@ -158,18 +112,50 @@ impl WalkPlan {
                 self.late_responses(Connect::WithLeader, Load::Quiet),
             ]
             .concat(),
+            Some(Opening::WaitingCandidate) => self.waiting_candidate(),
+            Some(Opening::LongAbsence) => self.long_absence(),
+            Some(Opening::Flicker) => vec![Move {
+                flicker: self.rounds.random_range(2.0..4.0),
+                until: Until::Time,
+                ..Move::new(Connect::All)
+            }],
+            Some(Opening::MemberChange) => self.member_change(),
+            Some(Opening::HandOver) => vec![operate(Operation::HandOver)],
+            Some(Opening::ClaimedFault) => self.claimed_fault(),
             Some(Opening::None) | None => vec![self.busy_term()],
             Some(Opening::EmptyTerms) => (0..3).map(|_| self.empty_term()).collect(),
         };
 
         for _ in 0..self.rounds.random_range(2..=4) {
             let term = self.busy_term();
-            match self.rounds.random_bool(0.1) {
-                true => moves.extend(self.late_responses(Connect::SameSharedNode, Load::Mixed)),
-                false => moves.push(term),
+            match self.rounds.random_range(0..100) {
+                ..10 => moves.extend(self.late_responses(Connect::SameSharedNode, Load::Mixed)),
+                10..22 => moves.push(staggered_cut()),
+                _ => moves.push(term),
             }
         }
         moves
+    }
+
+    /// The user has declared or claimed the further ones, so a short walk must not miss them.
+    fn draw_openings(&mut self) {
+        self.openings = OPENINGS.into();
+        self.openings.shuffle(&mut self.rounds);
+
+        let Repertoire {
+            changes_members,
+            hands_over,
+            ref claimed,
+        } = self.repertoire;
+        let further = [
+            (hands_over, Opening::HandOver),
+            (!claimed.is_empty(), Opening::ClaimedFault),
+            (changes_members, Opening::MemberChange),
+        ];
+        for (_, opening) in further.into_iter().filter(|(is_offered, _)| *is_offered) {
+            let later = self.openings.len() - self.rounds.random_range(0..=2);
+            self.openings.insert(later, opening);
+        }
     }
 
     fn busy_term(&mut self) -> Move {
@@ -192,8 +178,6 @@ impl WalkPlan {
                 rng,
                 &[Isolate, Isolate, Isolate, Isolate, LinkHold, LinkHold, LinkHold, Pause],
             ),
-            is_one_way: false,
-            pauses: false,
             rush,
             restarts: rng.random_bool(0.4),
             impairment: pick(
@@ -212,23 +196,21 @@ impl WalkPlan {
             load,
             until,
             linger,
+            ..Move::new(Connect::WithoutLeader)
         }
     }
 
     /// A leader is elected, and gets its first writes only after it is cut off.
     fn empty_term(&mut self) -> Move {
         Move {
-            connect: Connect::WithoutLeader,
             cut: pick(&mut self.rounds, &[FaultKind::Isolate, FaultKind::LinkHold]),
-            is_one_way: false,
-            pauses: false,
-            rush: 0.0,
             restarts: self.rounds.random_bool(0.15),
             impairment: self.rounds.random_bool(0.25).then_some(FaultKind::LinkDelay),
             burst: pick(&mut self.rounds, &[1, 2, 4]),
             load: Load::Quiet,
             until: Until::Election,
             linger: pick(&mut self.rounds, &[0.0, 0.1, 0.2]),
+            ..Move::new(Connect::WithoutLeader)
         }
     }
 
@@ -281,6 +263,55 @@ impl WalkPlan {
             ..self.empty_term()
         });
         moves
+    }
+
+    /// A minority with a complete log keeps asking for votes. It meets a voter that has just restarted, while the old leader may
+    /// still count on that voter's promise.
+    fn waiting_candidate(&mut self) -> Vec<Move> {
+        let mut moves = self.equal_replicas();
+        moves.push(Move {
+            cut: FaultKind::LinkHold,
+            ..self.quiet(Connect::WithLeader, 1.3)
+        });
+        moves.push(Move {
+            restarts: true,
+            linger: 0.2,
+            ..Move::new(Connect::WithoutLeader)
+        });
+        moves
+    }
+
+    /// A minority misses enough writes to need a snapshot, and returns to an election in which no client writes.
+    fn long_absence(&mut self) -> Vec<Move> {
+        let absence = Move {
+            rush: self.rounds.random_range(2.0..5.0),
+            ..Move::new(Connect::WithLeader)
+        };
+        let election = Move {
+            until: Until::Election,
+            ..self.quiet(Connect::WithoutLeader, 0.5)
+        };
+        vec![absence, election, Move::new(Connect::Same)]
+    }
+
+    /// The cluster has its size again after a few terms, so that it cannot dwindle.
+    fn member_change(&mut self) -> Vec<Move> {
+        let (first, second) = match self.rounds.random_range(0..4) {
+            0 => (Operation::Join, Operation::Leave),
+            1 => (Operation::Leave, Operation::Join),
+            _ => return vec![operate(Operation::Replace)],
+        };
+        vec![operate(first), self.busy_term(), self.busy_term(), operate(second)]
+    }
+
+    /// The fault ends on a connected cluster, since that may restart nodes.
+    fn claimed_fault(&mut self) -> Vec<Move> {
+        let claimed = Move {
+            claimed: Some(pick(&mut self.rounds, &self.repertoire.claimed)),
+            linger: 0.5,
+            ..Move::new(Connect::WithoutLeader)
+        };
+        vec![Move::new(Connect::All), claimed, Move::new(Connect::All)]
     }
 
     /// The last requests of a minority arrive, but the responses wait until the majority has gone on without it.
@@ -344,6 +375,54 @@ impl WalkPlan {
     pub fn shared_node(&self) -> NodeId {
         self.shared
     }
+
+    /// Follows a change of the members, all of which are connected.
+    pub fn set_members(&mut self, members: Vec<NodeId>) {
+        if !members.contains(&self.shared) {
+            self.shared = members[0];
+        }
+        self.connected.clone_from(&members);
+        self.members = members;
+    }
+
+    /// Returns the members in the order in which an operation tries them. Half of the time, the leader is first.
+    pub fn targets(&mut self, leader: Option<NodeId>) -> Vec<NodeId> {
+        let mut nodes = self.members.clone();
+        nodes.shuffle(&mut self.nodes);
+        let prefers_leader = self.nodes.random_bool(0.5);
+        nodes.sort_by_key(|node| (Some(*node) == leader) != prefers_leader);
+        nodes
+    }
+
+    /// Returns the next fault on a link of `node`. Most are shorter than a failover, so that requests are retried under one leader.
+    pub fn next_flick(&mut self, node: NodeId) -> Flick {
+        let rng = &mut self.nodes;
+        let others = Vec::from_iter(self.members.iter().copied().filter(|other| *other != node));
+        let other = pick(rng, &others);
+        Flick {
+            link: pick(rng, &[(node, other), (other, node)]),
+            holds: rng.random(),
+            length: pick(rng, &[0.2, 0.3, 0.5, 0.7, 1.0, 1.5]),
+            gap: rng.random_range(0.1..0.7),
+        }
+    }
+}
+
+/// The replies to the leader stop before its requests do, and arrive after its successor has served.
+fn staggered_cut() -> Move {
+    Move {
+        cut: FaultKind::LinkHold,
+        is_staggered: true,
+        linger: 0.4,
+        ..Move::new(Connect::WithoutLeader)
+    }
+}
+
+fn operate(operation: Operation) -> Move {
+    Move {
+        operation: Some(operation),
+        ..Move::new(Connect::All)
+    }
 }
 
 fn pick<T: Copy>(rng: &mut ChaCha8Rng, choices: &[T]) -> T {
@@ -355,7 +434,13 @@ mod tests {
     use super::*;
 
     fn plan(seed: u64, nodes: u16, protected: &[NodeId]) -> WalkPlan {
-        WalkPlan::new(seed, 0, (1..=nodes).map(NodeId).collect(), protected.to_vec())
+        WalkPlan::new(
+            seed,
+            0,
+            (1..=nodes).map(NodeId).collect(),
+            protected.to_vec(),
+            Repertoire::default(),
+        )
     }
 
     #[test]
@@ -385,6 +470,45 @@ mod tests {
         assert!(cuts.windows(2).all(|pair| pair[0] != pair[1]), "{cuts:?}");
         assert!(!cuts.concat().contains(&NodeId(2)));
         assert_eq!(plan.advance(Connect::None, None), [NodeId(1), NodeId(3)]);
+    }
+
+    #[test]
+    fn first_rounds_use_what_a_store_offers_and_nothing_else() {
+        for seed in 0..50 {
+            let mut offering = plan(seed, 3, &[]);
+            offering.repertoire = Repertoire {
+                changes_members: true,
+                hands_over: true,
+                claimed: vec![FaultKind::WallJump],
+            };
+            let moves = Vec::from_iter((0..6).flat_map(|_| offering.next_round()));
+            let has = |group| {
+                moves
+                    .iter()
+                    .flat_map(|one| one.operation)
+                    .any(|one| one.kind().group() == group)
+            };
+            assert!(has("membership") && has("maintenance"), "{seed}");
+            assert!(
+                moves.iter().any(|one| one.claimed == Some(FaultKind::WallJump)),
+                "{seed}"
+            );
+
+            let mut plain = plan(seed, 3, &[]);
+            let moves = Vec::from_iter((0..20).flat_map(|_| plain.next_round()));
+            assert!(moves.iter().all(|one| one.operation.is_none() && one.claimed.is_none()));
+            assert!(moves.iter().any(|one| one.flicker > 0.0) && moves.iter().any(|one| one.is_staggered));
+        }
+    }
+
+    #[test]
+    fn majorities_follow_the_members() {
+        let mut plan = plan(1, 3, &[]);
+        plan.set_members([2, 3, 4, 5, 6].map(NodeId).into());
+        for _ in 0..20 {
+            let cut_off = plan.advance(Connect::WithoutLeader, None);
+            assert!(cut_off.len() == 2 && !cut_off.contains(&NodeId(1)) && plan.shared_node() != NodeId(1));
+        }
     }
 
     #[test]

@@ -6,7 +6,9 @@
 
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::fault::FaultRole;
-use tribunal_history::{Direction, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select};
+use tribunal_history::{
+    ClockEffect, Direction, DiskEffect, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select,
+};
 
 use super::Walker;
 use crate::drive::{TARGET_TIMEOUT, fault_timeout, timeout_message, with_timeout};
@@ -21,7 +23,7 @@ const CUTS: [FaultKind; 2] = [FaultKind::Isolate, FaultKind::Pause];
 /// A fault that has started.
 pub(super) struct InnerFault {
     step: u32,
-    fault: Fault,
+    pub fault: Fault,
     pub nodes: Vec<NodeId>,
     effect: Effect,
     /// True if the other nodes have acknowledged a write meanwhile.
@@ -33,14 +35,16 @@ impl InnerFault {
         matches!(self.effect, Effect::Proved(_))
     }
 
+    /// Returns the reason why there is no proof of its effect.
+    pub fn missing_proof(&self) -> Option<&str> {
+        match &self.effect {
+            Effect::NotYet(reason) => Some(reason),
+            Effect::Proved(_) => None,
+        }
+    }
+
     pub fn is_one_way(&self) -> bool {
-        matches!(
-            self.fault,
-            Fault::Link {
-                direction: Direction::Inbound,
-                ..
-            }
-        )
+        matches!(self.fault, Fault::Link { direction, .. } if direction != Direction::Both)
     }
 }
 
@@ -59,10 +63,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let mut kinds = preferred.into_iter().chain(CUTS);
         let cut = kinds.find_map(|kind| self.allowed_fault(kind, &nodes, &[]));
 
+        let previous_replies = std::mem::take(&mut self.replies);
+        if next.is_staggered && matches!(cut, Some(Fault::Link { .. })) {
+            self.hold_replies(&nodes).await;
+        }
+
         let previous = self.cut.take();
         if let Some(mut cut) = cut {
-            if let (Fault::Link { direction, .. }, true) = (&mut cut, next.is_one_way) {
-                *direction = Direction::Inbound;
+            match &mut cut {
+                Fault::Link { direction, .. } if !self.replies.is_empty() => *direction = Direction::Outbound,
+                Fault::Link { direction, .. } if next.is_one_way => *direction = Direction::Inbound,
+                _ => {}
             }
             self.cut = self.start(cut, nodes).await;
         }
@@ -87,6 +98,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             self.order_and_wait(Order::AwaitRestart(node)).await;
         }
         self.stop(previous).await;
+        self.stop_all(previous_replies).await;
         self.end_impairment().await;
         self.stop(previous_pause).await;
     }
@@ -104,6 +116,26 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.end_impairment().await;
         for inner in [self.cut.take(), self.pause.take()] {
             self.stop(inner).await;
+        }
+        let replies = std::mem::take(&mut self.replies);
+        self.stop_all(replies).await;
+        let claimed = self.claimed.take();
+        self.stop(claimed).await;
+    }
+
+    /// Ends the claimed fault of the last move, and starts that of this one on the leader that it has cut off.
+    pub(super) async fn replace_claimed_fault(&mut self, kind: Option<FaultKind>, leader: NodeId, shared: NodeId) {
+        let previous = self.claimed.take();
+        self.stop(previous).await;
+
+        // A clock only jumps forward. That shortens the promise of a voter, but not the lease of the leader.
+        let node = if kind == Some(FaultKind::ClockJump) {
+            shared
+        } else {
+            leader
+        };
+        if let Some(fault) = kind.and_then(|kind| self.allowed_fault(kind, &[node], &[&self.cut])) {
+            self.claimed = self.start(fault, vec![node]).await;
         }
     }
 
@@ -149,11 +181,22 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     /// Returns a fault of this kind, if the cluster supports it and allows it `beside` these others.
-    fn allowed_fault(&self, kind: FaultKind, nodes: &[NodeId], beside: &[&Option<InnerFault>]) -> Option<Fault> {
+    pub(super) fn allowed_fault(
+        &self,
+        kind: FaultKind,
+        nodes: &[NodeId],
+        beside: &[&Option<InnerFault>],
+    ) -> Option<Fault> {
         let target = &*self.driver.target;
         let fault = self.fault_of_kind(kind, nodes)?;
         let may_hit = |node: &NodeId| target.may_hit(&fault, *node);
         if nodes.is_empty() || !target.abilities().contains(&kind) || !nodes.iter().all(may_hit) {
+            return None;
+        }
+
+        // A node that is leaving or joining may have no process.
+        let is_changing = |node| self.change.as_ref().is_some_and(|change| change.nodes.contains(node));
+        if !["partition", "link"].contains(&kind.group()) && nodes.iter().any(is_changing) {
             return None;
         }
 
@@ -178,7 +221,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let select = Select::Nodes { nodes: nodes.to_vec() };
         let direction = Direction::Both;
         let ms = |factor| millis(self.scaled(factor)).min(100);
+        let clock = |select, effect| Some(Fault::Clock { select, effect });
+        let disk = |select, effect| Some(Fault::Disk { select, effect });
         let effect = match kind {
+            FaultKind::MemberGrow => return Some(Fault::MemberGrow { select }),
+            FaultKind::MemberShrink => return Some(Fault::MemberShrink { select }),
+            FaultKind::MemberReplace => return Some(Fault::MemberReplace { select }),
+            FaultKind::TransferLeader => return Some(Fault::TransferLeader { select }),
+            // Each of these makes a lease last longer for its holder than for the others.
+            FaultKind::ClockDrift => return clock(select, ClockEffect::Drift { ppm: -300_000 }),
+            FaultKind::ClockJump => return clock(select, ClockEffect::Jump { by_ms: 60_000 }),
+            FaultKind::WallJump => return clock(select, ClockEffect::WallJump { by_ms: -60_000 }),
+            FaultKind::SyncError => return disk(select, DiskEffect::SyncError { percent: 100 }),
+            FaultKind::WriteError => return disk(select, DiskEffect::WriteError { percent: 100 }),
+            FaultKind::DiskFull => return disk(select, DiskEffect::Full),
             FaultKind::Kill => return self.link.rules.may_restart.then_some(Fault::Kill { select }),
             FaultKind::Pause => return Some(Fault::Pause { select }),
             FaultKind::Isolate => return Some(Fault::Isolate { select, direction }),
@@ -203,7 +259,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     /// Returns `None` if the fault could not start.
-    async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<InnerFault> {
+    pub(super) async fn start(&mut self, fault: Fault, nodes: Vec<NodeId>) -> Option<InnerFault> {
         self.driver.inner_steps += 1;
         let inner = InnerFault {
             step: FaultRole::WalkMove.step(self.driver.inner_steps),
@@ -224,7 +280,13 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         Some(inner)
     }
 
-    async fn stop(&mut self, inner: Option<InnerFault>) {
+    pub(super) async fn stop_all(&mut self, faults: Vec<InnerFault>) {
+        for inner in faults {
+            self.stop(Some(inner)).await;
+        }
+    }
+
+    pub(super) async fn stop(&mut self, inner: Option<InnerFault>) {
         let Some(mut inner) = inner else { return };
         self.check_effect(&mut inner).await;
         match &inner.effect {
@@ -246,7 +308,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     /// Looks for proof once, unless the fault has some. The first cut that is proved also proves the walk.
-    async fn check_effect(&mut self, inner: &mut InnerFault) {
+    pub(super) async fn check_effect(&mut self, inner: &mut InnerFault) {
         if inner.is_proved() {
             return;
         }
@@ -255,6 +317,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         let kind = inner.fault.kind();
         let decides_walk = match kind {
+            _ if matches!(inner.fault, Fault::DirectedLink { .. }) => false,
             FaultKind::Isolate | FaultKind::LinkHold => {
                 !std::mem::replace(&mut self.has_cut_network, true) || self.proof.is_err()
             }

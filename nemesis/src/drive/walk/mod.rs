@@ -1,6 +1,8 @@
 //! Makes the moves of a [walk between majorities](crate::walk), at the pace of the store.
 
 mod faults;
+mod operator;
+mod single_links;
 
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -13,7 +15,7 @@ use self::faults::InnerFault;
 use super::{Driver, StepEnd};
 use crate::footprint::Footprint;
 use crate::target::{FaultError, NemesisRecorder, Target};
-use crate::walk::plan::{Connect, Move, SHORT_RUSH, Until, WalkPlan};
+use crate::walk::plan::{Connect, Move, Repertoire, SHORT_RUSH, Until, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
 /// Short, because a move that follows an acknowledgment must come before the next message or sync.
@@ -75,6 +77,9 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             cut: None,
             pause: None,
             impairment: None,
+            replies: Vec::new(),
+            claimed: None,
+            change: None,
             leader: None,
             leader_query_time: Duration::ZERO,
             failovers: Vec::new(),
@@ -126,6 +131,11 @@ struct Walker<'w, 'a, 't, E, T, R> {
     cut: Option<InnerFault>,
     pause: Option<InnerFault>,
     impairment: Option<InnerFault>,
+    /// The holds on the links to the nodes that a staggered move has cut off.
+    replies: Vec<InnerFault>,
+    claimed: Option<InnerFault>,
+    /// A member change that is not known to be complete. Until it is, no set of nodes is certain to be a majority.
+    change: Option<InnerFault>,
     /// The connected node that was last seen to lead.
     leader: Option<NodeId>,
     /// The time that it usually takes to ask for the leader.
@@ -147,7 +157,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let label = earlier.filter(|step| is_walk(&step.fault)).count() as u64;
 
         self.measure_failover().await;
-        let mut plan = WalkPlan::new(self.driver.seed, label, self.members.clone(), self.protected_nodes());
+        let size = self.members.len();
+        let mut plan = WalkPlan::new(
+            self.driver.seed,
+            label,
+            self.members.clone(),
+            self.protected_nodes(),
+            self.repertoire(),
+        );
         let mut rounds = 0;
         while !self.is_over() {
             let written = Some(self.link.rules.moves.clone()).filter(|moves| !moves.is_empty());
@@ -162,8 +179,27 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         self.connect_all().await;
+        self.restore_size(&mut plan, size).await;
         self.driver.finish_active_steps().await;
         self.order(Order::End);
+    }
+
+    fn repertoire(&self) -> Repertoire {
+        let rules = &self.link.rules;
+        let is_possible = |kind| {
+            let mut members = self.members.iter();
+            members.any(|node| self.allowed_fault(kind, &[*node], &[]).is_some())
+        };
+        Repertoire {
+            changes_members: rules.may_operate && is_possible(FaultKind::MemberReplace),
+            hands_over: rules.may_operate && is_possible(FaultKind::TransferLeader),
+            claimed: rules
+                .claimed
+                .iter()
+                .copied()
+                .filter(|kind| is_possible(*kind))
+                .collect(),
+        }
     }
 
     /// Kills the leader, or each node in turn until one is missed, and measures the time until the others serve.
@@ -211,6 +247,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let burst = (deposes && next.burst > 0).then_some(Order::Burst(likely_leader, next.burst));
         let restarts = next.restarts && !self.link.store.is_starting();
         self.move_to(next, cut_off, burst, restarts.then_some(shared)).await;
+        self.replace_claimed_fault(next.claimed.filter(|_| deposes), likely_leader, shared)
+            .await;
         if let Some(kind) = next.impairment {
             self.impair_links(kind, shared, next.until).await;
         }
@@ -219,6 +257,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.leader.take_if(|leader| restarts && *leader == shared);
         self.check_effects().await;
 
+        if let Some(operation) = next.operation {
+            self.operate(plan, operation).await;
+            self.set_load(next.load);
+        }
+        self.flicker(plan, likely_leader, next.flicker).await;
+
         match next.until {
             Until::Time => {}
             Until::Election => self.await_election().await,
@@ -226,12 +270,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
                 if !self.await_write(self.scaled(PATIENCE)).await && !self.await_slow_start().await {
                     return false;
                 }
-                if deposes && known_leader.is_some() && !restarts && next.impairment.is_none() {
+                let is_plain = !restarts && next.impairment.is_none() && !next.is_staggered && next.claimed.is_none();
+                if deposes && known_leader.is_some() && is_plain && self.change.is_none() {
                     self.failovers.push(self.now() - began);
                     self.failovers.sort_unstable();
                 }
             }
         }
+        self.release_replies().await;
 
         let linger = self.scaled(next.linger).min(self.deadline.saturating_sub(self.now()));
         self.wait(linger.max(POLL_INTERVAL), |_| false).await;
@@ -276,9 +322,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.end_impairment().await;
 
         // A node that can still send may keep deposing the leader.
-        if self.cut_off().len() * 2 >= self.members.len() || self.cut.as_ref().is_some_and(InnerFault::is_one_way) {
+        let is_one_way = self.cut.as_ref().is_some_and(InnerFault::is_one_way);
+        if self.cut_off().len() * 2 >= self.members.len() || is_one_way || self.claimed.is_some() {
             self.connect_all().await;
         }
+        self.complete_change(plan).await;
 
         let has_served = self.await_service(self.scaled(1.0)).await;
         if has_served {

@@ -4,7 +4,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tribunal_history::{FaultKind, Record};
 use tribunal_nemesis::walk::Load;
-use tribunal_nemesis::walk::plan::{Connect, Move, Until};
+use tribunal_nemesis::walk::plan::{Connect, Move, Operation, Until};
 
 /// The limits of a move's times, in failovers, and of its burst. They are far above what a walk chooses.
 const FAILOVERS_MAX: f64 = 100.0;
@@ -23,6 +23,9 @@ pub(crate) struct MoveTable {
     /// With `link-hold`, they can still send. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     one_way: bool,
+    /// With `link-hold`, the replies to them stop first, and arrive after the failover. Default: false.
+    #[serde(default, skip_serializing_if = "is_default")]
+    staggered: bool,
     /// They are also paused. Default: false.
     #[serde(default, skip_serializing_if = "is_default")]
     pause: bool,
@@ -32,6 +35,16 @@ pub(crate) struct MoveTable {
     /// A fault on the links of the shared node: `link-delay`, `link-reorder` or `link-loss`. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
     links: Option<Impairment>,
+    /// A fault at the moment when the leader is cut off: `clock-drift`, `clock-jump`, `wall-jump`, `sync-error`, `write-error`
+    /// or `disk-full`. Default: none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    fault: Option<Claimed>,
+    /// What an operator does: a node may `join` or `leave`, or they `replace` a member or `hand-over` the leadership. Default: nothing.
+    #[serde(default, skip_serializing_if = "is_default")]
+    operator: Option<Operator>,
+    /// How long the leader's links fail briefly, each on its own. Default: 0.
+    #[serde(default, skip_serializing_if = "is_default")]
+    flicker: f64,
     /// The number of writes for a leader that the move cuts off. Default: 0.
     #[serde(default, skip_serializing_if = "is_default")]
     burst: u32,
@@ -89,12 +102,17 @@ words!(Connection for Connect: WithoutLeader = Connect::WithoutLeader, WithLeade
 words!(Cut for FaultKind: Isolate = FaultKind::Isolate, LinkHold = FaultKind::LinkHold, Pause = FaultKind::Pause);
 words!(Impairment for FaultKind: LinkDelay = FaultKind::LinkDelay, LinkReorder = FaultKind::LinkReorder,
     LinkLoss = FaultKind::LinkLoss);
+words!(Claimed for FaultKind: ClockDrift = FaultKind::ClockDrift, ClockJump = FaultKind::ClockJump,
+    WallJump = FaultKind::WallJump, SyncError = FaultKind::SyncError, WriteError = FaultKind::WriteError,
+    DiskFull = FaultKind::DiskFull);
+words!(Operator for Operation: Replace = Operation::Replace, Join = Operation::Join, Leave = Operation::Leave,
+    HandOver = Operation::HandOver);
 words!(Requests for Load: Mixed = Load::Mixed, Reads = Load::Reads, Probes = Load::Probes, Quiet = Load::Quiet);
 words!(Awaited for Until: Write = Until::Write, Election = Until::Election, Nothing = Until::Time);
 
 /// A move with a number out of range.
 #[derive(Debug, thiserror::Error)]
-#[error("`linger` and `rush` must be from 0 to {FAILOVERS_MAX}, and `burst` at most {BURST_MAX}")]
+#[error("`flicker`, `linger` and `rush` must be from 0 to {FAILOVERS_MAX}, and `burst` at most {BURST_MAX}")]
 pub(crate) struct MoveError;
 
 impl MoveTable {
@@ -104,7 +122,11 @@ impl MoveTable {
             connect: Connection::of(one.connect),
             cut: Cut::of(one.cut),
             one_way: one.is_one_way,
+            staggered: one.is_staggered,
             pause: one.pauses,
+            fault: one.claimed.map(Claimed::of),
+            operator: one.operation.map(Operator::of),
+            flicker: rounded(one.flicker),
             restart: one.restarts,
             links: one.impairment.map(Impairment::of),
             burst: one.burst,
@@ -117,14 +139,18 @@ impl MoveTable {
 
     pub fn to_move(&self) -> Result<Move, MoveError> {
         let is_time = |failovers: &f64| (0.0..=FAILOVERS_MAX).contains(failovers);
-        if ![self.linger, self.rush].iter().all(is_time) || self.burst > BURST_MAX {
+        if ![self.flicker, self.linger, self.rush].iter().all(is_time) || self.burst > BURST_MAX {
             return Err(MoveError);
         }
 
         let mut one = Move::new(self.connect.value());
         one.cut = self.cut.value();
         one.is_one_way = self.one_way;
+        one.is_staggered = self.staggered;
         one.pauses = self.pause;
+        one.claimed = self.fault.map(Claimed::value);
+        one.operation = self.operator.map(Operator::value);
+        one.flicker = self.flicker;
         one.restarts = self.restart;
         one.impairment = self.links.map(Impairment::value);
         one.burst = self.burst;

@@ -1,0 +1,126 @@
+//! The moves of an operator.
+//!
+//! Many stores promise a member change only on a healthy cluster. So each begins while all nodes are connected, and is
+//! complete before the next move, unless the store claims more.
+
+use std::cmp::Ordering;
+use std::time::Duration;
+
+use tribunal_env::Env;
+use tribunal_history::{Fault, NodeId};
+
+use super::faults::InnerFault;
+use super::{PATIENCE, Walker};
+use crate::target::{FaultError, NemesisRecorder, Target};
+use crate::walk::plan::{Connect, Operation, WalkPlan};
+use crate::walk::{Load, NODES_MIN, Order};
+
+/// The interval between two checks whether an operation is complete.
+const PROOF_INTERVAL: Duration = Duration::from_millis(10);
+
+impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+    pub(super) async fn operate(&mut self, plan: &mut WalkPlan, operation: Operation) {
+        self.complete_change(plan).await;
+        if !self.await_service(self.scaled(PATIENCE)).await {
+            return;
+        }
+        self.find_leader().await;
+        let Some((fault, node)) = self.choose_operation(plan, operation) else {
+            return;
+        };
+
+        self.set_load(Load::Mixed);
+        let started = self.start(fault, vec![node]).await;
+        if operation == Operation::HandOver {
+            if let Some(mut request) = started {
+                self.await_proof(&mut request, self.scaled(PATIENCE)).await;
+                self.stop(Some(request)).await;
+            }
+            return;
+        }
+
+        self.change = started;
+        if !self.link.rules.overlaps_member_changes {
+            self.complete_change(plan).await;
+        }
+    }
+
+    /// Waits on a connected cluster until the member change is complete, and goes on with the new members.
+    pub(super) async fn complete_change(&mut self, plan: &mut WalkPlan) {
+        let Some(mut change) = self.change.take() else { return };
+        plan.advance(Connect::All, None);
+        self.connect_all().await;
+        self.set_load(Load::Mixed);
+
+        let within = self.driver.target.settles_within();
+        self.await_proof(&mut change, within).await;
+        let (kind, node) = (change.fault.kind(), change.nodes[0]);
+        if let Some(reason) = change.missing_proof().filter(|_| !self.is_stopped()) {
+            let message = format!("{kind} of {node} did not complete within {within:?}: {reason}");
+            self.error = Some(FaultError(message));
+        }
+        self.stop(Some(change)).await;
+
+        self.members = self.driver.target.nodes();
+        plan.set_members(self.members.clone());
+        if self.members.contains(&node) {
+            self.await_new_member(node).await;
+        }
+        self.await_service(self.scaled(PATIENCE)).await;
+        self.find_leader().await;
+    }
+
+    /// Ends the walk with as many members as it began with, for the tests that follow it.
+    pub(super) async fn restore_size(&mut self, plan: &mut WalkPlan, size: usize) {
+        self.complete_change(plan).await;
+        for _ in 0..self.members.len().abs_diff(size) {
+            match self.members.len().cmp(&size) {
+                Ordering::Less => self.operate(plan, Operation::Join).await,
+                Ordering::Greater => self.operate(plan, Operation::Leave).await,
+                Ordering::Equal => {}
+            }
+            self.complete_change(plan).await;
+        }
+    }
+
+    fn choose_operation(&self, plan: &mut WalkPlan, operation: Operation) -> Option<(Fault, NodeId)> {
+        let spares = self.driver.target.spares();
+        let mut members = plan.targets(self.leader);
+        let (operation, nodes) = match operation {
+            Operation::Join if !spares.is_empty() => (operation, spares),
+            Operation::Leave if members.len() > NODES_MIN.into() => (operation, members),
+            Operation::HandOver => {
+                members.retain(|node| Some(*node) != self.leader);
+                (operation, members)
+            }
+            _ => (Operation::Replace, members),
+        };
+        let allowed = |node| Some((self.allowed_fault(operation.kind(), &[node], &[&self.cut])?, node));
+        nodes.into_iter().find_map(allowed)
+    }
+
+    /// The next majority may depend on this node, so it gets time to start, to serve and to catch up.
+    async fn await_new_member(&mut self, node: NodeId) {
+        let within = self.driver.target.settles_within();
+        self.wait(within, |link| !link.store.is_starting()).await;
+        self.order_and_wait(Order::AwaitRestart(node)).await;
+
+        let since = self.now();
+        let others = Vec::from_iter(self.members.iter().copied().filter(|other| *other != node));
+        self.wait(self.scaled(PATIENCE), |link| {
+            link.store.has_acknowledged(since, &others)
+        })
+        .await;
+        if self.link.rules.can_await_followers {
+            self.order_and_wait(Order::AwaitFollowers).await;
+        }
+    }
+
+    async fn await_proof(&mut self, inner: &mut InnerFault, within: Duration) {
+        let until = self.now() + within;
+        while !inner.is_proved() && self.now() < until && !self.is_stopped() {
+            self.wait(PROOF_INTERVAL, |_| false).await;
+            self.check_effect(inner).await;
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! The moves in which links fail one direction at a time.
+
+use tribunal_env::Env;
+use tribunal_history::{Fault, FaultKind, LinkEffect, NodeId, Select};
+
+use super::Walker;
+use super::faults::InnerFault;
+use crate::links::{CUT, Pair};
+use crate::target::{NemesisRecorder, Target};
+use crate::walk::plan::WalkPlan;
+
+/// The time for which requests still arrive while their replies are held. That is usually a heartbeat or two.
+const REPLIES_FIRST: f64 = 0.3;
+
+impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
+    /// Holds all that the members send to the nodes that are about to be cut off, each link on its own.
+    pub(super) async fn hold_replies(&mut self, cut_off: &[NodeId]) {
+        let senders = self.members.iter().filter(|node| !cut_off.contains(node));
+        let links = Vec::from_iter(senders.flat_map(|from| cut_off.iter().map(|to| (*from, *to))));
+        for link in links {
+            let Some(hold) = self.start_on_link(link, LinkEffect::Hold).await else {
+                let started = std::mem::take(&mut self.replies);
+                return self.stop_all(started).await;
+            };
+            self.replies.push(hold);
+        }
+        self.wait(self.scaled(REPLIES_FIRST), |_| false).await;
+    }
+
+    /// Lets the held replies arrive. The new leader's link stays held, since its messages would depose the old one.
+    pub(super) async fn release_replies(&mut self) {
+        if self.replies.is_empty() {
+            return;
+        }
+        self.find_leader().await;
+        let leader = self.leader;
+        let released = self
+            .replies
+            .extract_if(.., |hold| Some(hold.nodes[0]) != leader)
+            .collect();
+        self.stop_all(released).await;
+    }
+
+    /// Starts short, overlapping faults on the links of `node`, for so many failover times.
+    pub(super) async fn flicker(&mut self, plan: &mut WalkPlan, node: NodeId, failovers: f64) {
+        let is_allowed = |kind| self.allowed_fault(kind, &[node], &[&self.cut]).is_some();
+        if failovers <= 0.0 || !is_allowed(FaultKind::LinkHold) || !is_allowed(FaultKind::Isolate) {
+            return;
+        }
+
+        let until = self.now() + self.scaled(failovers);
+        let mut next_start = self.now();
+        let mut active = Vec::<(_, InnerFault)>::new();
+        while self.now() < until && !self.is_stopped() {
+            let now = self.now();
+            let ended = active.extract_if(.., |(end, _)| *end <= now);
+            self.stop_all(ended.map(|(_, inner)| inner).collect()).await;
+
+            if now >= next_start {
+                let flick = plan.next_flick(node);
+                next_start = now + self.scaled(flick.gap);
+                if active
+                    .iter()
+                    .all(|(_, other)| other.nodes != [flick.link.0, flick.link.1])
+                {
+                    let effect = if flick.holds { LinkEffect::Hold } else { CUT };
+                    let started = self.start_on_link(flick.link, effect).await;
+                    active.extend(started.map(|inner| (now + self.scaled(flick.length), inner)));
+                }
+            }
+            self.wait(self.scaled(0.02), |_| false).await;
+        }
+        self.stop_all(active.into_iter().map(|(_, inner)| inner).collect())
+            .await;
+    }
+
+    async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<InnerFault> {
+        let select = |node| Select::Nodes { nodes: vec![node] };
+        let fault = Fault::DirectedLink {
+            from: select(from),
+            to: select(to),
+            effect,
+        };
+        self.start(fault, vec![from, to]).await
+    }
+}
