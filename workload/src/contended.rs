@@ -267,6 +267,11 @@ impl<G: RegisterOps> Generator for ContentionGenerator<G> {
         self.registers.update(key)
     }
 
+    fn swap_from(&mut self, key: &str, expect: i64) -> Option<Op> {
+        let can_swap = self.kinds.contains(&WriteKind::CompareAndSet) && !self.has_versions;
+        can_swap.then(|| self.registers.swap_from(key, expect))?
+    }
+
     fn write_kinds(&self) -> Vec<WriteKind> {
         self.kinds.clone()
     }

@@ -109,6 +109,12 @@ pub trait Generator: Send + 'static {
         self.write(key)
     }
 
+    /// Makes a compare-and-set that expects this value, if the client can send one without having read the key.
+    #[doc(hidden)]
+    fn swap_from(&mut self, _key: &str, _expect: i64) -> Option<Op> {
+        None
+    }
+
     /// Returns the kinds of write that the client has, the plain one first.
     #[doc(hidden)]
     fn write_kinds(&self) -> Vec<WriteKind> {

@@ -561,6 +561,10 @@ impl Generator for Messages {
         }
     }
 
+    fn swap_from(&mut self, key: &str, expect: i64) -> Option<Op> {
+        (self.workload == Workload::Register).then(|| self.swap(key, expect))
+    }
+
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         self.parse_output(op, rpc::expect_ok_body(op, response)?)
     }

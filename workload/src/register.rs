@@ -280,6 +280,11 @@ impl Generator for Register {
         Op::new("write", key, input, Call::Put(put))
     }
 
+    fn swap_from(&mut self, key: &str, expect: i64) -> Option<Op> {
+        self.seen.insert(key.to_owned(), Some(expect));
+        Some(self.cas_on_key(key.to_owned()))
+    }
+
     fn understand(&self, op: &Op, response: &Response) -> Result<Value, BadReply> {
         use pb::response_op::Response as Part;
         match (op.function, response) {

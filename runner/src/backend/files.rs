@@ -1,14 +1,14 @@
 //! The files of a run, in any world: the settings at its beginning, the history and the report at its end.
 
-use std::io;
+use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
 use tribunal_history::file::replace;
-use tribunal_history::jsonl::{self, ReadError};
+use tribunal_history::jsonl::{self, ReadError, Writer};
 use tribunal_history::report::RunOutcome;
-use tribunal_history::{CheckSettings, Manifest, Phase, Record as _, Report, Schedule};
+use tribunal_history::{CheckSettings, Event, Manifest, Phase, Record as _, Report, Schedule, status};
 use tribunal_reports::probes::ProbeTable;
 use tribunal_world_process::{own_executable, sha256_file};
 
@@ -16,6 +16,7 @@ use crate::backend::{Test, recording};
 use crate::checks::history::CheckedHistory;
 use crate::checks::observations::Measurements;
 use crate::checks::observations::Observations;
+use crate::checks::retries;
 use crate::checks::run::FinishedRun;
 use crate::config::RunConfig;
 use crate::config::nemesis::moves::MadeMoves;
@@ -26,7 +27,6 @@ use crate::output::ClusterTraces;
 use crate::output::run_dir::RunDir;
 use crate::output::{RealNodes, RunError, Sources, evidence};
 use crate::verdict::outcome::ExitPolicy;
-use tribunal_history::status;
 
 /// Creates the run directory, and saves the settings and the schedule before anything is started.
 pub(crate) fn create_run_dir(test: &Test) -> Result<(RunDir, Schedule, PendingDigests), RunError> {
@@ -195,6 +195,15 @@ fn write_statuses_and_moves(dir: &RunDir, measured: &Measurements, outcome: RunO
             .map_err(RunError::write(path))?;
     }
 
+    if let Some(events) = measured
+        .set_history
+        .as_ref()
+        .filter(|_| outcome == RunOutcome::Violation)
+    {
+        let path = dir.path().join(retries::HISTORY_FILE);
+        write_history(&path, events).map_err(RunError::write(path))?;
+    }
+
     if outcome == RunOutcome::Violation && !measured.walk_moves.is_empty() {
         let path = dir.path().join(MadeMoves::FILE);
         MadeMoves::new(&measured.walk_moves)
@@ -202,6 +211,12 @@ fn write_statuses_and_moves(dir: &RunDir, measured: &Measurements, outcome: RunO
             .map_err(RunError::write(path))?;
     }
     Ok(())
+}
+
+fn write_history(path: &Path, events: &[Event]) -> io::Result<()> {
+    let mut writer = Writer::new(BufWriter::new(tribunal_history::file::create(path)?))?;
+    events.iter().try_for_each(|event| writer.write(event))?;
+    writer.flush()
 }
 
 /// Writes the backtraces of the panics, if there were any.

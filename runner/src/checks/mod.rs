@@ -18,6 +18,7 @@ pub(crate) mod partial_partitions;
 pub(crate) mod quorum;
 pub mod replica_dumps;
 pub(crate) mod responses;
+pub(crate) mod retries;
 pub(crate) mod run;
 pub(crate) mod servers;
 mod skipped_claims;

@@ -182,6 +182,7 @@ impl<'a> LiveRun<'a> {
 
         properties.extend(super::partial_partitions::properties(self.run, events));
         properties.extend(super::skipped_claims::properties(spec));
+        properties.extend(super::skipped_claims::unused_property(spec, faults));
 
         let outages = &checked.activity.outages;
         let availability_check = |limit| AvailabilityCheck {

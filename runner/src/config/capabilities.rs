@@ -215,6 +215,8 @@ pub(crate) struct SystemTraits {
     pub network: Option<NetworkMode>,
     /// True if the system file has `status`.
     pub has_status: bool,
+    /// True if the system file has commands that change the members.
+    pub has_membership_table: bool,
     /// The checks that the statuses of the nodes must pass. A simulation has an auditor instead.
     pub status_checks: StatusChecks,
     /// True if the system file has `holds`.
@@ -274,6 +276,7 @@ impl SystemTraits {
             value_bytes: None,
             network: None,
             has_status: false,
+            has_membership_table: false,
             status_checks: StatusChecks::NONE,
             can_dump_replicas: false,
             replica_comparison: ReplicaComparison::Continuous,

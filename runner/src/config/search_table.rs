@@ -5,7 +5,6 @@ use std::path::Path;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-#[cfg(feature = "bundled")]
 use tribunal_history::FaultKind;
 use tribunal_history::campaign::Accepted;
 use tribunal_history::names::UnknownName;
@@ -83,8 +82,8 @@ struct WrittenTable {
     accepted: Vec<AcceptedTable>,
 }
 
-/// The faults that the system claims to tolerate. The search leaves out the others, unless `--nemesis` or `--disk`
-/// names them.
+/// The faults that the system claims to tolerate. Searches and walks leave out the others, unless `--nemesis` or
+/// `--disk` names them.
 #[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 struct ToleratesTable {
@@ -98,10 +97,29 @@ struct ToleratesTable {
     data_loss: Option<bool>,
     /// Clocks that drift or jump. Default: false.
     clock_faults: Option<bool>,
+    /// Jumps of the wall clock alone. Default: the same as `clock_faults`.
+    wall_jumps: Option<bool>,
+    /// Member changes while other faults are active. A walk then goes on during a change. Default: false.
+    member_changes: Option<bool>,
     /// Progress while all links have little bandwidth, as `--bandwidth` checks it. Default: false.
     slow_links: Option<bool>,
     /// Progress while a majority is connected, as `--partial-partitions` checks it. Default: false.
     partial_partitions: Option<bool>,
+}
+
+impl ToleratesTable {
+    fn claimed_faults(&self) -> Vec<FaultKind> {
+        let claims = [
+            (FaultKind::ClockDrift, self.clock_faults),
+            (FaultKind::ClockJump, self.clock_faults),
+            (FaultKind::WallJump, self.wall_jumps.or(self.clock_faults)),
+            (FaultKind::SyncError, self.disk_errors),
+            (FaultKind::WriteError, self.disk_errors),
+            (FaultKind::DiskFull, self.disk_errors),
+        ];
+        let claimed = claims.into_iter().filter(|(_, claim)| *claim == Some(true));
+        claimed.map(|(kind, _)| kind).collect()
+    }
 }
 
 /// The checked table. The default describes a system that tolerates every fair fault.
@@ -114,6 +132,9 @@ pub(crate) struct SearchTable {
     pub not_tolerated: BTreeSet<ToleranceAssumption>,
     pub tolerates_slow_links: bool,
     pub tolerates_partial_partitions: bool,
+    pub tolerates_member_changes: bool,
+    /// The faults of clocks and disks that the file claims itself.
+    pub claimed_faults: Vec<FaultKind>,
     pub accepted: Vec<Accepted>,
 }
 
@@ -144,6 +165,8 @@ impl SearchTable {
             let tolerates = search.tolerates;
             table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
             table.tolerates_partial_partitions = tolerates.partial_partitions.unwrap_or(false);
+            table.tolerates_member_changes = tolerates.member_changes.unwrap_or(false);
+            table.claimed_faults = tolerates.claimed_faults();
             let claims = [
                 (
                     ToleranceAssumption::PowerFailures,
@@ -200,6 +223,21 @@ mod tests {
         assert_eq!(table.options["size"], ["1"]);
         let table = parsed("tolerates = { power_failures = false, clock_faults = true }").expect("valid");
         assert_eq!(table.not_tolerated, [PowerFailures, DiskErrors, DataLoss].into());
+    }
+
+    #[test]
+    fn wall_jumps_can_be_claimed_alone() {
+        let claimed = |claims: &str| {
+            parsed(&format!("tolerates = {{ {claims} }}"))
+                .expect("valid")
+                .claimed_faults
+        };
+        assert_eq!(claimed(""), []);
+        assert_eq!(claimed("wall_jumps = true"), [FaultKind::WallJump]);
+        assert_eq!(
+            claimed("clock_faults = true, wall_jumps = false"),
+            [FaultKind::ClockDrift, FaultKind::ClockJump]
+        );
     }
 
     #[test]

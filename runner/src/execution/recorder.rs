@@ -43,7 +43,7 @@ pub struct Recorder {
 }
 
 struct SharedRecording {
-    clock: Box<dyn Clock>,
+    clock: Arc<dyn Clock>,
     began: Duration,
     path: PathBuf,
     state: Mutex<RecordingState>,
@@ -161,9 +161,26 @@ impl Recorder {
         };
         Self {
             shared: Arc::new(SharedRecording {
-                clock,
+                clock: clock.into(),
                 began,
                 path,
+                state: Mutex::new(state),
+            }),
+            client: 0,
+        }
+    }
+
+    /// Creates a second history in memory, with the same times.
+    pub(crate) fn beside(&self, processes: u32) -> Self {
+        let state = RecordingState {
+            clients: (0..processes).collect(),
+            ..RecordingState::default()
+        };
+        Self {
+            shared: Arc::new(SharedRecording {
+                clock: Arc::clone(&self.shared.clock),
+                began: self.shared.began,
+                path: PathBuf::new(),
                 state: Mutex::new(state),
             }),
             client: 0,

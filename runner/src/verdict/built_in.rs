@@ -31,6 +31,7 @@ built_in! {
     Consistency: Safety, "", "";
     Durability: Safety, "durability", "Acknowledged writes are present at the end";
     Conditions: Safety, "conditions", "Conditional requests are decided by their condition";
+    Retries: Safety, "retries", "Each add to a set is applied once";
     MembersAgree: Safety, "members-agree", "All replicas have the same data";
     OneLeader: Safety, "one-leader", "At most one node leads each term";
     Quorum: Safety, "acknowledged-on-quorum", "Writes commit only on a quorum";
@@ -57,6 +58,7 @@ built_in! {
     ReplicasCaughtUp: Coverage, "replicas-caught-up", "The replicas caught up";
     Replicas: Coverage, "replicas", "The replicas were compared";
     Statuses: Coverage, "statuses", "Every node reported its status";
+    Declarations: Coverage, "declarations", "All that the system file declares was used";
     Concurrency: Coverage, "concurrency", "Operations overlapped";
     FollowerReads: Coverage, "follower-reads", "Reads reached the followers";
     FinalReads: Coverage, "final-reads", "Every key was read on every node at the end";
@@ -164,7 +166,12 @@ impl BuiltInProperty {
             (_, [Fail]) => self == Self::Statuses,
             (_, [Vacuous]) => matches!(
                 self,
-                Self::PrivateNetwork | Self::CompareAndSet | Self::WholeCluster | Self::WithinLimits | Self::Replicas
+                Self::PrivateNetwork
+                    | Self::CompareAndSet
+                    | Self::WholeCluster
+                    | Self::WithinLimits
+                    | Self::Replicas
+                    | Self::Declarations
             ),
             (PropertyClass::Coverage, outcomes) => matches!(outcomes, [Pass, Fail | Vacuous]),
             (_, outcomes) => outcomes == [Pass, Fail, Vacuous],

@@ -104,6 +104,7 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Ass
         (BuiltInProperty::HeavyLoad, "heavy load"),
         (BuiltInProperty::SlowLinks, "slow links"),
         (BuiltInProperty::PartialPartitions, "partial partitions"),
+        (BuiltInProperty::Declarations, "some faults that the file declares"),
     ];
     let all = CoverageGap::value_variants()
         .iter()

@@ -43,6 +43,12 @@ pub trait World {
     /// Returns the environment of client `number` and its client of `node`, not connected yet.
     fn client(&self, number: u32, node: NodeId) -> (Self::Env, Self::Client);
 
+    /// Returns a client for a workload beside that of the run. Only clients that depend on their workload differ.
+    #[doc(hidden)]
+    fn client_for(&self, _workload: &str, number: u32, node: NodeId) -> (Self::Env, Self::Client) {
+        self.client(number, node)
+    }
+
     /// Spawns a task of client `number`.
     fn spawn<T>(&self, number: u32, task: T) -> impl Future<Output = Result<T::Output, TaskLost>>
     where

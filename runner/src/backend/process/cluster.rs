@@ -289,9 +289,12 @@ impl World for TestWorld<'_> {
     }
 
     fn client(&self, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
+        self.client_for(self.spec.clients.workload.name(), number, node)
+    }
+
+    fn client_for(&self, workload: &str, number: u32, node: NodeId) -> (ToolEnv, Self::Client) {
         let world = &self.world;
         let node = Node::from_cluster(self.cluster, node);
-        let workload = self.spec.clients.workload.name();
         let client = self.spec.clients.factory.client(&ClientContext {
             world,
             number,

@@ -79,7 +79,10 @@ impl BackendDriver for System {
         match self {
             Self::Builtin(store) if store.disk == DiskMode::Volatile => traits.disk = DiskModel::Volatile,
             Self::Builtin(_) | Self::Etcd(_) => {}
-            Self::File(file) => fill_traits_from_file(file, &mut traits),
+            Self::File(file) => {
+                fill_traits_from_file(file, &mut traits);
+                traits.has_membership_table = self.kinds().contains(&FaultKind::MemberReplace);
+            }
         }
         traits.takes_extra_clients = !traits.is_embedded;
         traits.promises_progress_on_slow_links = matches!(self, Self::Builtin(_));

@@ -8,7 +8,7 @@ use super::{Evaluation, NodeStates, Observed, ObservedTest, RecoveryProbe};
 use crate::checks::agreement::Difference;
 use crate::checks::liveness::{Recovery, STALL_MAX};
 use crate::checks::run::FinishedRun;
-use crate::checks::{exercised, observations, quorum, status};
+use crate::checks::{exercised, observations, quorum, retries, status};
 use crate::config::CheckResult;
 use crate::config::check::with_distinct_ids;
 use crate::verdict::Assessed;
@@ -76,6 +76,9 @@ fn consistency(test: &ObservedTest<'_>, found: &mut Evaluation) -> Observed<()> 
 
     found.require_witnesses(|found| found.add_results(results));
     found.add_results(history.optional.to_vec());
+    if let Ok(live) = test.live_run {
+        retries::add_property(live.run, &mut found.properties, &mut found.findings);
+    }
     Ok(())
 }
 

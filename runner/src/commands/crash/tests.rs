@@ -341,6 +341,7 @@ fn every_promise_has_a_row_or_belongs_to_one_command() {
             | Property::MaxOutage
             | Property::SlowLinks
             | Property::PartialPartitions
+            | Property::Retries
             | Property::OneLeader
             | Property::FollowersCatchUp
             | Property::SuccessRate => continue,

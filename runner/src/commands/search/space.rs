@@ -241,7 +241,9 @@ impl SearchSpace {
         }
         let mut kinds = crate::config::nemesis::schedule::nemesis_plan(&widest).applicable();
         kinds.retain(|kind| {
-            ToleranceAssumption::from_fault_kind(*kind).is_none_or(|assumption| !forbidden.contains(&assumption))
+            let is_tolerated = |assumption| !forbidden.contains(&assumption);
+            extensions.search.claimed_faults.contains(kind)
+                || ToleranceAssumption::from_fault_kind(*kind).is_none_or(is_tolerated)
         });
         if forbidden.contains(&ToleranceAssumption::PowerFailures) {
             kinds.retain(|kind| !needs_volatile_disk(kind));

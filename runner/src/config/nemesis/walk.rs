@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use tribunal_history::Schedule;
+use tribunal_checker::Consistency;
+use tribunal_history::{FaultKind, Schedule};
 use tribunal_nemesis::walk::{self, is_walk};
 use tribunal_workload::definition::Protocol;
 
@@ -83,6 +84,44 @@ impl RunSpec {
             false => (2, 2, 4),
         };
         OpenRequestLimits { reads, writes, burst }
+    }
+
+    /// Returns true if the walk's clients would use a set, if the system file had one.
+    pub fn could_have_set_beside_walk(&self) -> bool {
+        let system = &self.system;
+        let is_own_client = system.has_configured_client && system.built_in_client.is_none();
+        let is_linearizable = |model: Consistency| model == Consistency::Linearizable;
+        is_own_client
+            && self.clients.factory.protocol() == Protocol::Messages
+            && self.walk_request_limits().total() > 0
+            && self.checks.options.consistency.is_none_or(is_linearizable)
+            && !system.may_hold_old_data
+    }
+
+    pub fn has_set_beside_walk(&self) -> bool {
+        let promises_less = self
+            .system
+            .guarantees
+            .get("set")
+            .is_some_and(|model| model != "linearizable");
+        self.could_have_set_beside_walk() && self.system.functions.contains_key("set") && !promises_less
+    }
+
+    /// A simulation has its own schedules of member changes, and no store promises a bound on their outage.
+    pub fn walk_may_operate(&self) -> bool {
+        let system = &self.system;
+        !system.has_virtual_time && !system.may_hold_old_data && self.config.max_outage.is_none()
+    }
+
+    /// Returns the faults that a walk adds because the system file claims to tolerate them.
+    pub fn faults_claimed_for_walk(&self) -> Vec<FaultKind> {
+        let table = &self.checks.extensions.search;
+        let has_steady_clocks = self.clients.workload.profile().needs_steady_clocks;
+        let is_possible = |kind: &FaultKind| match kind {
+            FaultKind::ClockDrift | FaultKind::ClockJump => !has_steady_clocks,
+            _ => kind.group() != "disk" || self.cluster.has_volatile_disks,
+        };
+        table.claimed_faults.iter().copied().filter(is_possible).collect()
     }
 }
 

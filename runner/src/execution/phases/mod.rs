@@ -123,6 +123,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let partial_partitions = self.probe_partial_partitions(seen).await;
         let may_restart = self.spec.config.final_restart && !self.has_workload_ended() && walk.outage.is_none();
         let has_final_restart = may_restart && self.final_restart(&keys.main, seen).await;
+        let set_history = match keys.set.take() {
+            Some(history) => Some(self.finish_set(history, seen).await),
+            None => None,
+        };
         let of_final_reads = match self.is_stopped() {
             true => Measurements::default(),
             false => self.run_final_reads(keys, seen).await,
@@ -134,6 +138,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             quorum,
             has_final_restart,
             partial_partitions,
+            set_history,
             walk_moves: self.moves_in_history_time(&walk),
             properties: Vec::from_iter(recall),
             missed_write: missed_write.flatten(),
@@ -490,6 +495,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         let keys = UsedKeys {
             main: keys,
             rest_of_walk: walk.other_keys,
+            set: walk.set,
         };
         seen.holdings = walk.divergence;
         seen.harness_errors.extend(walk.lost_task.map(|lost| lost.to_string()));
@@ -667,8 +673,6 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             value_bytes: self.spec.clients.value_bytes,
             ..RegisterSettings::default()
         };
-        let rate = self.spec.clients.rate;
-        let rate = self.load.as_ref().map_or(rate, |load| load.active_rate(rate));
 
         let (env, client) = self.world.client(number, node);
         ClientState {
@@ -677,13 +681,19 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             recorder: self.recorder.of_client(number),
             process: ProcessId(number),
             lane,
-            settings: Settings {
-                operation_timeout: self.spec.config.op_timeout(),
-                ..Settings::at_rate(rate, self.spec.clients.count)
-            },
+            settings: self.client_settings(),
             stop: self.stop.clone(),
             kept: self.spec.clients.kept_operations_of(number),
             generator: self.spec.generator(settings, lane),
+        }
+    }
+
+    fn client_settings(&self) -> Settings {
+        let rate = self.spec.clients.rate;
+        let rate = self.load.as_ref().map_or(rate, |load| load.active_rate(rate));
+        Settings {
+            operation_timeout: self.spec.config.op_timeout(),
+            ..Settings::at_rate(rate, self.spec.clients.count)
         }
     }
 
@@ -707,6 +717,10 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
     fn has_client_programs(&self) -> bool {
         self.spec.system.has_configured_client && !self.spec.system.has_declared_client
+    }
+
+    fn end_workload(&self) {
+        self.ends_workload.store(true, Ordering::SeqCst);
     }
 
     fn has_workload_ended(&self) -> bool {
@@ -734,6 +748,8 @@ struct UsedKeys {
     /// The keys of the workload and a sample of those of a walk. One client reads them at each node.
     main: BTreeSet<String>,
     rest_of_walk: Vec<String>,
+    /// The history of the set beside the keys of a walk.
+    set: Option<Recorder>,
 }
 
 /// A client with everything that it needs to work.

@@ -1,11 +1,13 @@
 //! The keys of a walk, and how many of them each leader has shown.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::NodeId;
 use tribunal_workload::Counts;
+
+use super::pool::Change;
 
 /// The number of the first key, above those that `--keys` allows.
 const FIRST: u64 = 200_000;
@@ -28,8 +30,11 @@ const SAMPLE_MAX: usize = 60;
 /// The most writes that are followed up after one move.
 const INTERRUPTED_MAX: usize = 6;
 
+/// The number of recent keys that are kept for a second change.
+const CHANGEABLE_MAX: usize = 16;
+
 /// The number in the name of a key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Key(u64);
 
 impl Key {
@@ -54,6 +59,10 @@ pub(super) struct FreshKeys {
     /// If its first value returns after that, the write was applied twice.
     interrupted: BTreeSet<Key>,
     overwritten: Vec<Key>,
+    /// The latest keys that have had one acknowledged write, each with its value.
+    changeable: VecDeque<(Key, i64)>,
+    /// The value that the contended key probably has.
+    contended_value: Option<i64>,
 }
 
 impl FreshKeys {
@@ -75,6 +84,38 @@ impl FreshKeys {
         };
         let key = self.acknowledged.iter().rev().nth(age);
         key.copied().unwrap_or(self.contended())
+    }
+
+    /// Returns a request other than a put. A condition that must be false shows a result that a retry has lost.
+    pub fn next_change(&mut self, rng: &mut ChaCha8Rng) -> Option<(Key, Change)> {
+        let draw = rng.random_range(0..100);
+        if draw < 20 {
+            return Some((self.contended(), Change::Swap(self.contended_value?)));
+        }
+        if draw < 30 {
+            return Some((self.fresh(), Change::Create));
+        }
+
+        let (key, value) = self.changeable.pop_back()?;
+        let change = match draw {
+            ..60 => Change::Swap(value + 1),
+            60..75 => Change::Create,
+            75..90 => Change::Swap(value),
+            _ => Change::Remove,
+        };
+        Some((key, change))
+    }
+
+    /// Notes the value of an acknowledged put.
+    pub fn note_value(&mut self, key: Key, value: i64) {
+        if key.0.is_multiple_of(KEYS_PER_CONTENDED) {
+            self.contended_value = Some(value);
+            return;
+        }
+        if self.changeable.len() == CHANGEABLE_MAX {
+            self.changeable.pop_front();
+        }
+        self.changeable.push_back((key, value));
     }
 
     pub fn note_used(&mut self, key: Key) {
@@ -203,6 +244,25 @@ mod tests {
             [true, false, false]
         );
         assert!(keys.sample_and_rest().0.contains(&open.name()));
+    }
+
+    #[test]
+    fn acknowledged_key_gets_at_most_one_further_change() {
+        let keys = &mut FreshKeys::default();
+        let rng = &mut <ChaCha8Rng as rand::SeedableRng>::seed_from_u64(1);
+        let mut changes = Vec::new();
+        for _ in 0..150 {
+            let key = keys.fresh();
+            keys.note_value(key, 7);
+            changes.extend(keys.next_change(rng).into_iter().chain(keys.next_change(rng)));
+        }
+
+        assert!(itertools::Itertools::all_unique(
+            &mut changes.iter().map(|(key, _)| key.name())
+        ));
+        for wanted in [Change::Swap(7), Change::Swap(8), Change::Create, Change::Remove] {
+            assert!(changes.iter().any(|(_, change)| *change == wanted), "{wanted:?}");
+        }
     }
 
     #[test]

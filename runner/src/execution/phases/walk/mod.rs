@@ -6,6 +6,7 @@
 mod final_reads;
 mod keys;
 mod pool;
+mod set;
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,11 +22,13 @@ use tribunal_nemesis::walk::{Load, Order, WalkLink, WalkResult, WalkRules};
 use tribunal_world::{TaskLost, World};
 
 use self::keys::FreshKeys;
-use self::pool::{ClientPool, Request, RequestKind};
+use self::pool::{Change, ClientPool, Finished, Request, RequestKind};
+use self::set::SetClients;
 use super::{POLL_INTERVAL, PhaseRunner};
 use crate::checks::replica_dumps::NodeDumps;
 use crate::config::capabilities::{DiskModel, Leadership};
 use crate::config::settings::values::FaultTiming;
+use crate::execution::recorder::Recorder;
 use crate::support::nanos;
 use crate::support::waiting::unless_stopped;
 use tribunal_nemesis::walk::plan::Move;
@@ -41,6 +44,10 @@ const RUSH_SHARE: f64 = 2.0;
 const PATIENT_SHARE: f64 = 0.3;
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
 
+/// The share of the writes that add to the set, and of those that are conditional or remove a key.
+const ADD_SHARE: f64 = 0.12;
+const CHANGE_SHARE: f64 = 0.2;
+
 /// What the clients of a walk leave behind.
 #[derive(Default)]
 pub(super) struct WalkRemains {
@@ -49,6 +56,8 @@ pub(super) struct WalkRemains {
     pub other_keys: Vec<String>,
     pub divergence: Option<NodeDumps>,
     pub lost_task: Option<TaskLost>,
+    /// The history of the set, if there was one.
+    pub set: Option<Recorder>,
 }
 
 impl<W: World> PhaseRunner<'_, W> {
@@ -72,6 +81,9 @@ impl<W: World> PhaseRunner<'_, W> {
         rules.compares_after_restarts = self.compares_after_restarts();
         rules.can_await_followers =
             spec.system.status_checks.followers && spec.system.leadership != Leadership::Unknown;
+        rules.may_operate = spec.walk_may_operate() && rules.supporting.is_empty();
+        rules.overlaps_member_changes = spec.checks.extensions.search.tolerates_member_changes;
+        rules.claimed = spec.faults_claimed_for_walk();
         rules.moves.clone_from(&spec.nemesis.walk_moves);
         rules
     }
@@ -119,7 +131,13 @@ impl<W: World> PhaseRunner<'_, W> {
 
         let mut clients = WalkClients {
             run: self,
-            pool: ClientPool::new(self),
+            pool: ClientPool::new(
+                self,
+                self.spec.walk_request_limits(),
+                self.spec.clients_without_walk(),
+                Box::new(|node, number| self.new_client_state(node, number)),
+            ),
+            set: self.spec.has_set_beside_walk().then(|| SetClients::new(self)),
             keys: FreshKeys::default(),
             rng: self.world.env().rng(Stream {
                 purpose: Purpose::Workload,
@@ -134,7 +152,7 @@ impl<W: World> PhaseRunner<'_, W> {
             throughput: Throughput::default(),
             divergence: None,
         };
-        while !is_over.load(Ordering::SeqCst) || clients.pool.has_open_requests() && !self.is_stopped() {
+        while !is_over.load(Ordering::SeqCst) || clients.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
                 clients.obey(order).await;
                 let is_paused = match clients.load {
@@ -159,7 +177,11 @@ impl<W: World> PhaseRunner<'_, W> {
             sampled_keys,
             other_keys,
             divergence: clients.divergence,
-            lost_task: clients.pool.lost_task,
+            lost_task: clients
+                .pool
+                .lost_task
+                .or(clients.set.as_ref().and_then(SetClients::lost_task)),
+            set: clients.set.map(SetClients::into_history),
         }
     }
 }
@@ -167,6 +189,7 @@ impl<W: World> PhaseRunner<'_, W> {
 struct WalkClients<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
     pool: ClientPool<'a, W>,
+    set: Option<SetClients<'a, W>>,
     keys: FreshKeys,
     rng: ChaCha8Rng,
     /// `None` outside of a walk.
@@ -268,7 +291,7 @@ impl<W: World> WalkClients<'_, W> {
                     // Followers get a part, so that forwarded writes are in flight too.
                     let any = self.connected_nodes().choose(&mut self.rng).copied();
                     let node = any.filter(|_| self.rng.random_bool(0.6)).unwrap_or(leader);
-                    self.write_fresh_key(node, RequestKind::Write, self.long_timeout());
+                    self.send_any_write(node, self.long_timeout());
                 }
                 _ => self.send_random_request(load == Load::Mixed),
             }
@@ -285,9 +308,9 @@ impl<W: World> WalkClients<'_, W> {
             false => self.short_timeout(),
         };
         let (kind, key) = match self.rng.random_range(0..100) {
-            // Only a key that is overwritten can show that a write was applied twice.
+            // Among registers, only a key that is overwritten can show that a write was applied twice.
             0..15 if may_write => (RequestKind::Write, self.keys.contended()),
-            15..55 if may_write => return self.write_fresh_key(node, RequestKind::Write, timeout),
+            15..55 if may_write => return self.send_any_write(node, timeout),
             55..70 => (
                 RequestKind::Read,
                 self.keys.last_interrupted().unwrap_or(self.keys.contended()),
@@ -299,12 +322,33 @@ impl<W: World> WalkClients<'_, W> {
         } else {
             timeout
         };
-        self.pool.send(Request { node, kind, key }, timeout);
+        self.pool.send(Request::new(node, kind, key), timeout);
+    }
+
+    fn send_any_write(&mut self, node: NodeId, timeout: Duration) {
+        if let Some(set) = &mut self.set
+            && self.rng.random_bool(ADD_SHARE)
+            && set.add(node, timeout)
+        {
+            return;
+        }
+
+        // A simulation draws its own mix, and the checks of weaker models need keys that are written once.
+        let spec = self.run.spec;
+        let may_change = !spec.system.has_virtual_time && !spec.checks.allows_stale_reads();
+        let changes = may_change && self.rng.random_bool(CHANGE_SHARE);
+        match changes.then(|| self.keys.next_change(&mut self.rng)).flatten() {
+            Some((key, change)) => {
+                let put = Request::new(node, RequestKind::Write, key);
+                self.pool.send(Request { change, ..put }, timeout);
+            }
+            None => self.write_fresh_key(node, RequestKind::Write, timeout),
+        }
     }
 
     fn write_fresh_key(&mut self, node: NodeId, kind: RequestKind, timeout: Duration) {
         let key = self.keys.fresh();
-        if self.pool.send(Request { node, kind, key }, timeout) && !self.cut_off.contains(&node) {
+        if self.pool.send(Request::new(node, kind, key), timeout) && !self.cut_off.contains(&node) {
             self.keys.note_sent(key);
         }
     }
@@ -323,11 +367,15 @@ impl<W: World> WalkClients<'_, W> {
             self.keys.audit_again(None);
         }
 
+        if let Some(set) = &mut self.set {
+            set.read_if_grown(node);
+        }
+
         let kind = RequestKind::Read;
         let until = self.now() + self.failover * 2;
         while self.now() < until && !self.run.has_workload_ended() {
             while let Some(key) = self.keys.next_unaudited(leader)
-                && self.pool.send(Request { node, kind, key }, self.short_timeout())
+                && self.pool.send(Request::new(node, kind, key), self.short_timeout())
             {
                 self.keys.mark_audited(leader);
             }
@@ -366,7 +414,13 @@ impl<W: World> WalkClients<'_, W> {
     /// Lets some time pass, and takes in the requests that have ended.
     async fn tick(&mut self) {
         <W::Env as Env>::Runtime::sleep(if self.load.is_some() { TICK } else { POLL_INTERVAL }).await;
-        while let Some((request, counts)) = self.pool.take_finished() {
+        if let Some(set) = &mut self.set {
+            set.take_finished();
+        }
+        while let Some(Finished { request, counts, value }) = self.pool.take_finished() {
+            if let Some(value) = value.filter(|_| counts.ok > 0 && request.change == Change::Put) {
+                self.keys.note_value(request.key, value);
+            }
             if counts.total() > 0 {
                 self.keys.note_used(request.key);
             }
@@ -386,6 +440,10 @@ impl<W: World> WalkClients<'_, W> {
             measured.measured_at = now;
             measured.successes = successes;
         }
+    }
+
+    fn has_open_requests(&self) -> bool {
+        self.pool.has_open_requests() || self.set.as_ref().is_some_and(SetClients::has_open_requests)
     }
 
     fn is_writing(&self) -> bool {

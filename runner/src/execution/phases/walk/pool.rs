@@ -6,9 +6,9 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use tribunal_history::NodeId;
+use tribunal_history::{NodeId, Value};
 use tribunal_workload::drive::connect_and_perform;
-use tribunal_workload::{Client as _, Counts, Recorder as _, Settings};
+use tribunal_workload::{Client as _, Counts, Generator, Op, Recorder as _, Settings, WriteKind};
 use tribunal_world::{TaskLost, World};
 
 use super::keys::Key;
@@ -26,19 +26,71 @@ pub(super) enum RequestKind {
     BurstWrite,
 }
 
+/// What a write does to its key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Change {
+    Put,
+    /// A compare-and-set that expects this value.
+    Swap(i64),
+    Create,
+    Remove,
+}
+
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Request {
     pub node: NodeId,
     pub kind: RequestKind,
     pub key: Key,
+    pub change: Change,
 }
 
-type PooledClient<W> = ClientState<<W as World>::Env, <W as World>::Client>;
-type OpenRequest<'a, W> = LocalBoxFuture<'a, Result<(PooledClient<W>, Request, Counts), TaskLost>>;
+impl Request {
+    pub fn new(node: NodeId, kind: RequestKind, key: Key) -> Self {
+        Self {
+            node,
+            kind,
+            key,
+            change: Change::Put,
+        }
+    }
+
+    /// A client that lacks the change reads instead, which also tests the key.
+    fn to_op(self, generator: &mut dyn Generator) -> Op {
+        let key = self.key.name();
+        let read = generator.read(&key);
+        let kind = match self.change {
+            _ if self.kind == RequestKind::Read => return read,
+            Change::Put => return generator.write(&key),
+            Change::Swap(expect) => return generator.swap_from(&key, expect).unwrap_or(read),
+            Change::Create => WriteKind::Create,
+            Change::Remove => WriteKind::Remove,
+        };
+        match generator.write_kinds().contains(&kind) {
+            true => generator.write_of_kind(kind, read),
+            false => read,
+        }
+    }
+}
+
+/// A request that has ended.
+#[derive(Clone, Copy)]
+pub(super) struct Finished {
+    pub request: Request,
+    pub counts: Counts,
+    /// The value that it tried to write.
+    pub value: Option<i64>,
+}
+
+/// Creates the client with a number at a node.
+pub(super) type NewClient<'a, W> = Box<dyn Fn(NodeId, u32) -> PooledClient<W> + 'a>;
+
+pub(super) type PooledClient<W> = ClientState<<W as World>::Env, <W as World>::Client>;
+type OpenRequest<'a, W> = LocalBoxFuture<'a, Result<(PooledClient<W>, Finished), TaskLost>>;
 
 pub(super) struct ClientPool<'a, W: World> {
     run: &'a PhaseRunner<'a, W>,
     limits: OpenRequestLimits,
+    new_client: NewClient<'a, W>,
     next_number: u32,
     nodes: BTreeMap<NodeId, NodeClients<PooledClient<W>>>,
     open: FuturesUnordered<OpenRequest<'a, W>>,
@@ -81,11 +133,17 @@ impl<C> NodeClients<C> {
 }
 
 impl<'a, W: World> ClientPool<'a, W> {
-    pub fn new(run: &'a PhaseRunner<'a, W>) -> Self {
+    pub fn new(
+        run: &'a PhaseRunner<'a, W>,
+        limits: OpenRequestLimits,
+        first_number: u32,
+        new_client: NewClient<'a, W>,
+    ) -> Self {
         Self {
             run,
-            limits: run.spec.walk_request_limits(),
-            next_number: run.spec.clients_without_walk(),
+            limits,
+            new_client,
+            next_number: first_number,
             nodes: BTreeMap::new(),
             open: FuturesUnordered::new(),
             last_writer: None,
@@ -113,12 +171,10 @@ impl<'a, W: World> ClientPool<'a, W> {
         state.settings.operation_timeout = timeout;
         let task = self.run.world.spawn(state.lane.index, async move {
             let (worker, generator) = state.worker_and_generator();
-            let op = match request.kind {
-                RequestKind::Read => generator.read(&request.key.name()),
-                RequestKind::Write | RequestKind::BurstWrite => generator.write(&request.key.name()),
-            };
+            let op = request.to_op(generator);
             let counts = connect_and_perform(worker, generator, &op).await;
-            (state, request, counts)
+            let value = op.input.get("value").and_then(Value::as_int);
+            (state, Finished { request, counts, value })
         });
         self.open.push(Box::pin(task));
         true
@@ -131,22 +187,24 @@ impl<'a, W: World> ClientPool<'a, W> {
     }
 
     /// Returns a request that has ended, without waiting for one.
-    pub fn take_finished(&mut self) -> Option<(Request, Counts)> {
+    pub fn take_finished(&mut self) -> Option<Finished> {
         let finished = self.open.next().now_or_never()??;
-        let (mut state, request, counts) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
+        let (mut state, finished) = finished.inspect_err(|lost| self.lost_task = Some(*lost)).ok()?;
+        let Finished { request, counts, .. } = finished;
 
         // Some servers have a small pool of threads, each of which an idle connection would block.
         let idle = self.clients_of(request.node).connected.len();
         let disconnects = self.run.spec.system.has_declared_client && idle >= IDLE_CONNECTIONS_MAX;
         if disconnects {
-            (_, state.client) = self.run.world.client(state.lane.index, request.node);
+            state.client = (self.new_client)(request.node, state.lane.index).client;
             state.client.stay_at_node();
         }
         if counts.info > 0 || disconnects {
             state.process = state.recorder.new_process();
         }
 
-        let is_write = request.kind != RequestKind::Read;
+        // A condition may be false on a node that accepts writes.
+        let is_write = request.kind != RequestKind::Read && request.change == Change::Put;
         if is_write && counts.ok > 0 {
             self.last_writer = Some(request.node);
         }
@@ -159,7 +217,7 @@ impl<'a, W: World> ClientPool<'a, W> {
             true => clients.disconnected.push(state),
             false => clients.connected.push(state),
         }
-        Some((request, counts))
+        Some(finished)
     }
 
     /// Returns true while a node that was killed does not accept connections yet.
@@ -188,7 +246,7 @@ impl<'a, W: World> ClientPool<'a, W> {
         let clients = self.clients_of(node);
         let idle = clients.connected.pop().or_else(|| clients.disconnected.pop());
         idle.unwrap_or_else(|| {
-            let mut state = self.run.new_client_state(node, self.next_number);
+            let mut state = (self.new_client)(node, self.next_number);
             self.next_number += 1;
             state.client.stay_at_node();
             state
