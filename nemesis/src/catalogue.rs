@@ -74,7 +74,6 @@ impl Entry {
             FaultKind::Pause => "The node resumes.",
             FaultKind::SlowProcess => "The node runs at full speed.",
             FaultKind::Restart => "It ends when all nodes serve again.",
-            FaultKind::Upgrade => "The node restarts with its own version, on the same data.",
             FaultKind::Isolate
             | FaultKind::IsolateInbound
             | FaultKind::IsolateOutbound
@@ -111,7 +110,8 @@ impl Entry {
             }
             FaultKind::ClockJump => "The jump is not undone. On real processes, the node is restarted.",
             FaultKind::WallJump => "The clock is corrected.",
-            FaultKind::MemberReplace
+            FaultKind::Upgrade
+            | FaultKind::MemberReplace
             | FaultKind::MemberGrow
             | FaultKind::MemberShrink
             | FaultKind::TransferLeader

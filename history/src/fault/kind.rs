@@ -131,7 +131,7 @@ kinds! {
     Upgrade {
         name: "upgrade",
         group: "restart",
-        does: "runs a node with another version of its program for a while (`--upgrade-to`)",
+        does: "restarts a node with another version, on the same data (`--upgrade-to`)",
         proof: "the node runs the other program",
         worlds: PROCESSES,
         needs: Needs::Nothing,

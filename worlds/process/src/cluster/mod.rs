@@ -173,8 +173,14 @@ impl Cluster {
         let founders = founders.iter().map(|&id| (id, MemberId::default())).collect();
         let layout = Arc::new(Layout {
             details: config.system.details_for(config.nodes)?,
+            upgraded_details: config
+                .upgrade_to
+                .as_ref()
+                .map(|other| other.details_for(config.nodes))
+                .transpose()?,
             addresses: deployment.wiring.addresses,
             membership: Arc::new(Membership::new(founders, spares.iter().copied())),
+            disturbs_member_changes: options.disturbs_member_changes,
             nodes,
             config,
         });

@@ -10,6 +10,7 @@ pub struct StartOptions {
     pub(super) built_in: Option<Arc<BuiltInClient>>,
     pub(super) etcd_flags: Vec<String>,
     pub(super) workload: Option<String>,
+    pub(super) disturbs_member_changes: bool,
     pub(super) lacks_private_network: bool,
 }
 
@@ -33,6 +34,15 @@ impl StartOptions {
     pub fn lacks_private_network(self, lacks_private_network: bool) -> Self {
         Self {
             lacks_private_network,
+            ..self
+        }
+    }
+
+    /// Lets member changes begin during faults, leave a removed node running, and crash a new one.
+    #[must_use]
+    pub fn disturbs_member_changes(self, disturbs_member_changes: bool) -> Self {
+        Self {
+            disturbs_member_changes,
             ..self
         }
     }

@@ -57,9 +57,12 @@ pub(super) async fn start_nodes(monitor: &Monitor) -> Result<(), WorldError> {
 async fn start_roles(monitor: &Monitor, file: &SystemFile, timeout: Duration) -> Result<(), WorldError> {
     let layout = &monitor.supervisor.layout;
     let commands = &monitor.probes.commands;
-    for image in layout.details.roles.iter().filter_map(|(role, _)| role.image.as_ref()) {
-        monitor.supervisor.harness.record_start_step("an image to be unpacked");
-        image.unpack(&file.folder, &layout.config.trampoline).await?;
+    for file in layout.system_files() {
+        let roles = layout.details_of(file).roles.iter();
+        for image in roles.filter_map(|(role, _)| role.image.as_ref()) {
+            monitor.supervisor.harness.record_start_step("an image to be unpacked");
+            image.unpack(&file.folder, &layout.config.trampoline).await?;
+        }
     }
     try_join_all(
         layout

@@ -28,6 +28,9 @@ const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
 /// Interval between attempts, and between checks for a condition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
+/// Time for which a removed node keeps running, if the system claims to tolerate that. It outlasts most election timeouts.
+const REMOVED_RUNS_FOR: Duration = Duration::from_secs(2);
+
 /// The changes of one cluster.
 #[derive(Debug, Default)]
 pub(super) struct MemberChanges {
@@ -149,6 +152,7 @@ impl ChangeTask<'_> {
                 RemovalPermit::Later(reason) if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(FaultError(reason));
                 }
+                RemovalPermit::Later(_) if self.may_disturb() => break,
                 RemovalPermit::Later(reason) => self.wait_to_retry(reason).await?,
                 RemovalPermit::Now if self.change.is_abandoned.load(Ordering::SeqCst) => {
                     return Err(fault_error("its time was over before it could begin"));
@@ -163,12 +167,19 @@ impl ChangeTask<'_> {
         })
     }
 
+    fn may_disturb(&self) -> bool {
+        self.supervisor.layout.disturbs_member_changes
+    }
+
     async fn remove_member(&self) -> Result<String, FaultError> {
         let supervisor = self.supervisor;
         let node = self.change.node;
         supervisor.lock().node(node).is_leaving = true;
         let proof = self.run_until_confirmed("remove", &self.commands.remove, false).await?;
         supervisor.layout.membership.remove(node);
+        if self.may_disturb() {
+            tokio::time::sleep(REMOVED_RUNS_FOR).await;
+        }
         while let Err(error) = supervisor.wipe(node).await {
             self.wait_to_retry(error.to_string()).await?;
         }
@@ -184,6 +195,10 @@ impl ChangeTask<'_> {
         let proof = self.run_until_confirmed("add", &self.commands.add, true).await?;
         if !self.commands.start_first {
             self.start_node().await?;
+        }
+        if self.may_disturb() {
+            supervisor.kill(&[node]).await.map_err(fault_error)?;
+            supervisor.start_new_member(node).map_err(fault_error)?;
         }
         supervisor.layout.membership.add(node, MemberId::default());
         supervisor.layout.membership.promote(node);
@@ -263,7 +278,8 @@ impl ChangeTask<'_> {
         let members = layout.serving_nodes(layout.members());
         let leader = probes.clients.leader.get().filter(|leader| members.contains(leader));
         let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
-        let via = others.find(|other| self.supervisor.is_reachable(*other));
+        let is_cut_leader = |other| self.may_disturb() && Some(other) == leader;
+        let via = others.find(|other| self.supervisor.is_reachable(*other) || is_cut_leader(*other));
         let via = via.ok_or_else(|| fault_error("no other member is reachable"))?;
         let mut call = probes
             .commands

@@ -52,7 +52,8 @@ impl RestartFaults {
                 let system = layout.system(supervisor.lock().node(node).is_upgraded);
                 let path = std::fs::canonicalize(system.program()).unwrap_or_default();
                 let processes = program.processes().await.map_err(fault_error)?;
-                if processes.iter().all(|process| path != Path::new(&process.program)) {
+                // The program of a system file is a command line, which may be the same in both versions.
+                if system.file().is_none() && processes.iter().all(|process| path != Path::new(&process.program)) {
                     return Err(FaultError(format!(
                         "{node} does not run {}",
                         system.program().display()
@@ -74,25 +75,10 @@ impl RestartFaults {
         proof.map_or_else(|| Effect::NotYet("it was not started anew".to_owned()), Effect::Proved)
     }
 
-    pub(super) async fn stop(
-        &self,
-        supervisor: &Supervisor,
-        fault: &Fault,
-        nodes: &[NodeId],
-    ) -> Result<(), FaultError> {
+    /// A node stays upgraded, because few stores promise that an older version can open their data.
+    pub(super) fn stop(&self, supervisor: &Supervisor, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         self.0.remove_all(Some((fault, nodes)));
-        let downgraded = downgrade(supervisor, nodes).await;
         // This starts the nodes that could not be started at once.
-        downgraded.and(supervisor.restart(nodes, false).map_err(fault_error))
+        supervisor.restart(nodes, false).map_err(fault_error)
     }
-}
-
-/// Restarts those of `nodes` that run the other version with their own program.
-pub(super) async fn downgrade(supervisor: &Supervisor, nodes: &[NodeId]) -> Result<(), FaultError> {
-    let mut upgraded = nodes.to_vec();
-    upgraded.retain(|node| std::mem::take(&mut supervisor.lock().node(*node).is_upgraded));
-    for node in upgraded {
-        supervisor.restart_gracefully(node).await.map_err(fault_error)?;
-    }
-    Ok(())
 }

@@ -15,7 +15,7 @@ use super::damage::{self, is_damage_fault};
 use super::disks::DiskFaults;
 use super::kill_and_pause;
 use super::members::{MemberChanges, SETTLE_TIMEOUT};
-use super::restarts::{RestartFaults, downgrade};
+use super::restarts::RestartFaults;
 use super::slow_process::SlowFaults;
 use crate::hosts::links::is_link_fault;
 use crate::hosts::network::PRIVATE_FAULTS;
@@ -110,6 +110,18 @@ impl ClusterTarget {
             .map_err(fault_error)
     }
 
+    /// Starts the nodes of a system file again without their data, as the same members.
+    async fn restart_empty(&self, nodes: &[NodeId]) -> Result<(), WorldError> {
+        let supervisor = &self.supervisor;
+        let file = supervisor.layout.system_file().ok_or(WorldError::Closed)?;
+        for &node in nodes {
+            supervisor.wipe(node).await?;
+            self.monitor.probes.commands.prepare_node(file, node).await?;
+            supervisor.start(&mut supervisor.lock(), node)?;
+        }
+        Ok(())
+    }
+
     /// Stops the nodes, damages their files, and starts them again.
     async fn damage_files(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         if fault.kind() == FaultKind::OldFiles {
@@ -198,6 +210,12 @@ impl Target for ClusterTarget {
         let network = &self.supervisor.network;
         let mut kinds = config.system.kinds();
         kinds.extend(network.dialer.network().iter().flat_map(|_| PRIVATE_FAULTS));
+        let owns_data = config.system.file().is_some() && config.system.require_local_nodes().is_ok();
+        kinds.extend(
+            [FaultKind::WipedFolder, FaultKind::Upgrade]
+                .into_iter()
+                .filter(|_| owns_data),
+        );
         kinds
             .into_iter()
             .filter(|kind| network.has_links() || !["partition", "link"].contains(&kind.group()))
@@ -229,6 +247,7 @@ impl Target for ClusterTarget {
             Fault::Pause { .. } => require_any_signaled(supervisor.pause(nodes), nodes)?,
             Fault::Slow { percent, .. } => faults.slow.start(supervisor, fault, *percent, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.start(supervisor, fault, nodes).await?,
+            _ if fault.kind() == FaultKind::WipedFolder => self.restart_empty(nodes).await.map_err(fault_error)?,
             _ if is_damage_fault(fault) => self.damage_files(fault, nodes).await?,
             _ if is_link_fault(fault) => supervisor.network.start(fault, nodes)?,
             // A running node reads from its cache.
@@ -267,6 +286,7 @@ impl Target for ClusterTarget {
             Fault::Pause { .. } => kill_and_pause::pause_effect(supervisor, nodes).await,
             Fault::Slow { .. } => faults.slow.observed_effect(fault, nodes),
             Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.observed_effect(fault, nodes),
+            _ if fault.kind() == FaultKind::WipedFolder => Effect::Proved("its data directory was emptied".to_owned()),
             _ if is_damage_fault(fault) => damage::observed_effect(supervisor, nodes),
             _ if is_link_fault(fault) => {
                 supervisor
@@ -301,8 +321,9 @@ impl Target for ClusterTarget {
             }
             Fault::Pause { .. } => supervisor.resume(nodes).map_err(fault_error)?,
             Fault::Slow { .. } => faults.slow.stop(Some((fault, nodes))).await,
-            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.stop(supervisor, fault, nodes).await?,
+            Fault::Restart { .. } | Fault::Upgrade { .. } => faults.restarts.stop(supervisor, fault, nodes)?,
             _ if is_link_fault(fault) => supervisor.network.stop(fault, nodes),
+            _ if fault.kind() == FaultKind::WipedFolder => {}
             _ if is_damage_fault(fault) => self.repair_files(nodes).await?,
             Fault::Clock { .. } => faults.clocks.stop(supervisor, nodes).await?,
             Fault::CutClients { .. } => supervisor.network.client_cuts.heal(nodes),
@@ -336,12 +357,7 @@ impl Target for ClusterTarget {
         supervisor.network.client_cuts.heal(nodes);
         faults.slow.stop(None).await;
         // Every step runs even if an earlier one has failed, so that as much as possible is undone.
-        let downgraded = downgrade(supervisor, nodes).await;
-        let undone = faults
-            .commands
-            .stop_all(&self.monitor.probes.commands)
-            .await
-            .and(downgraded);
+        let undone = faults.commands.stop_all(&self.monitor.probes.commands).await;
         let undone = undone.and(faults.clocks.stop(supervisor, nodes).await);
         let undone = undone.and(faults.disks.stop_all(supervisor));
         // An interrupted kill may still be in progress.

@@ -197,10 +197,16 @@ impl CommandRunner {
 
     /// Runs the system's build command, if its file has one.
     pub(crate) async fn run_build_command(&self) -> Result<(), WorldError> {
+        for file in self.layout().system_files() {
+            if let Some(build) = &file.build {
+                self.build(file, build).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn build(&self, file: &SystemFile, build: &Template) -> Result<(), WorldError> {
         let layout = self.layout();
-        let Some((file, build)) = layout.system_file().and_then(|file| Some((file, file.build.as_ref()?))) else {
-            return Ok(());
-        };
         make_directory(&layout.config.run_dir)?;
         let log = layout.config.run_dir.join("build.log");
         Harness::current().record_start_step(format_args!("`build`; its output is in {}", log.display()));
@@ -208,7 +214,7 @@ impl CommandRunner {
             values: Values::of_endpoint(NodeId(1), &file.folder, ""),
             node: None,
             log: log.clone(),
-            ..self.invocation_on_node(file, build, NodeId(1), layout.details.timeouts.build)
+            ..self.invocation_on_node(file, build, NodeId(1), layout.details_of(file).timeouts.build)
         };
         self.run(call).await.map(drop).map_err(|error| WorldError::Build {
             reason: error.to_string(),

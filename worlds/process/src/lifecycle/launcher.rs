@@ -77,7 +77,7 @@ impl Launcher {
         self.ports.claim(node.id)?;
 
         let layout = &self.layout;
-        let mut job = match layout.system_file() {
+        let mut job = match layout.system(node.is_upgraded).file() {
             Some(file) => self.file_node_job(file, node)?,
             None => self.etcd_node_job(node, incarnation),
         };
@@ -138,15 +138,17 @@ impl Launcher {
 
     /// Returns the job that starts a node of a system file.
     fn file_node_job(&self, file: &SystemFile, node: &Node) -> Result<Job, WorldError> {
-        let details = &self.layout.details;
+        let details = self.layout.details_of(file);
         let role = details.roles.role_of(node.id);
         let values = self.placeholder_values(file, node.id);
         self.write_files(file, node.id, &values)?;
         let has_no_data = matches!(node.lifecycle, Lifecycle::NotStarted | Lifecycle::Removed);
+        // A node that has lost its data must not found a second cluster.
+        let is_founder = !node.has_joined && matches!(node.lifecycle, Lifecycle::NotStarted);
         let bootstrap = role
             .bootstrap
             .as_ref()
-            .filter(|_| !node.has_joined && details.roles.is_first_in_role(node.id));
+            .filter(|_| is_founder && details.roles.is_first_in_role(node.id));
         let first_start = bootstrap.or(role.first_start.as_ref()).filter(|_| has_no_data);
         let join = details.membership.as_ref().and_then(|commands| commands.join.as_ref());
         let command = join.filter(|_| node.has_joined).or(first_start);
@@ -168,7 +170,7 @@ impl Launcher {
 
     /// Writes those files of a node that do not exist: the system may have stored its state in the others.
     pub(super) fn write_files(&self, file: &SystemFile, node: NodeId, values: &Values) -> Result<(), WorldError> {
-        for (name, text) in &node_command(file, self.layout.details.roles.role_of(node))?.files {
+        for (name, text) in &node_command(file, self.layout.details_of(file).roles.role_of(node))?.files {
             let path = self.layout.data_dir(node).join(name);
             self.host(node).write_new(&path, values.fill(text).as_bytes())?;
         }
@@ -177,11 +179,12 @@ impl Launcher {
 
     /// Returns the job for a node's program or for one of its commands, with the user and the variables of its role.
     pub(super) fn build_job(&self, file: &SystemFile, node: NodeId, words: Vec<OsString>, log: PathBuf) -> Job {
-        let role = self.layout.details.roles.role_of(node);
+        let details = self.layout.details_of(file);
+        let role = details.roles.role_of(node);
         let starts_node = log == self.layout.log_path(node);
         let job = Job::new(words, log).data(self.layout.data_dir(node));
         let mut job = job.directory(&file.folder).user(role.user.clone());
-        if let Some(path) = self.layout.details.search_path().filter(|_| role.image.is_none()) {
+        if let Some(path) = details.search_path().filter(|_| role.image.is_none()) {
             job = job.env("PATH", path);
         }
         if let Some(path) = role.data_path.as_ref().filter(|_| role.image.is_none()) {

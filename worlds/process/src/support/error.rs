@@ -64,8 +64,8 @@ pub enum WorldError {
 
     /// `--upgrade-to` was used for a system that a file describes.
     #[error(
-        "--upgrade-to supports only etcd and the bundled store, not {0}; \
-         define the upgrade as a custom fault in the system file"
+        "the other version of {0} must be a system file, or OPTION=VALUE for the same file, and both must start \
+         their nodes on this machine"
     )]
     NoOtherVersion(String),
 

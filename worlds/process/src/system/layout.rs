@@ -39,10 +39,14 @@ pub(crate) struct Layout {
     pub(crate) config: ClusterConfig,
     /// The further settings of the system file, or the defaults if there is no file.
     pub(crate) details: Details,
+    /// The same for the version that nodes are upgraded to.
+    pub(crate) upgraded_details: Option<Details>,
     pub(crate) addresses: Addresses,
     /// All nodes in order: the members and the spares.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) membership: Arc<Membership>,
+    /// True if the system claims that member changes survive faults.
+    pub(crate) disturbs_member_changes: bool,
 }
 
 impl Layout {
@@ -59,6 +63,21 @@ impl Layout {
     pub(crate) fn system(&self, is_upgraded: bool) -> &System {
         let other = self.config.upgrade_to.as_ref().filter(|_| is_upgraded);
         other.unwrap_or(&self.config.system)
+    }
+
+    /// Returns the system file of each version.
+    pub(crate) fn system_files(&self) -> impl Iterator<Item = &SystemFile> {
+        let other = self.config.upgrade_to.as_ref().and_then(System::file);
+        self.system_file().into_iter().chain(other)
+    }
+
+    /// Returns the further settings of one of those files.
+    pub(crate) fn details_of(&self, file: &SystemFile) -> &Details {
+        let is_first = self.system_file().is_some_and(|first| std::ptr::eq(first, file));
+        self.upgraded_details
+            .as_ref()
+            .filter(|_| !is_first)
+            .unwrap_or(&self.details)
     }
 
     pub(crate) fn members(&self) -> Vec<NodeId> {

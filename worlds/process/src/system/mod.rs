@@ -368,7 +368,15 @@ impl System {
                 let text = if named { text.to_owned() } else { format!("etcd:{text}") };
                 Self::parse(&text, DiskMode::default().name(), &[])
             }
-            Self::File(file) => Err(WorldError::NoOtherVersion(file.name.clone())),
+            Self::File(file) => {
+                let is_file = is_system_file_path(text) || Shipped::parse_with_options(text).is_some();
+                let other = is_file
+                    .then(|| Self::parse(text, DiskMode::default().name(), &[]))
+                    .transpose()?;
+                let is_local = |system: &Self| system.require_local_nodes().is_ok();
+                let other = other.filter(|other| is_local(self) && is_local(other));
+                other.ok_or_else(|| WorldError::NoOtherVersion(file.name.clone()))
+            }
         }
     }
 

@@ -40,7 +40,7 @@ pub const PLACEHOLDERS: [(&str, &str); 16] = [
     ("link", "the HOST:PORT through which other nodes must reach the node"),
     ("link_host", "the host of {link}"),
     ("direct", "the {peer} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
-    ("peers", "the {link} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
+    ("peers", "the {link} of every member: n1=HOST:PORT,n2=HOST:PORT,…"),
 ];
 
 /// An error in a command or a text with placeholders.
@@ -230,8 +230,16 @@ impl Values {
         self
     }
 
-    /// Sets the nodes that lists cover.
-    pub(crate) fn with_members(self, members: Vec<Self>) -> Self {
+    /// Sets the nodes that lists cover. A store would count a spare node among its peers as a member that is down.
+    pub(crate) fn with_members(mut self, members: Vec<Self>) -> Self {
+        for (list, address) in [("peers", "link"), ("direct", "peer")] {
+            let pairs = members
+                .iter()
+                .map(|one| Some(format!("{}={}", one.get("name")?, one.get(address)?)));
+            if let Some(pairs) = pairs.collect::<Option<Vec<_>>>() {
+                self.extend([(list, pairs.join(","))]);
+            }
+        }
         Self { members, ..self }
     }
 
