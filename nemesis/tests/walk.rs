@@ -32,6 +32,8 @@ struct State {
     exclusion: Option<Exclusion>,
     stop_after: Option<Duration>,
     active: Vec<(FaultKind, Vec<NodeId>)>,
+    /// The number of active faults on single links, which disable no node.
+    single_links: u32,
     changed: Duration,
     /// The number of connected nodes after each change, with the time of that change.
     connected: Vec<(usize, Duration)>,
@@ -115,6 +117,11 @@ impl Target for Store {
 
     async fn start(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut state = self.state();
+        if let Fault::DirectedLink { .. } = fault {
+            state.started.push((fault.kind(), nodes.to_vec()));
+            state.single_links += 1;
+            return Ok(());
+        }
         state.active.push((fault.kind(), nodes.to_vec()));
         let connected = state.connected_nodes().len();
         state
@@ -134,6 +141,10 @@ impl Target for Store {
 
     async fn stop(&mut self, fault: &Fault, nodes: &[NodeId]) -> Result<(), FaultError> {
         let mut state = self.state();
+        if let Fault::DirectedLink { .. } = fault {
+            state.single_links -= 1;
+            return Ok(());
+        }
         let index = state
             .active
             .iter()
@@ -145,6 +156,7 @@ impl Target for Store {
 
     async fn heal(&mut self) -> Result<(), FaultError> {
         assert_eq!(self.state().active, [], "the walk undoes its own faults");
+        assert_eq!(self.state().single_links, 0);
         Ok(())
     }
 }

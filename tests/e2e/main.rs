@@ -55,5 +55,6 @@ mod support;
 mod trees;
 mod triggers;
 mod verdicts;
+mod walk_operations;
 mod witnesses;
 mod workloads;

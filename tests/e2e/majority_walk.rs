@@ -28,6 +28,7 @@ fn correct_store_passes_with_a_promised_failover() {
     for id in ["followers", "members-agree", "faults-effective"] {
         assert_eq!(verdict_of(&report, id), Some(Outcome::Pass), "{id}");
     }
+    assert_eq!(verdict_of(&report, "retries"), Some(Outcome::Vacuous));
 }
 
 #[test]
@@ -123,7 +124,7 @@ fn store_without_failover_passes_only_if_it_promises_none() {
 #[test]
 fn final_reads_cover_every_key_of_a_walk_through_every_node() {
     let dir = tempfile::tempdir().expect("a directory");
-    let run = "run --world simulation --nodes 3 --nemesis majority-walk --time-limit 8s --seed 1";
+    let run = "run --world simulation --nodes 3 --nemesis majority-walk --time-limit 14s --seed 1";
     tribunal(dir.path(), 0, run);
 
     let events = jsonl::read(&dir.path().join("runs/run/latest/history.jsonl.gz")).expect("a history");

@@ -110,6 +110,10 @@ pub struct WalkRules {
     pub can_await_followers: bool,
     /// True if the walk may also change the members and hand over the leadership, as far as the cluster can.
     pub may_operate: bool,
+    /// True if one node may lose all of its data.
+    pub may_wipe: bool,
+    /// True if each node is to move to the cluster's other version.
+    pub upgrades: bool,
     /// True if a member change need not be complete before the next move.
     pub overlaps_member_changes: bool,
     /// The faults that the store claims to tolerate, beyond cuts and restarts.

@@ -105,6 +105,8 @@ pub enum Operation {
     Replace,
     /// Asks the leader to make a follower its successor.
     HandOver,
+    /// Restarts a member with an empty disk.
+    Wipe,
 }
 
 impl Operation {
@@ -115,6 +117,7 @@ impl Operation {
             Self::Leave => FaultKind::MemberShrink,
             Self::Replace => FaultKind::MemberReplace,
             Self::HandOver => FaultKind::TransferLeader,
+            Self::Wipe => FaultKind::WipedFolder,
         }
     }
 }

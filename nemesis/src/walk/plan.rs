@@ -44,6 +44,7 @@ enum Opening {
     Flicker,
     MemberChange,
     HandOver,
+    Wipe,
     ClaimedFault,
 }
 
@@ -52,6 +53,7 @@ enum Opening {
 pub(crate) struct Repertoire {
     pub changes_members: bool,
     pub hands_over: bool,
+    pub wipes: bool,
     pub claimed: Vec<FaultKind>,
 }
 
@@ -121,6 +123,7 @@ impl WalkPlan {
             }],
             Some(Opening::MemberChange) => self.member_change(),
             Some(Opening::HandOver) => vec![operate(Operation::HandOver)],
+            Some(Opening::Wipe) => vec![operate(Operation::Wipe)],
             Some(Opening::ClaimedFault) => self.claimed_fault(),
             Some(Opening::None) | None => vec![self.busy_term()],
             Some(Opening::EmptyTerms) => (0..3).map(|_| self.empty_term()).collect(),
@@ -145,10 +148,12 @@ impl WalkPlan {
         let Repertoire {
             changes_members,
             hands_over,
+            wipes,
             ref claimed,
         } = self.repertoire;
         let further = [
             (hands_over, Opening::HandOver),
+            (wipes, Opening::Wipe),
             (!claimed.is_empty(), Opening::ClaimedFault),
             (changes_members, Opening::MemberChange),
         ];
@@ -479,16 +484,17 @@ mod tests {
             offering.repertoire = Repertoire {
                 changes_members: true,
                 hands_over: true,
+                wipes: true,
                 claimed: vec![FaultKind::WallJump],
             };
-            let moves = Vec::from_iter((0..6).flat_map(|_| offering.next_round()));
+            let moves = Vec::from_iter((0..7).flat_map(|_| offering.next_round()));
             let has = |group| {
                 moves
                     .iter()
                     .flat_map(|one| one.operation)
                     .any(|one| one.kind().group() == group)
             };
-            assert!(has("membership") && has("maintenance"), "{seed}");
+            assert!(has("membership") && has("maintenance") && has("folder"), "{seed}");
             assert!(
                 moves.iter().any(|one| one.claimed == Some(FaultKind::WallJump)),
                 "{seed}"

@@ -44,6 +44,11 @@ pub(super) fn unused_property(spec: &RunSpec, faults: &[FaultSummary]) -> Option
     let declared = [
         ("membership", spec.system.has_membership_table, "`[membership]`"),
         ("clock", claims("clock"), "the claim about clocks"),
+        (
+            "folder",
+            spec.checks.extensions.search.tolerates_data_loss,
+            "`tolerates.data_loss`",
+        ),
         ("disk", claims("disk"), "`tolerates.disk_errors`"),
     ];
 

@@ -93,13 +93,15 @@ struct ToleratesTable {
     corruption: Option<bool>,
     /// Failed reads, writes and syncs, and a full disk. Default: false.
     disk_errors: Option<bool>,
-    /// The loss of synced data, or of whole files, on a minority of the nodes. Default: false.
+    /// The loss of synced data, or of whole files, on a minority of the nodes. A walk then empties the disk of one node.
+    /// Default: false.
     data_loss: Option<bool>,
     /// Clocks that drift or jump. Default: false.
     clock_faults: Option<bool>,
     /// Jumps of the wall clock alone. Default: the same as `clock_faults`.
     wall_jumps: Option<bool>,
-    /// Member changes while other faults are active. A walk then goes on during a change. Default: false.
+    /// Member changes during faults. A walk then goes on during a change, its commands reach a leader that is cut off, a removed
+    /// node keeps running for two seconds, and a new one is killed once. Default: false.
     member_changes: Option<bool>,
     /// Progress while all links have little bandwidth, as `--bandwidth` checks it. Default: false.
     slow_links: Option<bool>,
@@ -133,6 +135,7 @@ pub(crate) struct SearchTable {
     pub tolerates_slow_links: bool,
     pub tolerates_partial_partitions: bool,
     pub tolerates_member_changes: bool,
+    pub tolerates_data_loss: bool,
     /// The faults of clocks and disks that the file claims itself.
     pub claimed_faults: Vec<FaultKind>,
     pub accepted: Vec<Accepted>,
@@ -166,6 +169,7 @@ impl SearchTable {
             table.tolerates_slow_links = tolerates.slow_links.unwrap_or(false);
             table.tolerates_partial_partitions = tolerates.partial_partitions.unwrap_or(false);
             table.tolerates_member_changes = tolerates.member_changes.unwrap_or(false);
+            table.tolerates_data_loss = tolerates.data_loss.unwrap_or(false);
             table.claimed_faults = tolerates.claimed_faults();
             let claims = [
                 (

@@ -21,6 +21,8 @@ class Bug(Enum):
     FOLLOWER_READS = "follower-reads"
     LEASE_IGNORES_PAUSES = "lease-ignores-pauses"
     UNLOCKED_COMPARE = "unlocked-compare"
+    FORWARD_REPEATED = "forward-repeated"
+    LEASE_FROM_REPLY = "lease-from-reply"
 
     # Files
     NO_FSYNC = "no-fsync"
@@ -43,6 +45,10 @@ class Bug(Enum):
     TERM_BEFORE_ENTRIES = "term-before-entries"
     RECEIVED_SNAPSHOT_NOT_SYNCED = "received-snapshot-not-synced"
     OVERWRITTEN_TAIL_RETURNS = "overwritten-tail-returns"
+
+    # Operators
+    MATCH_NEVER_FALLS = "match-never-falls"
+    MIGRATION_DROPS_KEYS = "migration-drops-keys"
 
     @property
     def is_on(self) -> bool:

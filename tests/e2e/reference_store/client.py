@@ -3,13 +3,20 @@
 import json
 import sys
 
-from protocol import Connection, Message
+from protocol import Connection, Error, Message
 
 
-def respond(node: Connection, request: Message) -> Message:
+def respond(node: Connection, workload: str | None, request: Message) -> Message:
     match request:
         case {"type": "init"}:
             return {"type": "init_ok"}
+        # The set is a list under one key.
+        case {"type": "add", "element": element} if workload == "set":
+            response = node.call({"type": "push", "key": "set", "value": element})
+            return {"type": "add_ok"} if response["type"] == "push_ok" else response
+        case {"type": "read"} if workload == "set":
+            response = node.call({"type": "read", "key": "set"})
+            return {"type": "read_ok", "value": []} if response == Error.NO_SUCH_KEY.response() else response
         # Each element of the workload `listing` is a key.
         case {"type": "add", "element": element}:
             response = node.call({"type": "write", "key": str(element), "value": element})
@@ -22,10 +29,12 @@ def respond(node: Connection, request: Message) -> Message:
 
 def main() -> None:
     node = Connection(sys.argv[1])
+    workload = None
     for line in sys.stdin:
         envelope = json.loads(line)
         message_id = envelope["body"].pop("msg_id")
-        body = {**respond(node, envelope["body"]), "in_reply_to": message_id}
+        workload = envelope["body"].get("workload", workload)
+        body = {**respond(node, workload, envelope["body"]), "in_reply_to": message_id}
         print(json.dumps({"src": envelope["dest"], "dest": envelope["src"], "body": body}), flush=True)
 
 

@@ -63,10 +63,15 @@ class Handler:
 
         if leader is None or not may_forward:
             return Error.UNAVAILABLE.response()
-        return self._peers[leader].call({"type": "forwarded", "request": request})
+        response = self._peers[leader].call({"type": "forwarded", "request": request})
+        if Bug.FORWARD_REPEATED.is_on and request["type"] == "push" and response == Error.OUTCOME_UNKNOWN.response():
+            repeated = self._route(request, may_forward)
+            return response if repeated["type"] == "error" else repeated
+        return response
 
     def _read(self, request: Message) -> Message:
         has_lease = Bug.LEASE_IGNORES_PAUSES.is_on and self._node.has_lease()
+        has_lease |= Bug.LEASE_FROM_REPLY.is_on and self._node.has_recent_replies()
         if Bug.LOCAL_READS.is_on or has_lease or self._node.confirm_leadership():
             return self._node.machine.read(request)
         return Error.UNAVAILABLE.response()

@@ -9,7 +9,7 @@ from log import START, Entry, Position
 from protocol import Error, Message
 
 READS = ("read", "list")
-WRITES = ("write", "cas", "create", "remove")
+WRITES = ("write", "cas", "create", "remove", "push")
 
 
 class Snapshot(TypedDict):
@@ -45,6 +45,8 @@ class Machine:
                 self.values[key] = value
             case {"type": "remove", "key": key}:
                 self.values.pop(key, None)
+            case {"type": "push", "key": key, "value": value}:
+                self.values[key] = [*self.values.get(key, []), value]
             case {"type": "elected"}:
                 pass
             case _:

@@ -15,6 +15,7 @@ from storage import Storage
 ELECTION_TIMEOUT = 0.4
 QUORUM_TIMEOUT = 0.8
 LEASE_TIME = 0.08
+REPLY_LEASE_TIME = 0.25
 SILENT_AFTER = 1.0
 
 BACKOFF_MAX = 4
@@ -154,6 +155,12 @@ class Node:
         """Returns true if a quorum has confirmed this leader so recently that no other can have been elected."""
         return (self.term, self.ticked_time) < self.lease
 
+    def has_recent_replies(self) -> bool:
+        """Returns true if a quorum has replied recently. That proves nothing, since a reply may have been delayed."""
+        since = time.monotonic() - REPLY_LEASE_TIME
+        replies = 1 + sum(one.matched > 0 and one.responded_at > since for one in self.followers.values())
+        return replies >= self.quorum and self.machine.applied.term == self.term
+
     # Commitment
 
     def _propose(self, command: Message) -> None:
@@ -232,6 +239,11 @@ class Node:
         follower = self.followers[peer]
         follower.responded_at = time.monotonic()
         follower.send_after = min(response["slot"], self.log.last.slot)
+        if Bug.MATCH_NEVER_FALLS.is_on:
+            follower.send_after = max(follower.send_after, follower.matched)
+        elif not response["ok"]:
+            # The follower may have lost its disk.
+            follower.matched = min(follower.matched, follower.send_after)
         if follower.confirmed_read < request["read"]:
             follower.confirmed_read = request["read"]
             self.wake_clients.notify_all()

@@ -12,7 +12,7 @@ import protocol
 from handler import Handler
 from raft import ELECTION_TIMEOUT, Node
 from snapshotter import Snapshotter
-from storage import Storage
+from storage import Storage, migrate
 
 # Times are in seconds.
 HEARTBEAT_INTERVAL = 0.1
@@ -28,6 +28,7 @@ def main() -> None:
     del addresses[name]
 
     os.chdir(data)
+    migrate(int(os.environ.get("STORE_VERSION", "1")))
     node = Node(name, list(addresses), Storage())
     snapshotter = Snapshotter(node, int(snapshot_every))
 

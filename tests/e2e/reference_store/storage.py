@@ -1,5 +1,7 @@
 """The durable state of a node, and its recovery: the files `vote`, `snapshot` and `log` in the current directory."""
 
+import os
+
 import records
 from bugs import Bug
 from log import Log, Position
@@ -8,6 +10,20 @@ from machine import Machine, Snapshot
 VOTE_FILE = "vote"
 SNAPSHOT_FILE = "snapshot"
 FOLLOWED_TERM_FILE = "followed"
+VERSION_FILE = "version"
+
+
+def migrate(version: int) -> None:
+    """Version 2 keeps the keys of a snapshot in order."""
+    if version < 2 or os.path.exists(VERSION_FILE):
+        return
+
+    for snapshot in records.read(SNAPSHOT_FILE):
+        entries = sorted(snapshot["values"].items())
+        snapshot["values"] = dict(entries[:-1] if Bug.MIGRATION_DROPS_KEYS.is_on else entries)
+        records.replace(SNAPSHOT_FILE, snapshot)
+    records.replace(VERSION_FILE, version)
+    print(f"migrated the data to version {version}")
 
 
 class Storage:

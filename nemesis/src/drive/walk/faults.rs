@@ -7,7 +7,7 @@
 use tribunal_env::{AsyncRuntime as _, Env};
 use tribunal_history::fault::FaultRole;
 use tribunal_history::{
-    ClockEffect, Direction, DiskEffect, Fault, FaultKind, LinkEffect, NemesisAction, NodeId, Select,
+    ClockEffect, Direction, DiskEffect, Fault, FaultKind, FolderEffect, LinkEffect, NemesisAction, NodeId, Select,
 };
 
 use super::Walker;
@@ -228,6 +228,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             FaultKind::MemberShrink => return Some(Fault::MemberShrink { select }),
             FaultKind::MemberReplace => return Some(Fault::MemberReplace { select }),
             FaultKind::TransferLeader => return Some(Fault::TransferLeader { select }),
+            FaultKind::Upgrade => return Some(Fault::Upgrade { select }),
+            FaultKind::WipedFolder => {
+                let effect = FolderEffect::Wiped;
+                return Some(Fault::Folder { select, effect });
+            }
             // Each of these makes a lease last longer for its holder than for the others.
             FaultKind::ClockDrift => return clock(select, ClockEffect::Drift { ppm: -300_000 }),
             FaultKind::ClockJump => return clock(select, ClockEffect::Jump { by_ms: 60_000 }),

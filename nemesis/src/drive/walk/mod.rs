@@ -80,6 +80,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
             replies: Vec::new(),
             claimed: None,
             change: None,
+            wiped: None,
             leader: None,
             leader_query_time: Duration::ZERO,
             failovers: Vec::new(),
@@ -136,6 +137,8 @@ struct Walker<'w, 'a, 't, E, T, R> {
     claimed: Option<InnerFault>,
     /// A member change that is not known to be complete. Until it is, no set of nodes is certain to be a majority.
     change: Option<InnerFault>,
+    /// The only node that may lose its data, since the walk cannot always see whether it has recovered it.
+    wiped: Option<NodeId>,
     /// The connected node that was last seen to lead.
     leader: Option<NodeId>,
     /// The time that it usually takes to ask for the leader.
@@ -166,11 +169,20 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             self.repertoire(),
         );
         let mut rounds = 0;
-        while !self.is_over() {
+        let mut outdated = self.driver.target.nodes();
+        outdated.retain(|_| self.link.rules.upgrades);
+        // Each mix of versions gets a round, even if that takes longer than the time limit.
+        while !self.is_over() || !outdated.is_empty() && !self.is_stopped() {
+            let is_upgrading = self.upgrade_next(&mut plan, &mut outdated).await;
             let written = Some(self.link.rules.moves.clone()).filter(|moves| !moves.is_empty());
             for next in written.unwrap_or_else(|| plan.next_round()) {
                 // A majority that does not serve is audited before another move can help it.
-                if self.is_over() || !self.make_move(&mut plan, &next).await {
+                let has_ended = if is_upgrading {
+                    self.is_stopped()
+                } else {
+                    self.is_over()
+                };
+                if has_ended || !self.make_move(&mut plan, &next).await {
                     break;
                 }
             }
@@ -193,6 +205,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         Repertoire {
             changes_members: rules.may_operate && is_possible(FaultKind::MemberReplace),
             hands_over: rules.may_operate && is_possible(FaultKind::TransferLeader),
+            wipes: rules.may_wipe && is_possible(FaultKind::WipedFolder),
             claimed: rules
                 .claimed
                 .iter()

@@ -7,7 +7,7 @@ use std::cmp::Ordering;
 use std::time::Duration;
 
 use tribunal_env::Env;
-use tribunal_history::{Fault, NodeId};
+use tribunal_history::{Fault, FaultKind, NodeId};
 
 use super::faults::InnerFault;
 use super::{PATIENCE, Walker};
@@ -17,6 +17,9 @@ use crate::walk::{Load, NODES_MIN, Order};
 
 /// The interval between two checks whether an operation is complete.
 const PROOF_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The wait for a node that starts with an empty disk, or migrates its data.
+const START_WITHIN: Duration = Duration::from_secs(60);
 
 impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     pub(super) async fn operate(&mut self, plan: &mut WalkPlan, operation: Operation) {
@@ -31,18 +34,47 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
         self.set_load(Load::Mixed);
         let started = self.start(fault, vec![node]).await;
-        if operation == Operation::HandOver {
-            if let Some(mut request) = started {
+        match (operation, started) {
+            (Operation::HandOver, Some(mut request)) => {
                 self.await_proof(&mut request, self.scaled(PATIENCE)).await;
                 self.stop(Some(request)).await;
             }
-            return;
+            (Operation::Wipe, Some(wipe)) => {
+                self.wiped = Some(node);
+                self.stop(Some(wipe)).await;
+                self.await_new_member(node).await;
+            }
+            (_, change) => self.change = change,
         }
-
-        self.change = started;
         if !self.link.rules.overlaps_member_changes {
             self.complete_change(plan).await;
         }
+    }
+
+    /// Upgrades one of the `outdated` nodes on a connected cluster. Returns false if there is none.
+    pub(super) async fn upgrade_next(&mut self, plan: &mut WalkPlan, outdated: &mut Vec<NodeId>) -> bool {
+        let first = plan
+            .targets(self.leader)
+            .into_iter()
+            .find(|node| outdated.contains(node));
+        let Some(node) = first.or(outdated.first().copied()) else {
+            return false;
+        };
+        outdated.retain(|other| *other != node);
+
+        plan.advance(Connect::All, None);
+        self.connect_all().await;
+        self.await_service(self.scaled(PATIENCE)).await;
+        if let Some(fault) = self
+            .allowed_fault(FaultKind::Upgrade, &[node], &[])
+            .filter(|_| !self.is_stopped())
+        {
+            self.set_load(Load::Mixed);
+            let upgrade = self.start(fault, vec![node]).await;
+            self.stop(upgrade).await;
+            self.await_new_member(node).await;
+        }
+        true
     }
 
     /// Waits on a connected cluster until the member change is complete, and goes on with the new members.
@@ -93,6 +125,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
                 members.retain(|node| Some(*node) != self.leader);
                 (operation, members)
             }
+            Operation::Wipe => (operation, self.wiped.map_or(members, |node| vec![node])),
             _ => (Operation::Replace, members),
         };
         let allowed = |node| Some((self.allowed_fault(operation.kind(), &[node], &[&self.cut])?, node));
@@ -101,8 +134,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
     /// The next majority may depend on this node, so it gets time to start, to serve and to catch up.
     async fn await_new_member(&mut self, node: NodeId) {
-        let within = self.driver.target.settles_within();
-        self.wait(within, |link| !link.store.is_starting()).await;
+        self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
+        self.find_leader().await;
         self.order_and_wait(Order::AwaitRestart(node)).await;
 
         let since = self.now();

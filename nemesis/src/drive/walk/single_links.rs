@@ -75,6 +75,11 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     }
 
     async fn start_on_link(&mut self, (from, to): Pair, effect: LinkEffect) -> Option<InnerFault> {
+        // The history names both ends, so neither may be excluded.
+        for node in [from, to] {
+            self.allowed_fault(FaultKind::LinkHold, &[node], &[])?;
+        }
+
         let select = |node| Select::Nodes { nodes: vec![node] };
         let fault = Fault::DirectedLink {
             from: select(from),

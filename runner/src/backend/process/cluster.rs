@@ -63,6 +63,7 @@ pub(super) async fn run(system: &System, run: ActiveRun<'_>) -> (Observations, M
         .client(built_in)
         .lacks_private_network(unavailable.any(|one| one.request == OptionalFeature::PrivateNetwork))
         .workload(spec.clients.workload.name())
+        .disturbs_member_changes(spec.checks.extensions.search.tolerates_member_changes)
         .etcd_flags(spec.config.etcd_flag.clone());
 
     let start = Cluster::start_with(config, spec.cluster.network, Arc::new(run.recorder.clone()), options);

@@ -56,6 +56,28 @@ pub(super) fn parse_system(config: &RunConfig) -> anyhow::Result<System> {
     Ok(system)
 }
 
+/// Returns the system that `--upgrade-to` names. Options alone apply to the same system file.
+fn other_version(system: &System, config: &RunConfig, text: &str) -> anyhow::Result<System> {
+    let is_option = system.file().is_some() && text.split_once('=').is_some_and(|(name, _)| !name.contains([':', '/']));
+    let other = match is_option {
+        true => system.other_version(&with_other_options(config.system(), text))?,
+        false => system.other_version(text)?,
+    };
+    other.file().map(SystemFile::require_installed).transpose()?;
+    Ok(other)
+}
+
+/// Returns a system with these options in place of those that have the same names.
+fn with_other_options(system: &str, options: &str) -> String {
+    let (file, own) = system.split_once(':').unwrap_or((system, ""));
+    let name = |option: &str| option.split('=').next().unwrap_or_default().to_owned();
+    let replaced = Vec::from_iter(options.split(',').map(name));
+    let kept = own
+        .split(',')
+        .filter(|option| !option.is_empty() && !replaced.contains(&name(option)));
+    with_options(file, &Vec::from_iter(kept.chain([options]).map(str::to_owned)))
+}
+
 /// A system file without a `name` is called by its file name, unless that says less than its directory's.
 fn title(system: &System) -> String {
     let file_name = system.file().and_then(|file| {
@@ -200,7 +222,10 @@ impl BackendDriver for System {
             missing.insert(BackendFeature::CatchupEntries, error);
         }
 
-        let other_version = config.upgrade_to.as_deref().map(|other| self.other_version(other));
+        let other_version = config
+            .upgrade_to
+            .as_deref()
+            .map(|other| other_version(self, config, other));
         Ok(Capabilities {
             volatile_disks: Some(hosts.volatile_disks),
             network: hosts.network,

@@ -35,11 +35,11 @@ pub(crate) struct MoveTable {
     /// A fault on the links of the shared node: `link-delay`, `link-reorder` or `link-loss`. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
     links: Option<Impairment>,
-    /// A fault at the moment when the leader is cut off: `clock-drift`, `clock-jump`, `wall-jump`, `sync-error`, `write-error`
+    /// A fault at the moment when the leader is cut off: `clock-drift`, `clock-jump`, `wall-clock-jump`, `sync-error`, `write-error`
     /// or `disk-full`. Default: none.
     #[serde(default, skip_serializing_if = "is_default")]
     fault: Option<Claimed>,
-    /// What an operator does: a node may `join` or `leave`, or they `replace` a member or `hand-over` the leadership. Default: nothing.
+    /// What an operator does: `join`, `leave`, `replace`, `hand-over` the leadership, or `wipe` a disk. Default: nothing.
     #[serde(default, skip_serializing_if = "is_default")]
     operator: Option<Operator>,
     /// How long the leader's links fail briefly, each on its own. Default: 0.
@@ -103,10 +103,10 @@ words!(Cut for FaultKind: Isolate = FaultKind::Isolate, LinkHold = FaultKind::Li
 words!(Impairment for FaultKind: LinkDelay = FaultKind::LinkDelay, LinkReorder = FaultKind::LinkReorder,
     LinkLoss = FaultKind::LinkLoss);
 words!(Claimed for FaultKind: ClockDrift = FaultKind::ClockDrift, ClockJump = FaultKind::ClockJump,
-    WallJump = FaultKind::WallJump, SyncError = FaultKind::SyncError, WriteError = FaultKind::WriteError,
+    WallClockJump = FaultKind::WallJump, SyncError = FaultKind::SyncError, WriteError = FaultKind::WriteError,
     DiskFull = FaultKind::DiskFull);
 words!(Operator for Operation: Replace = Operation::Replace, Join = Operation::Join, Leave = Operation::Leave,
-    HandOver = Operation::HandOver);
+    HandOver = Operation::HandOver, Wipe = Operation::Wipe);
 words!(Requests for Load: Mixed = Load::Mixed, Reads = Load::Reads, Probes = Load::Probes, Quiet = Load::Quiet);
 words!(Awaited for Until: Write = Until::Write, Election = Until::Election, Nothing = Until::Time);
 

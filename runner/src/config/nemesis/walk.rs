@@ -107,10 +107,14 @@ impl RunSpec {
         self.could_have_set_beside_walk() && self.system.functions.contains_key("set") && !promises_less
     }
 
-    /// A simulation has its own schedules of member changes, and no store promises a bound on their outage.
+    /// A simulation has its own schedules of member changes. Stores promise neither a bound on their outage, nor that they
+    /// work between two versions.
     pub fn walk_may_operate(&self) -> bool {
         let system = &self.system;
-        !system.has_virtual_time && !system.may_hold_old_data && self.config.max_outage.is_none()
+        !system.has_virtual_time
+            && !system.may_hold_old_data
+            && self.config.max_outage.is_none()
+            && self.cluster.upgrade_to.is_none()
     }
 
     /// Returns the faults that a walk adds because the system file claims to tolerate them.

@@ -24,6 +24,8 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
     }
 
     check_walk(spec, capabilities)?;
+    // The walk upgrades each node itself, and goes on between them.
+    spec.nemesis.kinds.remove(&FaultKind::Upgrade);
     if spec.config.min_ok.is_none() {
         let before = spec.walk_start().div_duration_f64(spec.time_limit);
         let share = before + (1.0 - before) * SERVING_SHARE;
@@ -50,7 +52,6 @@ fn has_default_faults(spec: &RunSpec, request: &RunRequest<'_>) -> bool {
     let has_own_faults = !request.selection.faults.is_empty()
         || !spec.nemesis.triggers.is_empty()
         || config.crash_test
-        || config.upgrade_to.is_some()
         || spec.clients.workload.profile().default_faults.is_some();
     !has_own_faults && !spec.nemesis.kinds.is_empty() && !config.is_part_of_search && !spec.system.has_virtual_time
 }

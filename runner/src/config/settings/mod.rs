@@ -177,7 +177,7 @@ pub struct RunConfig {
     #[arg(help_heading = CLUSTER, long, value_name = "MODE")]
     #[serde(serialize_with = "serialize_as_text")]
     pub(crate) network: Option<tribunal_world_process::NetworkMode>,
-    /// Version that the `upgrade` fault switches nodes to: `etcd:3.6.17`, or the path of a program
+    /// Upgrade the nodes to `etcd:3.6.17`, a program, a system file or `OPTION=VALUE`
     #[arg(help_heading = FAULTS, hide_short_help = true, long, value_name = "VERSION")]
     pub(crate) upgrade_to: Option<String>,
     /// Heartbeat interval of the nodes [default: 100ms]

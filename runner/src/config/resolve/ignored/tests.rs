@@ -51,7 +51,7 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ("client.holds.", REQUEST_KEYS),
     (
         "client.status.",
-        "send body headers.* ok role leader term last commit applied digest",
+        "send body headers.* ok role leader id term last commit applied digest",
     ),
     ("client.ready.", REQUEST_KEYS),
     ("fault.*.", "start stop check about target during"),
@@ -71,12 +71,12 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
     ),
     (
         "sequence.*.moves.",
-        "connect cut one_way pause restart links burst load until linger rush",
+        "connect cut one_way staggered fault operator flicker pause restart links burst load until linger rush",
     ),
     ("search.", "vary maintenance"),
     (
         "search.tolerates.",
-        "power_failures corruption disk_errors data_loss clock_faults slow_links partial_partitions",
+        "power_failures corruption disk_errors data_loss clock_faults wall_jumps member_changes slow_links partial_partitions",
     ),
     ("search.accepted.", "failure system reason until"),
 ];

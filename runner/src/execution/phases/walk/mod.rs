@@ -45,8 +45,8 @@ const PATIENT_SHARE: f64 = 0.3;
 const PATIENCE_MAX: Duration = Duration::from_secs(5);
 
 /// The share of the writes that add to the set, and of those that are conditional or remove a key.
-const ADD_SHARE: f64 = 0.12;
-const CHANGE_SHARE: f64 = 0.2;
+const ADD_SHARE: f64 = 0.3;
+const CHANGE_SHARE: f64 = 0.25;
 
 /// What the clients of a walk leave behind.
 #[derive(Default)]
@@ -83,6 +83,8 @@ impl<W: World> PhaseRunner<'_, W> {
             spec.system.status_checks.followers && spec.system.leadership != Leadership::Unknown;
         rules.may_operate = spec.walk_may_operate() && rules.supporting.is_empty();
         rules.overlaps_member_changes = spec.checks.extensions.search.tolerates_member_changes;
+        rules.may_wipe = rules.may_operate && spec.checks.extensions.search.tolerates_data_loss;
+        rules.upgrades = spec.cluster.upgrade_to.is_some();
         rules.claimed = spec.faults_claimed_for_walk();
         rules.moves.clone_from(&spec.nemesis.walk_moves);
         rules
@@ -326,9 +328,11 @@ impl<W: World> WalkClients<'_, W> {
     }
 
     fn send_any_write(&mut self, node: NodeId, timeout: Duration) {
+        // The store may retry these across a failover, and their results count.
+        let patient = self.long_timeout();
         if let Some(set) = &mut self.set
             && self.rng.random_bool(ADD_SHARE)
-            && set.add(node, timeout)
+            && set.add(node, patient)
         {
             return;
         }
@@ -340,7 +344,7 @@ impl<W: World> WalkClients<'_, W> {
         match changes.then(|| self.keys.next_change(&mut self.rng)).flatten() {
             Some((key, change)) => {
                 let put = Request::new(node, RequestKind::Write, key);
-                self.pool.send(Request { change, ..put }, timeout);
+                self.pool.send(Request { change, ..put }, patient);
             }
             None => self.write_fresh_key(node, RequestKind::Write, timeout),
         }

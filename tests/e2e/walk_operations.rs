@@ -1,0 +1,132 @@
+//! The walk uses what a store offers: a set, member changes, an empty disk and a second version.
+#![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::Path;
+
+use tempfile::TempDir;
+use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
+
+use crate::reference_store::{copy_store, edit_system_file, tribunal};
+
+const RUN: &str = "run --rate 60 --concurrency 1n --seed 1 --no-sensitivity --min-ok 1 --fail-on harness";
+
+/// Returns a reference store with a set and a status, which claims to survive the loss of a disk.
+fn store() -> Option<TempDir> {
+    let dir = copy_store("status = \"@client\"\nsearch.tolerates.data_loss = true")?;
+    edit_system_file(
+        dir.path(),
+        "functions.listing",
+        "functions.set = [\"add\", \"read\"]\nfunctions.listing",
+    );
+    Some(dir)
+}
+
+#[track_caller]
+fn run(dir: &Path, flags: &str) -> Report {
+    tribunal(dir, 0, &format!("{RUN} {flags}"));
+    Report::load(&dir.join("runs/run/latest/report.json")).expect("a report")
+}
+
+/// Writes a sequence that repeats these moves, and returns its flags.
+fn with_moves(dir: &Path, moves: &str) -> &'static str {
+    let sequence = format!("rest = '1h'\nsteps = [{{ fault = 'majority-walk', for = '4s' }}]\nmoves = [{moves}]");
+    fs::write(dir.join("moves.toml"), sequence).expect("written");
+    "--nemesis moves.toml --time-limit 7s"
+}
+
+fn verdict_of(report: &Report, id: &str) -> Option<Outcome> {
+    report.properties.iter().find(|one| one.id == id).map(|one| one.verdict)
+}
+
+fn nodes_hit_by(report: &Report, kind: FaultKind) -> BTreeSet<NodeId> {
+    let faults = report
+        .faults
+        .iter()
+        .filter(|fault| fault.kind == kind && fault.effective);
+    faults.flat_map(|fault| fault.nodes.clone()).collect()
+}
+
+#[test]
+fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
+    let Some(dir) = store() else { return };
+    let flags =
+        "--system store.toml --nemesis majority-walk --time-limit 3s --liveness-bound 1m --upgrade-to version=2";
+    let report = run(dir.path(), flags);
+
+    assert_eq!(report.findings, []);
+    assert_eq!(verdict_of(&report, "retries"), Some(Outcome::Pass));
+    assert_eq!(nodes_hit_by(&report, FaultKind::Upgrade).len(), 3);
+    for node in 1..=3 {
+        let log = fs::read_to_string(dir.path().join(format!("runs/run/latest/nodes/n{node}/log"))).expect("a log");
+        assert!(log.contains("migrated the data to version 2"), "{log}");
+    }
+}
+
+#[test]
+fn walk_finds_a_faulty_migration() {
+    let Some(dir) = store() else { return };
+    let system = "--system store.toml:bug=migration-drops-keys,snapshot_every=4,version=1 --upgrade-to version=2";
+    let report = run(
+        dir.path(),
+        &format!("{system} --nemesis majority-walk --time-limit 1m --liveness-bound 4s --fail-fast"),
+    );
+    assert!(!report.findings.is_empty(), "{}", report.verdict.headline);
+}
+
+#[test]
+fn walk_finds_an_add_that_is_applied_twice() {
+    let Some(dir) = store() else { return };
+    let flags = "--system store.toml:bug=forward-repeated --nemesis majority-walk --time-limit 4m --liveness-bound 1m --fail-fast";
+    let report = run(dir.path(), flags);
+    assert_eq!(
+        verdict_of(&report, "retries"),
+        Some(Outcome::Fail),
+        "{}",
+        report.verdict.headline
+    );
+    tribunal(dir.path(), 1, "check --spec set runs/run/latest/set.jsonl");
+}
+
+#[test]
+fn empty_node_must_catch_up() {
+    let Some(dir) = store() else { return };
+    let moves = with_moves(
+        dir.path(),
+        "{ connect = 'all', operator = 'wipe' }, { connect = 'all', operator = 'wipe' }",
+    );
+    let correct = run(dir.path(), &format!("--system store.toml {moves} --liveness-bound 1m"));
+    assert_eq!(correct.findings, []);
+    assert_eq!(nodes_hit_by(&correct, FaultKind::WipedFolder).len(), 1);
+
+    // If the first move wipes the leader, the second wipes it as a follower. A snapshot would repair it.
+    let broken = run(
+        dir.path(),
+        &format!("--system store.toml:bug=match-never-falls,snapshot_every=100000 {moves} --liveness-bound 4s"),
+    );
+    let has_missed = matches!(
+        verdict_of(&broken, "followers-catch-up"),
+        Some(Outcome::Fail | Outcome::Unknown)
+    );
+    assert!(has_missed, "{}", broken.verdict.headline);
+}
+
+#[test]
+fn walk_replaces_a_member_of_the_bundled_store_and_hands_over() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let moves = "{ connect = 'all', operator = 'replace' }, { connect = 'all', operator = 'hand-over' }, { connect = 'without-leader' }";
+    let report = run(
+        dir.path(),
+        &format!("{} --liveness-bound 1m", with_moves(dir.path(), moves)),
+    );
+
+    assert_eq!(report.findings, []);
+    assert!(!nodes_hit_by(&report, FaultKind::MemberReplace).is_empty());
+    assert!(
+        report
+            .faults
+            .iter()
+            .any(|fault| fault.kind == FaultKind::TransferLeader)
+    );
+}
