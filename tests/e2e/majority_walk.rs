@@ -32,9 +32,10 @@ fn correct_store_passes_with_a_promised_failover() {
 }
 
 #[test]
-fn vote_by_length_fails_with_the_moves_before_it() {
+fn vote_for_a_stale_log_fails_with_the_moves_before_it() {
     let Some(dir) = copy_store("") else { return };
-    let run = format!("{WALK} --system store.toml:bug=vote-by-length --time-limit 4m --liveness-bound 8s --fail-fast");
+    let run =
+        format!("{WALK} --system store.toml:bug=votes-for-stale-log --time-limit 4m --liveness-bound 8s --fail-fast");
     let output = tribunal(dir.path(), 1, &run);
     assert!(
         output.contains("The steps before the violation") && output.contains("cut off"),

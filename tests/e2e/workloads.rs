@@ -31,7 +31,11 @@ impl Toy {
             return None;
         }
         let dir = tempfile::tempdir().expect("a directory");
-        let mut file = include_str!("toy/store.toml").replace("WORKLOAD BUG", &format!("{workload} {bug}"));
+        // The server has only one workload at a time.
+        let is_served =
+            |line: &&str| !line.starts_with("functions.") || line.starts_with(&format!("functions.{workload} "));
+        let lines = include_str!("toy/store.toml").split_inclusive('\n').filter(is_served);
+        let mut file = String::from_iter(lines).replace("WORKLOAD BUG", &format!("{workload} {bug}"));
         file.extend(guarantee.map(|model| format!("[guarantees]\n{workload} = \"{model}\"\n")));
         for (name, text) in [
             ("store.toml", file.as_str()),

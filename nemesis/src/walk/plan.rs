@@ -1,7 +1,7 @@
 //! Chooses the moves of a walk, as a pure function of the seed and of the leaders that were observed.
 //!
-//! The walk consists of rounds, with an audit after each. A round is a few terms under load. It opens with terms in
-//! which no client writes, because a committed write repairs most of what an unfinished term leaves behind.
+//! The walk consists of rounds, with an audit after each. A round is an opening, and mostly a few terms under load. In many
+//! openings no client writes, because a committed write repairs most of what an unfinished term leaves behind.
 //!
 //! All times are multiples of the store's failover time.
 
@@ -106,7 +106,8 @@ impl WalkPlan {
         if self.openings.is_empty() {
             self.draw_openings();
         }
-        let mut moves = match self.openings.pop() {
+        let opening = self.openings.pop();
+        let mut moves = match opening {
             Some(Opening::MissedElection) => self.missed_election(),
             Some(Opening::SimultaneousTimeouts) => self.simultaneous_timeouts(),
             Some(Opening::LateVotes) => [
@@ -128,6 +129,12 @@ impl WalkPlan {
             Some(Opening::None) | None => vec![self.busy_term()],
             Some(Opening::EmptyTerms) => (0..3).map(|_| self.empty_term()).collect(),
         };
+
+        // These do their harm at once. Further terms would only take time from the other openings.
+        use Opening::{ClaimedFault, Flicker, HandOver, LongAbsence, WaitingCandidate};
+        if let Some(WaitingCandidate | LongAbsence | Flicker | HandOver | ClaimedFault) = opening {
+            return moves;
+        }
 
         for _ in 0..self.rounds.random_range(2..=4) {
             let term = self.busy_term();

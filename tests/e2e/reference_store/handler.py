@@ -11,6 +11,7 @@ from raft import QUORUM_TIMEOUT, Node, Role
 from snapshotter import Snapshotter
 
 FORWARD_TIMEOUT = QUORUM_TIMEOUT + 0.1
+REPEAT_AFTER = 0.05
 
 _write_lock = threading.Lock()
 
@@ -19,6 +20,7 @@ class Handler:
     def __init__(self, node: Node, snapshotter: Snapshotter, addresses: dict[str, str]) -> None:
         self._node = node
         self._snapshotter = snapshotter
+        self._addresses = addresses
         self._peers = {peer: Connection(address, FORWARD_TIMEOUT) for peer, address in addresses.items()}
 
     def handle(self, request: Message) -> Message:
@@ -63,11 +65,17 @@ class Handler:
 
         if leader is None or not may_forward:
             return Error.UNAVAILABLE.response()
-        response = self._peers[leader].call({"type": "forwarded", "request": request})
-        if Bug.FORWARD_REPEATED.is_on and request["type"] == "push" and response == Error.OUTCOME_UNKNOWN.response():
-            repeated = self._route(request, may_forward)
-            return response if repeated["type"] == "error" else repeated
-        return response
+        forwarded = {"type": "forwarded", "request": request}
+        if Bug.FORWARD_REPEATED.is_on and request["type"] == "push":
+            return self._forward_impatiently(leader, forwarded)
+        return self._peers[leader].call(forwarded)
+
+    def _forward_impatiently(self, leader: str, request: Message) -> Message:
+        first = Connection(self._addresses[leader], REPEAT_AFTER).call(request)
+        if first != Error.OUTCOME_UNKNOWN.response():
+            return first
+        second = self._peers[leader].call(request)
+        return first if second["type"] == "error" else second
 
     def _read(self, request: Message) -> Message:
         has_lease = Bug.LEASE_IGNORES_PAUSES.is_on and self._node.has_lease()

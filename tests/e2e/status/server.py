@@ -20,7 +20,7 @@ with open(Path(data) / "starts", "a") as file:
     file.write("x")
 starts = (Path(data) / "starts").stat().st_size
 lock = threading.Lock()
-cached = (0.0, {})
+cached: tuple[float, dict[str, object]] = (0.0, {})
 
 
 def entries():
