@@ -32,10 +32,9 @@ fn correct_store_passes_with_a_promised_failover() {
 }
 
 #[test]
-fn vote_for_a_stale_log_fails_with_the_moves_before_it() {
+fn read_on_a_deposed_leader_fails_with_the_moves_before_it() {
     let Some(dir) = copy_store("") else { return };
-    let run =
-        format!("{WALK} --system store.toml:bug=votes-for-stale-log --time-limit 4m --liveness-bound 8s --fail-fast");
+    let run = format!("{WALK} --system store.toml:bug=local-reads --time-limit 4m --liveness-bound 8s --fail-fast");
     let output = tribunal(dir.path(), 1, &run);
     assert!(
         output.contains("The steps before the violation") && output.contains("cut off"),

@@ -131,8 +131,14 @@ impl WalkPlan {
         };
 
         // These do their harm at once. Further terms would only take time from the other openings.
-        use Opening::{ClaimedFault, Flicker, HandOver, LongAbsence, WaitingCandidate};
-        if let Some(WaitingCandidate | LongAbsence | Flicker | HandOver | ClaimedFault) = opening {
+        if let Some(
+            Opening::WaitingCandidate
+            | Opening::LongAbsence
+            | Opening::Flicker
+            | Opening::HandOver
+            | Opening::ClaimedFault,
+        ) = opening
+        {
             return moves;
         }
 
