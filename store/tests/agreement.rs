@@ -153,12 +153,12 @@ fn late_handshake_does_not_undo_refusal() {
 fn member_of_recreated_cluster_keeps_old_data_and_stops() {
     block_on(async {
         let mut group = Group::with(3, quick()).await;
-        put(&group, 0, 0..20).await;
-        assert!(has(&group, 2, 19).await);
+        put(&group, 0, 0..19).await;
+        // A read would not show that the third has written the entry: it may apply one that only the others have.
+        group.kill(1).await;
+        put(&group, 0, 19..20).await;
         let whole = group.kill(2).await;
-        for place in 0..2 {
-            group.kill(place).await;
-        }
+        group.kill(0).await;
         for place in 0..2 {
             group.revive(place, MemoryDisk::default()).await.expect("starts");
         }
