@@ -65,14 +65,12 @@ fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
 }
 
 #[test]
-fn walk_finds_a_faulty_migration() {
+fn default_run_finds_a_faulty_migration() {
     let Some(dir) = store() else { return };
     let system = "--system store.toml:bug=migration-drops-keys,snapshot_every=4,version=1 --upgrade-to version=2";
-    let report = run(
-        dir.path(),
-        &format!("{system} --nemesis majority-walk --time-limit 1m --liveness-bound 4s --fail-fast"),
-    );
+    let report = run(dir.path(), &format!("{system} --liveness-bound 8s --fail-fast"));
     assert!(!report.findings.is_empty(), "{}", report.verdict.headline);
+    assert!(!nodes_hit_by(&report, FaultKind::Upgrade).is_empty());
 }
 
 #[test]

@@ -24,7 +24,14 @@ impl RunConfig {
             ));
         }
         let requests = &spec.requested.faults;
-        let applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
+        let mut applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
+        // A walk upgrades the nodes itself, so the schedule does not.
+        applicable.extend(
+            spec.cluster
+                .upgrade_to
+                .as_ref()
+                .map(|_| tribunal_history::FaultKind::Upgrade),
+        );
         let unfit = requests.iter();
         let unfit = unfit.filter(|request| !request.kinds.is_empty() && request.kinds.is_disjoint(&applicable));
         let unfit: Vec<&str> = unfit.map(|request| request.name.as_str()).collect();
