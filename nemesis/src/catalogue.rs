@@ -163,8 +163,7 @@ pub fn group_notes(group: &str) -> &'static str {
              out `clock-drift` and `clock-jump`, because leases assume that clocks run at the same speed."
         }
         "membership" => {
-            "These faults work with the bundled store, and with a system file that has a `[membership]` table. \
-             Tribunal does not change the members of `--system etcd`."
+            "These faults work with the bundled store, with etcd 3.4 or later, and with a system file that has a `[membership]` table."
         }
         "client" => {
             "This fault works with etcd and the bundled store. For a system file, it needs the private network."

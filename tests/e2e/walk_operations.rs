@@ -4,11 +4,13 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
+use std::process::Command;
 
 use tempfile::TempDir;
 use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
 
-use crate::reference_store::{copy_store, edit_system_file, tribunal};
+use crate::reference_store::{copy_store, edit_system_file, python, tribunal};
+use crate::support::skip;
 
 const RUN: &str = "run --rate 60 --concurrency 1n --seed 1 --no-sensitivity --min-ok 1 --fail-on harness";
 
@@ -108,6 +110,88 @@ fn empty_node_must_catch_up() {
         Some(Outcome::Fail | Outcome::Unknown)
     );
     assert!(has_missed, "{}", broken.verdict.headline);
+}
+
+/// Returns a reference store whose members can change.
+fn store_with_members() -> Option<TempDir> {
+    let dir = copy_store("")?;
+    let table = include_str!("reference_store/membership.toml").replace("python3", &python()?.replace('\'', ""));
+    edit_system_file(
+        dir.path(),
+        "[fault.compact-now]",
+        &format!("{table}\n[fault.compact-now]"),
+    );
+    Some(dir)
+}
+
+#[test]
+fn walk_lets_a_spare_node_join_and_ends_with_the_first_members() {
+    let Some(dir) = store_with_members() else { return };
+    let moves = "{ connect = 'all', operator = 'join' }, { connect = 'without-leader' }, { connect = 'all', operator = 'leave' }";
+    let moves = with_moves(dir.path(), moves);
+    let report = run(dir.path(), &format!("--system store.toml {moves} --liveness-bound 1m"));
+
+    assert_eq!(report.findings, []);
+    let joined = nodes_hit_by(&report, FaultKind::MemberGrow);
+    assert!(joined.contains(&NodeId(4)));
+    assert_eq!(nodes_hit_by(&report, FaultKind::MemberShrink), joined);
+}
+
+#[test]
+fn walk_finds_a_snapshot_without_the_members() {
+    let Some(dir) = store_with_members() else { return };
+    let moves = with_moves(dir.path(), "{ connect = 'all', operator = 'replace' }");
+    let flags = format!("{moves} --final-restart --system store.toml:snapshot_every=4");
+
+    let correct = run(dir.path(), &format!("{flags} --liveness-bound 1m"));
+    assert_eq!(correct.findings, []);
+    let broken = run(
+        dir.path(),
+        &format!("{flags},bug=snapshot-lacks-members --liveness-bound 4s"),
+    );
+    let has_failed = |id| matches!(verdict_of(&broken, id), Some(Outcome::Fail | Outcome::Unknown));
+    assert!(has_failed("progress-after-heal"), "{}", broken.verdict.headline);
+}
+
+#[test]
+fn declared_member_requests_work_in_go() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/paxos-bugs");
+    let mut build = Command::new("go");
+    build
+        .args(["build", "-buildvcs=false", "-o"])
+        .arg(dir.path().join("bin/store"))
+        .arg("./store");
+    let Ok(built) = build.current_dir(&source).status() else {
+        return skip("this store needs Go");
+    };
+    assert!(built.success());
+    fs::copy(source.join("store.toml"), dir.path().join("store.toml")).expect("copied");
+
+    let moves = with_moves(dir.path(), "{ connect = 'all', operator = 'replace' }");
+    let report = run(
+        dir.path(),
+        &format!("--system store.toml --disk real {moves} --liveness-bound 1m"),
+    );
+    assert_eq!(report.findings, []);
+    let replaced = report
+        .faults
+        .iter()
+        .find(|fault| fault.kind == FaultKind::MemberReplace);
+    let proof = &replaced.expect("a replacement").detail;
+    assert!(
+        proof.contains("no longer has") && proof.contains("then the list of members has"),
+        "{proof}"
+    );
+}
+
+#[test]
+fn crash_test_replaces_a_member() {
+    let Some(dir) = store_with_members() else { return };
+    let command = "crash-test --system store.toml --nodes 3 --time-limit 20s --seed 1 --fail-on harness --json";
+    let report = Report::from_json(&tribunal(dir.path(), 0, command)).expect("a report");
+    assert_eq!(report.findings, []);
+    assert_eq!(verdict_of(&report, "tour-a-member-is-replaced"), Some(Outcome::Pass));
 }
 
 #[test]

@@ -11,8 +11,8 @@ use rand_chacha::ChaCha8Rng;
 use tribunal_env::{Purpose, Stream, seeded};
 use tribunal_history::{FaultKind, NodeId};
 
-use super::Load;
 pub use super::moves::{Connect, Move, Operation, Until};
+use super::{Load, NODES_MIN};
 use crate::links::Pair;
 
 /// Random stream of these draws, apart from those of other schedules.
@@ -52,6 +52,8 @@ enum Opening {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Repertoire {
     pub changes_members: bool,
+    /// True if a member can join or leave, and not only be replaced.
+    pub can_resize: bool,
     pub hands_over: bool,
     pub wipes: bool,
     pub claimed: Vec<FaultKind>,
@@ -163,6 +165,7 @@ impl WalkPlan {
             hands_over,
             wipes,
             ref claimed,
+            ..
         } = self.repertoire;
         let further = [
             (hands_over, Opening::HandOver),
@@ -314,9 +317,10 @@ impl WalkPlan {
 
     /// The cluster has its size again after a few terms, so that it cannot dwindle.
     fn member_change(&mut self) -> Vec<Move> {
+        let is_large = self.members.len() > NODES_MIN.into();
         let (first, second) = match self.rounds.random_range(0..4) {
-            0 => (Operation::Join, Operation::Leave),
-            1 => (Operation::Leave, Operation::Join),
+            0 if self.repertoire.can_resize && is_large => (Operation::Leave, Operation::Join),
+            0..3 if self.repertoire.can_resize => (Operation::Join, Operation::Leave),
             _ => return vec![operate(Operation::Replace)],
         };
         vec![operate(first), self.busy_term(), self.busy_term(), operate(second)]
@@ -496,6 +500,7 @@ mod tests {
             let mut offering = plan(seed, 3, &[]);
             offering.repertoire = Repertoire {
                 changes_members: true,
+                can_resize: true,
                 hands_over: true,
                 wipes: true,
                 claimed: vec![FaultKind::WallJump],

@@ -217,6 +217,8 @@ pub(crate) struct SystemTraits {
     pub has_status: bool,
     /// True if the system file has commands that change the members.
     pub has_membership_table: bool,
+    /// True if it has those, and a further node needs no container or host of its own.
+    pub can_add_nodes: bool,
     /// The checks that the statuses of the nodes must pass. A simulation has an auditor instead.
     pub status_checks: StatusChecks,
     /// True if the system file has `holds`.
@@ -277,6 +279,7 @@ impl SystemTraits {
             network: None,
             has_status: false,
             has_membership_table: false,
+            can_add_nodes: false,
             status_checks: StatusChecks::NONE,
             can_dump_replicas: false,
             replica_comparison: ReplicaComparison::Continuous,

@@ -142,6 +142,7 @@ fn fault_rows(world: Option<&str>) -> Vec<Row> {
 pub fn availability_note(kind: FaultKind) -> &'static str {
     match kind.declaration().worlds {
         _ if PRIVATE_FAULTS.contains(&kind) && kind.group() == "link" => " (simulation or private network)",
+        _ if kind == FaultKind::WipedFolder => " (simulation or walk)",
         ["simulation"] => " (simulation only)",
         ["process"] => " (real processes only)",
         _ => "",

@@ -1,4 +1,8 @@
-"""The operator's tool: `admin.py ADDRESS compact|holds|leader` sends that request to one node."""
+"""The operator's tool, which sends one request to a node.
+
+admin.py ADDRESS compact|holds|leader
+admin.py ADDRESS member NAME [PEER_ADDRESS]    adds that member, or removes it if it has no address
+"""
 
 import json
 import sys
@@ -9,8 +13,9 @@ TIMEOUT_SECONDS = 10
 
 
 def main() -> None:
-    address, command = sys.argv[1:]
-    response = Connection(address, TIMEOUT_SECONDS).call({"type": command})
+    address, command, *member = sys.argv[1:]
+    request = {"type": command, **dict(zip(("name", "address"), member, strict=False))}
+    response = Connection(address, TIMEOUT_SECONDS).call(request)
     if response["type"] == "error":
         raise SystemExit(f"{command} failed: {response['text']}")
     print(json.dumps(response))

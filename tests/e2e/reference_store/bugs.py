@@ -47,6 +47,7 @@ class Bug(Enum):
     OVERWRITTEN_TAIL_RETURNS = "overwritten-tail-returns"
 
     # Operators
+    SNAPSHOT_LACKS_MEMBERS = "snapshot-lacks-members"
     MATCH_NEVER_FALLS = "match-never-falls"
     MIGRATION_DROPS_KEYS = "migration-drops-keys"
 

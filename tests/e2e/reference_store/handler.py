@@ -17,11 +17,10 @@ _write_lock = threading.Lock()
 
 
 class Handler:
-    def __init__(self, node: Node, snapshotter: Snapshotter, addresses: dict[str, str]) -> None:
+    def __init__(self, node: Node, snapshotter: Snapshotter) -> None:
         self._node = node
         self._snapshotter = snapshotter
-        self._addresses = addresses
-        self._peers = {peer: Connection(address, FORWARD_TIMEOUT) for peer, address in addresses.items()}
+        self._peers: dict[str, Connection] = {}
 
     def handle(self, request: Message) -> Message:
         node = self._node
@@ -42,7 +41,7 @@ class Handler:
                 return {"type": "compact_ok"}
             case "forwarded":
                 return self._route(request["request"], may_forward=False)
-            case kind if kind in READS + WRITES:
+            case kind if kind in (*READS, *WRITES, "member"):
                 return self._route(request, may_forward=True)
             case _:
                 return Error.MALFORMED.response()
@@ -59,19 +58,23 @@ class Handler:
         with self._node.lock:
             if Bug.FOLLOWER_READS.is_on and request["type"] in READS:
                 return self._node.machine.read(request)
+            if self._node.role is Role.LEADER and request["type"] == "member":
+                return self._node.change_members(request["name"], request.get("address"))
             if self._node.role is Role.LEADER:
                 return self._read(request) if request["type"] in READS else self._write(request)
-            leader = self._node.leader
+            leader = self._node.members.get(self._node.leader or "")
 
         if leader is None or not may_forward:
             return Error.UNAVAILABLE.response()
+        if leader not in self._peers:
+            self._peers[leader] = Connection(leader, FORWARD_TIMEOUT)
         forwarded = {"type": "forwarded", "request": request}
         if Bug.FORWARD_REPEATED.is_on and request["type"] == "push":
             return self._forward_impatiently(leader, forwarded)
         return self._peers[leader].call(forwarded)
 
     def _forward_impatiently(self, leader: str, request: Message) -> Message:
-        first = Connection(self._addresses[leader], REPEAT_AFTER).call(request)
+        first = Connection(leader, REPEAT_AFTER).call(request)
         if first != Error.OUTCOME_UNKNOWN.response():
             return first
         second = self._peers[leader].call(request)

@@ -44,6 +44,20 @@ class Log:
             else:
                 self._entries[after.slot - self.base.slot :] = entries
 
+        # The slots of the entries that change the members.
+        self._changes: list[int] = []
+        self._find_changes(self.base.slot)
+
+    def _find_changes(self, after: int) -> None:
+        self._changes = [slot for slot in self._changes if self.base.slot < slot <= after]
+        slots = range(after + 1, self.last.slot + 1)
+        self._changes += [slot for slot in slots if self.entry(slot).command["type"] == "members"]
+
+    @property
+    def last_change(self) -> int | None:
+        """The slot of the last entry that changes the members."""
+        return self._changes[-1] if self._changes else None
+
     @property
     def last(self) -> Position:
         return self.position(self.base.slot + len(self._entries))
@@ -65,6 +79,7 @@ class Log:
         """Replaces everything after a position with these entries."""
         records.append(self._file, {"after": after, "entries": entries}, sync=sync and not Bug.NO_FSYNC.is_on)
         self._entries[after.slot - self.base.slot :] = entries
+        self._find_changes(after.slot)
 
     def compact(self, covered: Position, keep: int) -> None:
         """Rewrites the file without the entries that a snapshot covers, except for the last `keep` of them."""
@@ -81,3 +96,4 @@ class Log:
         self._file = records.open_for_append(LOG_FILE)
         self.base = base
         self._entries = entries
+        self._find_changes(base.slot)

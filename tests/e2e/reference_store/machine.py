@@ -11,17 +11,23 @@ from protocol import Error, Message
 READS = ("read", "list")
 WRITES = ("write", "cas", "create", "remove", "push")
 
+# The peer address of each member, by name.
+Members = dict[str, str]
+
 
 class Snapshot(TypedDict):
     applied: tuple[int, int]
     digest: int
     values: dict[str, Any]
+    members: Members | None
 
 
 class Machine:
     def __init__(self) -> None:
         self.values: dict[str, Any] = {}
         self.applied = START
+        # None until the members have changed.
+        self.members: Members | None = None
         # A checksum of all applied entries. It shows that replicas diverged even after the keys are overwritten.
         self.digest = 0
 
@@ -47,6 +53,8 @@ class Machine:
                 self.values.pop(key, None)
             case {"type": "push", "key": key, "value": value}:
                 self.values[key] = [*self.values.get(key, []), value]
+            case {"type": "members", "members": members}:
+                self.members = members
             case {"type": "elected"}:
                 pass
             case _:
@@ -65,11 +73,13 @@ class Machine:
                 return Error.MALFORMED.response()
 
     def snapshot(self) -> Snapshot:
-        return {"applied": self.applied, "digest": self.digest, "values": dict(self.values)}
+        members = None if Bug.SNAPSHOT_LACKS_MEMBERS.is_on else self.members
+        return {"applied": self.applied, "digest": self.digest, "values": dict(self.values), "members": members}
 
     def restore(self, snapshot: Snapshot) -> None:
         self.applied = Position(*snapshot["applied"])
         self.digest = snapshot["digest"]
+        self.members = snapshot["members"]
         if not Bug.SNAPSHOT_KEEPS_DELETED.is_on:
             self.values.clear()
         self.values.update(snapshot["values"])

@@ -7,7 +7,7 @@ from enum import Enum, auto
 
 from bugs import Bug
 from log import Entry, Position
-from machine import Machine
+from machine import Machine, Members
 from protocol import Error, Message
 from storage import Storage
 
@@ -41,10 +41,9 @@ class Progress:
 
 
 class Node:
-    def __init__(self, name: str, peers: list[str], storage: Storage) -> None:
+    def __init__(self, name: str, founders: Members, storage: Storage) -> None:
         self.name = name
-        self.peers = peers
-        self.quorum = (len(peers) + 1) // 2 + 1
+        self._founders = founders
 
         self.storage = storage
         self.log = storage.log
@@ -69,8 +68,9 @@ class Node:
         self.wake_senders = threading.Condition(self.lock)
         self.wake_clients = threading.Condition(self.lock)
         self.wake_snapshotter = threading.Condition(self.lock)
+        self.wake_operator = threading.Condition(self.lock)
 
-        if not peers:
+        if list(self.members) == [name]:
             with self.lock:
                 self._campaign()
 
@@ -78,10 +78,48 @@ class Node:
     def term(self) -> int:
         return self.storage.term
 
+    # Members. They change one at a time, and a change counts as soon as it is in the log.
+
+    @property
+    def members(self) -> Members:
+        if self.log.last_change is None:
+            return self.machine.members or self._founders
+        members: Members = self.log.entry(self.log.last_change).command["members"]
+        return members
+
+    @property
+    def quorum(self) -> int:
+        return len(self.members) // 2 + 1
+
+    def change_members(self, name: str, address: str | None) -> Message:
+        """Adds a member, or removes one that has no address."""
+        if self.machine.applied.term != self.term or (self.log.last_change or 0) > self.machine.applied.slot:
+            return Error.UNAVAILABLE.response()
+        members = {other: known for other, known in self.members.items() if other != name}
+        if address:
+            members[name] = address
+        if members == self.members:
+            return {"type": "members_ok"} if self.confirm_leadership() else Error.UNAVAILABLE.response()
+
+        self.followers.pop(name, None)
+        if address:
+            self.followers[name] = Progress(self.log.last.slot)
+        self.wake_operator.notify()
+        return self.write({"type": "members", "members": members})
+
+    def _own_vote(self) -> int:
+        """A leader that removes itself is no part of the quorum."""
+        return int(self.name in self.members)
+
     # Elections
 
     def check_election_deadline(self) -> None:
-        if self.role is Role.LEADER:
+        # Until its removal is committed, a node may be the only one that can be elected.
+        may_lead = self.name in self.members or self.name in (self.machine.members or self._founders)
+        if self.role is Role.LEADER and not may_lead:
+            self.role = Role.FOLLOWER
+            self.leader = None
+        if self.role is Role.LEADER or not may_lead:
             self._postpone_election()
         elif time.monotonic() >= self.election_deadline:
             self._campaign()
@@ -98,16 +136,17 @@ class Node:
         self.votes.clear()
         self._postpone_election()
         self._count_vote(self.name)
+        self.wake_operator.notify()
         self.wake_senders.notify_all()
 
     def _count_vote(self, voter: str) -> None:
         self.votes.add(voter)
-        if len(self.votes) < self.quorum:
+        if len(self.votes & self.members.keys()) < self.quorum:
             return
 
         self.role = Role.LEADER
         self.leader = self.name
-        self.followers = {peer: Progress(self.log.last.slot) for peer in self.peers}
+        self.followers = {peer: Progress(self.log.last.slot) for peer in self.members if peer != self.name}
         # Entries of earlier terms can be committed only together with one of this term.
         self._propose({"type": "elected", "leader": self.name})
         print(f"became leader in term {self.term}")
@@ -142,7 +181,7 @@ class Node:
         asked_at = self.ticked_time
 
         def is_confirmed() -> bool:
-            confirmations = 1 + sum(follower.confirmed_read >= read for follower in self.followers.values())
+            confirmations = self._own_vote() + sum(one.confirmed_read >= read for one in self.followers.values())
             return confirmations >= self.quorum and self.machine.applied.term == term
 
         self.wake_clients.wait_for(lambda: self.term != term or is_confirmed(), QUORUM_TIMEOUT)
@@ -185,7 +224,7 @@ class Node:
         return all(time.monotonic() - follower.responded_at > SILENT_AFTER for follower in self.followers.values())
 
     def _commit(self, skips_quorum: bool = False) -> None:
-        matched = [self.log.last.slot, *(follower.matched for follower in self.followers.values())]
+        matched = [self.log.last.slot] * self._own_vote() + [follower.matched for follower in self.followers.values()]
         needed = 1 if Bug.NO_QUORUM.is_on or skips_quorum else self.quorum
         slot = sorted(matched)[-needed]
         if self.log.contains(Position(self.term, slot)):
@@ -203,12 +242,16 @@ class Node:
 
     def has_news_for(self, peer: str) -> bool:
         """Returns true if the next request should not wait until a heartbeat is due."""
+        if peer not in self.members:
+            return False
         if self.role is Role.LEADER:
             follower = self.followers[peer]
             return follower.matched < self.log.last.slot or follower.confirmed_read < self.latest_read
         return self.role is Role.CANDIDATE and peer not in self.votes
 
     def request_for(self, peer: str) -> Message | None:
+        if peer not in self.members:
+            return None
         header = {"term": self.term, "from": self.name, "read": self.latest_read}
         if self.role is Role.CANDIDATE and peer not in self.votes:
             return {**header, "type": "vote", "last": self.storage.progress}
@@ -228,12 +271,15 @@ class Node:
 
     def on_response(self, peer: str, request: Message, response: Message) -> None:
         self._observe_term(response["term"])
-        if request["term"] != self.term:
+        if request["term"] != self.term or peer not in self.members:
             return
 
         if request["type"] == "vote":
             if response["ok"] and self.role is Role.CANDIDATE:
                 self._count_vote(peer)
+            return
+
+        if self.role is not Role.LEADER:
             return
 
         follower = self.followers[peer]

@@ -24,22 +24,21 @@ TICK = 0.01
 def main() -> None:
     bug_names, snapshot_every, name, data, client_address, peer_address, members = sys.argv[1:]
     bugs.switch_on(bug_names)
-    addresses = dict(member.split("=") for member in members.split(","))
-    del addresses[name]
+    # A new member learns the others from the leader.
+    founders = {} if members == "join" else dict(member.split("=") for member in members.split(","))
 
     os.chdir(data)
     migrate(int(os.environ.get("STORE_VERSION", "1")))
-    node = Node(name, list(addresses), Storage())
+    node = Node(name, founders, Storage())
     snapshotter = Snapshotter(node, int(snapshot_every))
 
     threading.excepthook = crash
     spawn(snapshotter.run)
     if bugs.Bug.LEASE_IGNORES_PAUSES.is_on:
         spawn(count_ticks, node)
-    for peer, address in addresses.items():
-        spawn(send_to_peer, node, peer, address)
+    spawn(start_senders, node)
     for address in (peer_address, client_address):
-        spawn(listen, address, lambda: Handler(node, snapshotter, addresses))
+        spawn(listen, address, lambda: Handler(node, snapshotter))
     run_election_timer(node)
 
 
@@ -48,6 +47,17 @@ def listen(address: str, new_handler: Callable[[], Handler]) -> None:
         while True:
             accepted, _ = listener.accept()
             spawn(protocol.serve, accepted, new_handler().handle)
+
+
+def start_senders(node: Node) -> None:
+    """Starts a sender for each peer, once it is a member."""
+    known = {node.name}
+    with node.lock:
+        while True:
+            for peer in node.members.keys() - known:
+                known.add(peer)
+                spawn(send_to_peer, node, peer, node.members[peer])
+            node.wake_operator.wait()
 
 
 def send_to_peer(node: Node, peer: str, address: str) -> None:

@@ -160,7 +160,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         let label = earlier.filter(|step| is_walk(&step.fault)).count() as u64;
 
         self.measure_failover().await;
-        let size = self.members.len();
+        let founders = self.members.clone();
         let mut plan = WalkPlan::new(
             self.driver.seed,
             label,
@@ -191,7 +191,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         }
 
         self.connect_all().await;
-        self.restore_size(&mut plan, size).await;
+        self.restore_members(&mut plan, &founders).await;
         self.driver.finish_active_steps().await;
         self.order(Order::End);
     }
@@ -204,6 +204,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         };
         Repertoire {
             changes_members: rules.may_operate && is_possible(FaultKind::MemberReplace),
+            can_resize: !self.driver.target.spares().is_empty() || self.members.len() > NODES_MIN.into(),
             hands_over: rules.may_operate && is_possible(FaultKind::TransferLeader),
             wipes: rules.may_wipe && is_possible(FaultKind::WipedFolder),
             claimed: rules

@@ -3,7 +3,6 @@
 //! Many stores promise a member change only on a healthy cluster. So each begins while all nodes are connected, and is
 //! complete before the next move, unless the store claims more.
 
-use std::cmp::Ordering;
 use std::time::Duration;
 
 use tribunal_env::Env;
@@ -23,12 +22,21 @@ const START_WITHIN: Duration = Duration::from_secs(60);
 
 impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     pub(super) async fn operate(&mut self, plan: &mut WalkPlan, operation: Operation) {
+        self.operate_on(plan, operation, None).await;
+    }
+
+    /// Without a `node`, the plan chooses one.
+    async fn operate_on(&mut self, plan: &mut WalkPlan, operation: Operation, node: Option<NodeId>) {
         self.complete_change(plan).await;
         if !self.await_service(self.scaled(PATIENCE)).await {
             return;
         }
         self.find_leader().await;
-        let Some((fault, node)) = self.choose_operation(plan, operation) else {
+        let chosen = match node {
+            Some(node) => self.allowed_fault(operation.kind(), &[node], &[]).zip(Some(node)),
+            None => self.choose_operation(plan, operation),
+        };
+        let Some((fault, node)) = chosen else {
             return;
         };
 
@@ -102,15 +110,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         self.find_leader().await;
     }
 
-    /// Ends the walk with as many members as it began with, for the tests that follow it.
-    pub(super) async fn restore_size(&mut self, plan: &mut WalkPlan, size: usize) {
+    /// Ends the walk with the members that it began with, since the clients of the tests that follow it use those.
+    pub(super) async fn restore_members(&mut self, plan: &mut WalkPlan, founders: &[NodeId]) {
         self.complete_change(plan).await;
-        for _ in 0..self.members.len().abs_diff(size) {
-            match self.members.len().cmp(&size) {
-                Ordering::Less => self.operate(plan, Operation::Join).await,
-                Ordering::Greater => self.operate(plan, Operation::Leave).await,
-                Ordering::Equal => {}
-            }
+        let absent = founders.iter().filter(|node| !self.members.contains(node));
+        let added = self.members.iter().filter(|node| !founders.contains(node));
+        let joins = absent.map(|node| (Operation::Join, *node));
+        for (operation, node) in Vec::from_iter(joins.chain(added.map(|node| (Operation::Leave, *node)))) {
+            self.operate_on(plan, operation, Some(node)).await;
             self.complete_change(plan).await;
         }
     }

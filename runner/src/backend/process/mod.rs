@@ -104,6 +104,7 @@ impl BackendDriver for System {
             Self::File(file) => {
                 fill_traits_from_file(file, &mut traits);
                 traits.has_membership_table = self.kinds().contains(&FaultKind::MemberReplace);
+                traits.can_add_nodes = traits.has_membership_table && self.require_local_nodes().is_ok();
             }
         }
         traits.takes_extra_clients = !traits.is_embedded;

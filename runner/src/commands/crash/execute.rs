@@ -45,8 +45,10 @@ pub(super) struct ExecutionRecord {
     pub disks: DiskActivity,
     pub tour: TourLog,
     pub keys: BTreeSet<String>,
-    /// The end of the workload's setup operations, before which nothing is promised.
+    /// The end of the workload's setup operations or of a member change, before which nothing is promised.
     pub setup_end_ns: u64,
+    /// The reason why a member change is not complete. The members are then unknown, so the nodes cannot run again.
+    pub open_change: Option<String>,
     pub end_ns: u64,
     /// True for a workload whose nodes have started.
     pub was_ready: bool,

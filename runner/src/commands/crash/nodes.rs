@@ -4,6 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use anyhow::Context as _;
 use tokio::time::sleep;
 use tribunal_history::NodeId;
 use tribunal_world_process::cluster::RecordedCluster;
@@ -35,6 +36,8 @@ pub(super) struct DiskActivity {
     pub flushed_at: Vec<u64>,
     /// The time from which on a disk's operations are missing, because there were too many.
     pub overflowed_at: Option<u64>,
+    /// The node whose member was replaced, and the files to which its operations apply.
+    pub joined: Option<(NodeId, FileTree)>,
     bytes: u64,
 }
 
@@ -99,8 +102,11 @@ impl<'a> Nodes<'a> {
     pub fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         for &node in nodes.iter().filter(|node| !self.is_up(**node)) {
             // A kill can come between an operation and its record, so the files are rebuilt from the records.
-            let mut disk = DiskModel::new(self.initial_files[&node].clone(), false);
-            for operation in self.activity.borrow().operations.get(&node).into_iter().flatten() {
+            let activity = self.activity.borrow();
+            let joined = activity.joined.as_ref().filter(|(joined, _)| *joined == node);
+            let files = joined.map_or(&self.initial_files[&node], |(_, files)| files);
+            let mut disk = DiskModel::new(files.clone(), false);
+            for operation in activity.operations.get(&node).into_iter().flatten() {
                 disk.apply(operation)?;
             }
 
@@ -108,6 +114,24 @@ impl<'a> Nodes<'a> {
             self.up.borrow_mut().insert(node);
             self.recording.borrow_mut().insert(node);
         }
+        Ok(())
+    }
+
+    /// Leaves a node to the operator who replaces it, and forgets its disk.
+    pub fn begin_replacement(&self, node: NodeId) {
+        self.up.borrow_mut().remove(&node);
+        self.recording.borrow_mut().remove(&node);
+        self.activity.borrow_mut().operations.remove(&node);
+        self.cluster.record_next_join(self.settings.clone());
+    }
+
+    /// Takes over the new member on that node.
+    pub fn end_replacement(&self, node: NodeId) -> anyhow::Result<()> {
+        let files = self.cluster.take_files_at_join();
+        let files = files.with_context(|| format!("no new member has started on {node}"))?;
+        self.activity.borrow_mut().joined = Some((node, files));
+        self.up.borrow_mut().insert(node);
+        self.recording.borrow_mut().insert(node);
         Ok(())
     }
 

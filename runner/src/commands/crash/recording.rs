@@ -55,6 +55,8 @@ pub(super) struct Recording {
     pub steps: Vec<Arc<ClientOperation>>,
     pub tour: TourLog,
     pub is_truncated: bool,
+    /// The node whose member was replaced, in this run or an earlier one.
+    joined: Option<NodeId>,
     /// The times at which the disks had seen every store to mapped memory; `None` if the nodes make no such stores.
     pub flushed_at: Option<Vec<u64>>,
     keys: BTreeSet<String>,
@@ -130,8 +132,10 @@ impl Recording {
                 .origin
                 .as_ref()
                 .is_some_and(|origin| origin.recording.flushed_at.is_some());
+        let joined = execution.disks.joined.map(|(node, _)| node);
         Ok(Self {
             kind: start.kind,
+            joined: joined.or(start.origin.as_ref().and_then(|origin| origin.recording.joined)),
             origin: start.origin,
             disks: tracks.try_collect()?,
             operations,
@@ -377,6 +381,7 @@ impl CrashState {
             before: self.client_operations(level == Level::Posix),
             keys: self.recording.keys.clone(),
             depth: self.recording.run_count(),
+            joined: self.recording.joined,
         }
     }
 }

@@ -72,6 +72,8 @@ pub(super) struct RecoveryInput {
     pub before: Vec<Arc<ClientOperation>>,
     pub keys: BTreeSet<String>,
     pub depth: u32,
+    /// The node that is not a founder.
+    pub joined: Option<NodeId>,
 }
 
 impl ClusterExecutor<'_> {
@@ -81,6 +83,7 @@ impl ClusterExecutor<'_> {
         recovery: &RecoveryInput,
         patience: Duration,
     ) -> anyhow::Result<Option<ExecutionRecord>> {
+        self.cluster.set_joined(recovery.joined);
         let settings = RecordingSettings::default();
         let executed = self.execute(&recovery.files, settings, patience, async |session| {
             run_recovery(session, recovery).await

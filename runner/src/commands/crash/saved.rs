@@ -36,6 +36,8 @@ struct StateRecord {
     order: RestartOrder,
     keys: BTreeSet<String>,
     depth: u32,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    joined: Option<NodeId>,
     variation: SettingsVariation,
     cause: String,
     explanation: String,
@@ -70,6 +72,7 @@ impl SavedState {
                 order: recovery.order,
                 keys: recovery.keys,
                 depth: recovery.depth,
+                joined: recovery.joined,
                 variation: executor.variation.clone(),
                 cause: cause.to_owned(),
                 explanation: explanation.to_owned(),
@@ -169,6 +172,7 @@ fn load(directory: &Path, nodes: u16) -> anyhow::Result<(StateRecord, RecoveryIn
             .collect(),
         keys: record.keys.clone(),
         depth: record.depth,
+        joined: record.joined,
     };
     Ok((record, recovery))
 }

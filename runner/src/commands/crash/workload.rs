@@ -53,6 +53,7 @@ impl ClusterExecutor<'_> {
     ) -> anyhow::Result<Option<ExecutionRecord>> {
         // A client that has lost its connection would fail the first operation.
         self.kept_client.take();
+        self.cluster.set_joined(None);
 
         let settings = RecordingSettings {
             is_paced: true,
@@ -99,6 +100,9 @@ async fn run_workload_script(session: &ClusterSession<'_>, script: &WorkloadScri
         }
         WorkloadShape::Tour => {
             tour::run(session, client, script.seed, script.time, started_ns).await?;
+            if session.execution.borrow().open_change.is_some() {
+                return Ok(());
+            }
 
             // No crash state includes these operations, so they can use the values of a recovery.
             let serving = nodes.client_facing_nodes(&all).into_iter();

@@ -20,7 +20,10 @@ const SPARES_MIN: u16 = 2;
 /// Returns the number of nodes that membership changes can add.
 pub(crate) fn spare_node_count(spec: &RunSpec) -> u16 {
     match GROWN_TO.saturating_sub(spec.cluster.nodes) {
-        _ if !spec.nemesis.kinds.contains(&FaultKind::MemberGrow) => 0,
+        // A walk only needs one, to let a member join before another leaves.
+        _ if !spec.nemesis.kinds.contains(&FaultKind::MemberGrow) => {
+            u16::from(spec.system.can_add_nodes && spec.has_walk() && spec.may_operate())
+        }
         0 => SPARES_MIN,
         spares => spares,
     }

@@ -109,7 +109,7 @@ impl RunSpec {
 
     /// A simulation has its own schedules of member changes. Stores promise neither a bound on their outage, nor that they
     /// work between two versions.
-    pub fn walk_may_operate(&self) -> bool {
+    pub fn may_operate(&self) -> bool {
         let system = &self.system;
         !system.has_virtual_time
             && !system.may_hold_old_data

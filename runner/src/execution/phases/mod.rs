@@ -33,7 +33,7 @@ use std::time::Duration;
 use futures_util::future::{Either, select};
 use tribunal_checker::convergence;
 use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
-use tribunal_history::{NodeId, Phase, ProcessId, Schedule};
+use tribunal_history::{FaultKind, NodeId, Phase, ProcessId, Schedule};
 use tribunal_nemesis::drive::{NemesisResult, drive_with_walks};
 use tribunal_nemesis::walk::{WalkLink, WalkResult};
 use tribunal_workload::{
@@ -96,7 +96,14 @@ impl<'a, W: World> PhaseRunner<'a, W> {
 
     /// Runs all phases, and adds to `seen` the observations that are not part of the history.
     pub async fn run(&self, schedule: &Schedule, seen: &mut Observations) -> Measurements {
-        let nodes = self.world.homes();
+        // A walk has clients of its own for its spare node, which is a member only briefly.
+        let spare_is_for_walk =
+            self.spec.system.can_add_nodes && !self.spec.nemesis.kinds.contains(&FaultKind::MemberGrow);
+        let nodes = if spare_is_for_walk {
+            self.world.nodes()
+        } else {
+            self.world.homes()
+        };
         let create_client = |number| self.new_client_state(nodes[number as usize % nodes.len()], number);
         let mut clients: Vec<_> = (0..self.spec.clients.count).map(create_client).collect();
 

@@ -2,7 +2,7 @@
 //!
 //! Most bugs in the recovery of replicated stores need a node that is catching up, installing a snapshot or compacting.
 //! Random faults seldom get there, so the tour does it on purpose. It is the same for every store: it only kills, isolates,
-//! counts acknowledged writes, and runs the system's maintenance commands. Each step begins and ends with all nodes up.
+//! counts acknowledged writes, and runs the system's own commands. Each step begins and ends with all nodes up.
 //!
 //! A crash test records a tour, and `--trigger tour` performs one in a live run. Each has its own [`TourHost`].
 #![expect(clippy::disallowed_methods, reason = "a tour follows real processes in real time")]
@@ -11,7 +11,7 @@ mod steps;
 #[cfg(test)]
 mod tests;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand_chacha::ChaCha8Rng;
 use tribunal_history::{Fault, NodeId};
@@ -48,6 +48,11 @@ pub(crate) trait TourHost {
 
     async fn stop_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), Self::Abort>;
 
+    /// Performs the `fault` that replaces a member.
+    async fn replace_member(&self, fault: &Fault, node: NodeId, within: Duration) -> StepResult<Self> {
+        perform_fault(self, fault, &[node], within).await
+    }
+
     /// Lets the clients write until about `count` writes are acknowledged. Returns false if the store stops
     /// acknowledging them.
     async fn write(&self, count: u64) -> Result<bool, Self::Abort>;
@@ -63,6 +68,30 @@ pub(crate) trait TourHost {
 
     /// Says that requests to this node are useless until the end of the step.
     fn avoid(&self, _node: NodeId) {}
+}
+
+/// The result of a step that the store has survived.
+pub(crate) type StepResult<H> = Result<Result<(), NoEffectReason>, <H as TourHost>::Abort>;
+
+/// Starts a command, waits for its effect, and ends it.
+pub(crate) async fn perform_fault<H: TourHost + ?Sized>(
+    host: &H,
+    fault: &Fault,
+    nodes: &[NodeId],
+    within: Duration,
+) -> StepResult<H> {
+    let mut effect = host.start_fault(fault, nodes).await;
+    let began = Instant::now();
+    while effect.is_ok()
+        && let Effect::NotYet(reason) = host.effect(fault, nodes).await
+    {
+        if began.elapsed() >= within {
+            effect = Err(NoEffectReason(reason));
+        }
+        tokio::time::sleep((began.elapsed() / 10).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL)).await;
+    }
+    host.stop_fault(fault, nodes).await?;
+    Ok(effect)
 }
 
 pub(crate) struct Tour<'a, H, T = ClusterTarget> {

@@ -1,6 +1,6 @@
 //! The steps of the tour.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use itertools::Itertools as _;
 use rand::RngExt as _;
@@ -8,9 +8,9 @@ use rand::seq::SliceRandom as _;
 use tokio::time::sleep;
 use tribunal_history::fault::Injected;
 use tribunal_history::{Direction, Fault, FaultKind, NodeId, Select};
-use tribunal_nemesis::{Effect, FaultContext, Target, fault_name};
+use tribunal_nemesis::{FaultContext, Target, fault_name};
 
-use super::{NoEffectReason, POLL_INTERVAL, Tour, TourHost};
+use super::{NoEffectReason, POLL_INTERVAL, StepResult, Tour, TourHost, perform_fault};
 use crate::config::nemesis::trigger_set::KILL;
 use crate::config::spec::RunSpec;
 
@@ -26,6 +26,8 @@ const ISOLATE: Fault = Fault::Isolate {
     direction: Direction::Both,
 };
 
+const REPLACE: Fault = Fault::MemberReplace { select: Select::All };
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TourStep {
     Steady,
@@ -33,6 +35,7 @@ pub(crate) enum TourStep {
     LateQuorum,
     LateLeader,
     DeposedLeader,
+    MemberChange,
     Maintenance { command: Fault, is_under_load: bool },
 }
 
@@ -48,6 +51,7 @@ impl TourStep {
             Self::LateQuorum => "the quorum needs a late node".to_owned(),
             Self::LateLeader => "a late node leads".to_owned(),
             Self::DeposedLeader => "a deposed leader returns".to_owned(),
+            Self::MemberChange => "a member is replaced".to_owned(),
             Self::Maintenance { command, is_under_load } => {
                 format!(
                     "{} {}",
@@ -94,9 +98,6 @@ impl ReplicaRoles {
     }
 }
 
-/// The result of a step that the store has survived.
-type StepResult<H> = Result<Result<(), NoEffectReason>, <H as TourHost>::Abort>;
-
 fn require_effect(condition: bool, otherwise: &str) -> Result<(), NoEffectReason> {
     condition
         .then_some(())
@@ -131,10 +132,20 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             }
             steps.extend([TourStep::LateQuorum, TourStep::LateLeader, TourStep::DeposedLeader]);
         }
+        steps.extend(self.can_replace_member().then_some(TourStep::MemberChange));
         for (command, is_under_load) in self.maintenance_commands().into_iter().cartesian_product([false, true]) {
             steps.push(TourStep::Maintenance { command, is_under_load });
         }
         steps
+    }
+
+    /// The others must remain a quorum, and a node that serves no clients may not be a member at all.
+    fn can_replace_member(&self) -> bool {
+        self.replicas.len() >= 3
+            && self.replicas == self.target.nodes()
+            && self.spec.may_operate()
+            && self.target.abilities().contains(&REPLACE.kind())
+            && is_fault_kind_allowed(self.spec, REPLACE.kind())
     }
 
     fn maintenance_commands(&self) -> Vec<Fault> {
@@ -216,6 +227,7 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             TourStep::LateLeader => [&[roles.late], roles.replaced_peers()]
                 .iter()
                 .all(|others| self.allows(&[(&KILL, roles.split_peers().0), (&KILL, others)], roles)),
+            TourStep::MemberChange => self.allows(&[(&REPLACE, &[roles.late])], roles),
             TourStep::DeposedLeader => self.allows(&[(&ISOLATE, &[roles.leader])], roles),
         };
         if !is_allowed {
@@ -231,6 +243,12 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             TourStep::LateQuorum => self.force_lagging_node_into_quorum(roles, false).await,
             TourStep::LateLeader => self.force_lagging_node_into_quorum(roles, true).await,
             TourStep::DeposedLeader => self.depose_leader(roles).await,
+            TourStep::MemberChange => {
+                self.host.avoid(roles.late);
+                self.host
+                    .replace_member(&REPLACE, roles.late, self.target.settles_within())
+                    .await
+            }
             TourStep::Maintenance { command, is_under_load } => {
                 self.run_maintenance_step(roles, command, *is_under_load).await
             }
@@ -371,15 +389,6 @@ impl<H: TourHost, T: Target> Tour<'_, H, T> {
             ));
         }
 
-        let mut effect = self.host.start_fault(command, &nodes).await;
-        let began = Instant::now();
-        while effect.is_ok()
-            && let Effect::NotYet(reason) = self.host.effect(command, &nodes).await
-        {
-            effect = require_effect(began.elapsed() < self.spec.checks.liveness_bound / 3, &reason);
-            sleep((began.elapsed() / 10).max(POLL_INTERVAL)).await;
-        }
-        self.host.stop_fault(command, &nodes).await?;
-        Ok(effect)
+        perform_fault(self.host, command, &nodes, self.spec.checks.liveness_bound / 3).await
     }
 }

@@ -84,6 +84,11 @@ impl<'a> LiveTourHost<'a> {
                 )
             });
         }
+        let nemesis = &tour.spec.nemesis;
+        let has_other_faults = !nemesis.kinds.is_empty() || nemesis.triggers.triggers.len() > 1;
+        if has_other_faults && !tour.spec.checks.extensions.search.tolerates_member_changes {
+            steps.retain(|step| *step != TourStep::MemberChange);
+        }
         steps.shuffle(&mut tour.rng);
 
         for step in steps.iter().cycle() {

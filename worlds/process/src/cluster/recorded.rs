@@ -10,13 +10,14 @@ use std::time::Duration;
 use futures_util::future::try_join_all;
 use tribunal_disk::model::FileTree;
 use tribunal_disk::{Control, Faults, RecordingSettings};
-use tribunal_history::NodeId;
 use tribunal_history::crash::{CrashCause, NodeExit};
+use tribunal_history::{MemberId, NodeId};
 use tribunal_world::recorder::NoRecorder;
 
 use super::{Cluster, ClusterTarget, StartOptions, startup};
 use crate::lifecycle::launcher::node_command;
 use crate::lifecycle::node::Lifecycle;
+use crate::lifecycle::supervisor::RecordedJoin;
 use crate::observation::monitor::LEADER_TIMEOUT;
 use crate::observation::probes::Probe;
 use crate::support::error::WorldError;
@@ -148,8 +149,28 @@ impl RecordedCluster {
         let recording = saved.and_then(|()| self.control(node).start_recording(settings));
         recording.map_err(WorldError::file_error_mapper("write to", layout.directory(node)))?;
 
+        // The files may be those of an earlier member. Its next status has the ID.
+        layout.membership.add(node, MemberId::default());
         let supervisor = &self.0.target.supervisor;
         supervisor.start(&mut supervisor.lock(), node)
+    }
+
+    /// Says which node has joined later in the files that start next, and so needs the command of a new member.
+    pub fn set_joined(&self, joined: Option<NodeId>) {
+        let mut table = self.0.target.supervisor.lock();
+        for &node in &self.0.layout.nodes {
+            table.node(node).has_joined = Some(node) == joined;
+        }
+    }
+
+    /// Makes the disk of the next new member record its operations.
+    pub fn record_next_join(&self, settings: RecordingSettings) {
+        self.0.target.supervisor.lock().recorded_join = Some(RecordedJoin { settings, files: None });
+    }
+
+    /// Returns the files with which that member has started.
+    pub fn take_files_at_join(&self) -> Option<FileTree> {
+        self.0.target.supervisor.lock().recorded_join.take()?.files
     }
 
     /// Probes a node once, and returns the reason if it is not ready.

@@ -23,12 +23,17 @@ use crate::lifecycle::supervisor::Supervisor;
 use crate::observation::monitor::Monitor;
 use crate::support::active_faults::ActiveFaults;
 use crate::support::env::{ToolEnv, ToolRuntime};
+use crate::system::System;
 use tribunal_world::operator::{
     ANSWER_WITHIN, AdminApi, AdminError, Change, ChangeHandle, Membership, Operator, PendingEffect, RemovalPermit,
 };
 
 /// Minimum number of members after a shrink, unless there were fewer at the start: with three, one may still fail.
 pub(super) const MEMBERS_MIN: u16 = 3;
+
+/// Interval between checks whether a new member of etcd responds, and the pause after it has exited instead.
+const JOIN_POLL_INTERVAL: Duration = Duration::from_millis(50);
+const REJOIN_DELAY: Duration = Duration::from_millis(500);
 
 /// Separates the operator's random numbers from the schedule's.
 const MEMBERS_STREAM: u64 = 1 << 32;
@@ -189,9 +194,23 @@ impl AdminApi for ProcessAdmin {
     }
 
     async fn join(&self, node: NodeId, _: MemberId) -> Result<(), String> {
-        self.supervisor
-            .start_new_member(node)
-            .map_err(|error| error.to_string())
+        let supervisor = &self.supervisor;
+        let is_etcd = matches!(supervisor.layout.config.system, System::Etcd(_));
+        supervisor.lock().node(node).is_joining = is_etcd;
+        supervisor.start_new_member(node).map_err(|error| error.to_string())?;
+        if !is_etcd {
+            return Ok(());
+        }
+
+        while let Err(error) = self.monitor.status(node).await {
+            let is_up = supervisor.lock_and_reap().node(node).is_up();
+            self.sleep(if is_up { JOIN_POLL_INTERVAL } else { REJOIN_DELAY }).await;
+            if !is_up || self.is_closed() {
+                return Err(format!("{node} has exited before its first response: {error}"));
+            }
+        }
+        supervisor.lock().node(node).is_joining = false;
+        Ok(())
     }
 
     /// The recorded faults already contain every change.

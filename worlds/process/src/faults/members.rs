@@ -1,4 +1,4 @@
-//! Membership changes through the `add` and `remove` commands of a system file.
+//! Membership changes through the `add` and `remove` commands or requests of a system file.
 //!
 //! Changes run one at a time, in the background, beside other faults. A change that has not begun when its time is over
 //! is abandoned. Once a command has run, the change may have taken effect whatever the command returned, so it is
@@ -8,14 +8,19 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use serde_json::Value;
 use tribunal_history::{FaultKind, MemberId, NodeId};
 use tribunal_nemesis::{Effect, FaultError};
 use tribunal_world::operator::RemovalPermit;
 
 use super::admin::{MEMBERS_MIN, removal_permit};
+use crate::clients::declared::member_request;
 use crate::lifecycle::supervisor::Supervisor;
 use crate::observation::monitor::Monitor;
+use crate::observation::probes::Probe;
+use crate::support::status_fields::item_to_text;
 use crate::support::{fault_error, lock};
+use crate::system::declared::function::{ADD_MEMBER, LIST_MEMBERS, REMOVE_MEMBER};
 use crate::system::file::{MembershipCommands, SystemFile};
 use crate::system::template::Template;
 
@@ -24,6 +29,9 @@ pub(super) const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Timeout of one command.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(15);
+
+/// Timeout of one declared request. Unlike a command, it starts no program.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval between attempts, and between checks for a condition.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
@@ -175,7 +183,9 @@ impl ChangeTask<'_> {
         let supervisor = self.supervisor;
         let node = self.change.node;
         supervisor.lock().node(node).is_leaving = true;
-        let proof = self.run_until_confirmed("remove", &self.commands.remove, false).await?;
+        let proof = self
+            .run_until_confirmed(REMOVE_MEMBER, &self.commands.remove, false)
+            .await?;
         supervisor.layout.membership.remove(node);
         if self.may_disturb() {
             tokio::time::sleep(REMOVED_RUNS_FOR).await;
@@ -192,7 +202,7 @@ impl ChangeTask<'_> {
         if self.commands.start_first {
             self.start_node().await?;
         }
-        let proof = self.run_until_confirmed("add", &self.commands.add, true).await?;
+        let proof = self.run_until_confirmed(ADD_MEMBER, &self.commands.add, true).await?;
         if !self.commands.start_first {
             self.start_node().await?;
         }
@@ -228,6 +238,11 @@ impl ChangeTask<'_> {
             .process()
             .is_some_and(|process| !process.is_ready)
         {
+            // A crash test has no monitor that would notice it.
+            if self.monitor.probes.run(self.file, Probe::Ready, node).await.is_ok() {
+                supervisor.set_ready(&mut supervisor.lock(), node);
+                break;
+            }
             self.wait_to_retry(format!("{node} was started and is not ready yet"))
                 .await?;
         }
@@ -235,13 +250,15 @@ impl ChangeTask<'_> {
     }
 
     /// Runs a command until it is certain whether the node `is_member`, and returns the proof.
-    async fn run_until_confirmed(&self, key: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
+    async fn run_until_confirmed(&self, name: &str, command: &Template, is_member: bool) -> Result<String, FaultError> {
         let node = self.change.node;
+        let key = name.rsplit('.').next().unwrap_or(name);
         let mut has_succeeded = false;
+        let mut attempt = 0;
         loop {
             let mut reason = format!("`{key}` succeeded, but `list` does not show the change");
             if !has_succeeded {
-                match self.run_on_other_member(command).await {
+                match self.run_on_other_member(name, command, attempt).await {
                     Ok(_) => has_succeeded = true,
                     Err(error) => reason = format!("`{key}`: {error}"),
                 }
@@ -249,7 +266,7 @@ impl ChangeTask<'_> {
             match &self.commands.list {
                 None if has_succeeded => return Ok(format!("`{key}` succeeded for {node}")),
                 None => {}
-                Some(list) => match self.run_on_other_member(list).await {
+                Some(list) => match self.run_on_other_member(LIST_MEMBERS, list, attempt).await {
                     // An empty list proves nothing.
                     Ok(output) if !output.is_empty() && self.is_node_listed(&output) == is_member => {
                         let verb = if is_member { "has" } else { "no longer has" };
@@ -260,6 +277,7 @@ impl ChangeTask<'_> {
                 },
             }
             self.wait_to_retry(reason).await?;
+            attempt += 1;
         }
     }
 
@@ -270,22 +288,45 @@ impl ChangeTask<'_> {
         names.any(|name| has_word(output, &values.fill(name)))
     }
 
-    /// Runs a command on another member that is reachable, preferably the leader.
-    async fn run_on_other_member(&self, command: &Template) -> Result<String, FaultError> {
+    /// Returns the member that gets a command: the leader, or in every other attempt the next one in turn, since the leader
+    /// may be unknown. A store may accept a request only on the leader, even the one for its own removal.
+    async fn choose_recipient(&self, command: &Template, attempt: usize) -> Option<NodeId> {
         let layout = &self.supervisor.layout;
-        let probes = &self.monitor.probes;
-        let node = self.change.node;
         let members = layout.serving_nodes(layout.members());
-        let leader = probes.clients.leader.get().filter(|leader| members.contains(leader));
-        let mut others = leader.into_iter().chain(members).filter(|other| *other != node);
-        let is_cut_leader = |other| self.may_disturb() && Some(other) == leader;
-        let via = others.find(|other| self.supervisor.is_reachable(*other) || is_cut_leader(*other));
+        let leader = self.monitor.leader().await.filter(|leader| members.contains(leader));
+        let is_usable = |member: &NodeId| {
+            (*member != self.change.node || command.is_client() && attempt > 0)
+                && (self.supervisor.is_reachable(*member) || self.may_disturb() && Some(*member) == leader)
+        };
+        let usable = Vec::from_iter(members.iter().copied().filter(is_usable));
+        let in_turn = usable.get(attempt / 2 % usable.len().max(1)).copied();
+        leader
+            .filter(|leader| attempt.is_multiple_of(2) && usable.contains(leader))
+            .or(in_turn)
+    }
+
+    async fn run_on_other_member(&self, name: &str, command: &Template, attempt: usize) -> Result<String, FaultError> {
+        let probes = &self.monitor.probes;
+        let via = self.choose_recipient(command, attempt).await;
         let via = via.ok_or_else(|| fault_error("no other member is reachable"))?;
-        let mut call = probes
-            .commands
-            .invocation_on_node(self.file, command, via, COMMAND_TIMEOUT);
-        call.values = self.supervisor.launcher.placeholder_values(self.file, node);
-        probes.commands.run(call).await.map_err(fault_error)
+        let values = self.supervisor.launcher.placeholder_values(self.file, self.change.node);
+        if !command.is_client() {
+            let mut call = probes
+                .commands
+                .invocation_on_node(self.file, command, via, COMMAND_TIMEOUT);
+            call.values = values;
+            return probes.commands.run(call).await.map_err(fault_error);
+        }
+
+        let client = probes.clients.probe_client(via);
+        let mut client = client.ok_or_else(|| FaultError(format!("{via} serves no clients")))?;
+        let response = client.request(member_request(name, &values), Instant::now() + REQUEST_TIMEOUT);
+        let response = response.await.map_err(fault_error)?;
+        if let Some((_, text)) = response.as_error() {
+            return Err(fault_error(text));
+        }
+        let items = response.get("value").and_then(Value::as_array).into_iter().flatten();
+        Ok(Vec::from_iter(items.map(item_to_text)).join("\n"))
     }
 
     /// Records why the change is not complete, and waits before the next attempt.

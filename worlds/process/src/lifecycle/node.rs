@@ -19,7 +19,9 @@ pub(crate) struct Node {
     /// The size of its log when that incarnation started.
     pub(crate) log_start: u64,
     /// True if its member was added to a running cluster, and is not a founder.
-    pub(super) has_joined: bool,
+    pub(crate) has_joined: bool,
+    /// True until a new member of etcd has responded. It exits if it cannot get the current members from a peer.
+    pub(crate) is_joining: bool,
     /// True if its member is being removed, so that the node may exit by itself.
     pub(crate) is_leaving: bool,
     /// True if it runs the other version of the system from its next start on.

@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 use tribunal_agent::ThreadTimes;
-use tribunal_disk::monotonic_ns;
+use tribunal_disk::model::FileTree;
+use tribunal_disk::{RecordingSettings, monotonic_ns};
 use tribunal_history::crash::{CrashCause, NodeExit};
 use tribunal_history::evidence::MAGIC;
 use tribunal_history::{Incarnation, NodeId, NodeState, Term};
@@ -60,6 +61,14 @@ pub(crate) struct Supervisor {
     table: Mutex<NodeTable>,
 }
 
+/// The disk of a new member in a crash test.
+#[derive(Debug)]
+pub(crate) struct RecordedJoin {
+    pub(crate) settings: RecordingSettings,
+    /// The files with which its recording has begun.
+    pub(crate) files: Option<FileTree>,
+}
+
 /// The states of all nodes.
 #[derive(Debug, Default)]
 pub(crate) struct NodeTable {
@@ -73,6 +82,7 @@ pub(crate) struct NodeTable {
     pub(crate) restarted: Option<NodeId>,
     /// True while a trigger waits for the nemesis, which then does not wait for restarted nodes.
     pub(crate) is_hurried: bool,
+    pub(crate) recorded_join: Option<RecordedJoin>,
     /// True once the shutdown has begun. Nothing is started or recorded from then on.
     pub(crate) is_closed: bool,
 }
@@ -219,6 +229,8 @@ impl Supervisor {
         } else if node.is_leaving && status.code() == Some(0) {
             record(NodeState::Exited, format!("{status}: its member was removed"));
             node.lifecycle = Lifecycle::Removed;
+        } else if node.is_joining && status.code() == Some(1) {
+            record(NodeState::Exited, format!("{status}: it could not join yet"));
         } else if is_expected {
             record(NodeState::Exited, format!("{status}: files of it are damaged"));
         } else {
@@ -503,6 +515,12 @@ impl Supervisor {
         }
         table.node(id).has_joined = true;
         self.layout.make_directories(id)?;
+        if let Some(join) = &mut table.recorded_join {
+            let data = self.layout.data_dir(id);
+            join.files = Some(FileTree::load(&data).map_err(WorldError::file_error_mapper("read", &data))?);
+            let recording = self.layout.disk_control(id).start_recording(&join.settings);
+            recording.map_err(WorldError::file_error_mapper("write to", self.layout.directory(id)))?;
+        }
         self.start(&mut table, id)
     }
 

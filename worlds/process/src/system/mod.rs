@@ -311,8 +311,7 @@ impl System {
         }
     }
 
-    /// Returns the supported kinds of faults. Membership changes are only supported for the bundled store: the operator
-    /// relies on the exact error messages, and those of etcd's releases differ.
+    /// Returns the supported kinds of faults. Membership changes of etcd need its learners, which came with 3.4.
     pub fn kinds(&self) -> BTreeSet<FaultKind> {
         let mut kinds = tribunal_nemesis::kinds_in("process");
         if self.files_to_damage().is_empty() {
@@ -320,6 +319,7 @@ impl System {
         }
         match self {
             Self::Builtin(_) => {}
+            Self::Etcd(etcd) if versions::is_at_least(&etcd.version, [3, 4]) => {}
             Self::Etcd(_) => kinds.retain(|kind| kind.group() != "membership"),
             Self::File(file) => {
                 let is_for_a_store = |kind: &FaultKind| ["membership", "maintenance", "client"].contains(&kind.group());

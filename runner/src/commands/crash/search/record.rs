@@ -44,7 +44,12 @@ impl SearchWorker<'_> {
 
         // After a failed sync, a program may refuse to go on.
         if kind == CrashKind::Workload {
-            if !self.is_usable(script, &mut execution)? {
+            let is_usable = self.is_usable(script, &mut execution)?;
+            if let Some(reason) = &execution.open_change {
+                self.give_up_after_open_change(reason);
+                return Ok(None);
+            }
+            if !is_usable {
                 return Ok(None);
             }
             if self.shared.plan.is_cluster {
@@ -57,7 +62,9 @@ impl SearchWorker<'_> {
             *largest = self.executor.spec.padded_value_bytes().max(*largest);
         }
 
-        let disks = self.disks_with_durable_files(self.files.clone());
+        let mut files = self.files.clone();
+        files.extend(execution.disks.joined.clone());
+        let disks = self.disks_with_durable_files(files);
         self.build_recording(
             RunStart {
                 kind,
@@ -126,6 +133,16 @@ impl SearchWorker<'_> {
 
         // The history of a sequence is checked with each of its states, which can tell a bug from state outside {data}.
         self.check_workload(execution, HistoryChecks::None)
+    }
+
+    fn give_up_after_open_change(&self, reason: &str) {
+        // Otherwise the test is over anyway.
+        if !self.shared.is_over() {
+            lock(&self.shared.results).obstacle = Some(format!(
+                "a member change did not complete: {reason}; correct its commands, or leave it out with `nemesis.faults`"
+            ));
+            self.shared.stop.store(true, Ordering::SeqCst);
+        }
     }
 
     /// Ends the test, since the store has state that no crash state includes.

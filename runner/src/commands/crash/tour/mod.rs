@@ -23,7 +23,7 @@ use super::client::CrashClient;
 use super::execute::{AbortReason, ClusterSession, WATCH_INTERVAL};
 use super::recover::compare_replicas;
 use crate::checks::coverage::may_be_a_log;
-use crate::execution::tour::{FAILOVER_MAX, NoEffectReason, Tour, TourHost, TourStep};
+use crate::execution::tour::{FAILOVER_MAX, NoEffectReason, StepResult, Tour, TourHost, TourStep, perform_fault};
 use crate::support::threads::lock;
 
 /// The wait for a write while nodes are away, once the store has turned out to need all of them.
@@ -123,7 +123,7 @@ impl RecordingTourHost<'_> {
     }
 
     async fn run_steps(&self, tour: &mut Tour<'_, Self>, started_ns: u64) -> Result<(), AbortReason> {
-        let began = Instant::now();
+        let mut began = Instant::now();
         let shared = self.session.executor.shared;
         let mut steps = tour.steps();
         steps.shuffle(&mut tour.rng);
@@ -141,6 +141,14 @@ impl RecordingTourHost<'_> {
         {
             self.session.execution.borrow_mut().outside_state = Some(evidence);
             return Ok(());
+        }
+
+        // A member change ends the crash states before it, so it comes first or not at all.
+        if let Some(change) = self.take_member_change(&mut steps) {
+            if !self.run_step(tour, change).await? {
+                return Ok(());
+            }
+            began = Instant::now();
         }
 
         while let Some(step) = self.take_least_run_step(&mut steps) {
@@ -162,6 +170,18 @@ impl RecordingTourHost<'_> {
             self.time
                 .update(|time| time.max(needed.min(self.session.executor.spec.time_limit / 4)));
         }
+    }
+
+    /// Begins a member change if the tour has one, and every other step has been begun at least as often.
+    fn take_member_change(&self, steps: &mut Vec<TourStep>) -> Option<TourStep> {
+        let change = steps.remove(steps.iter().position(|step| *step == TourStep::MemberChange)?);
+        let mut visits = lock(&self.session.executor.shared.series.visits);
+        let begun = visits.get(&change.name());
+        if steps.iter().any(|step| visits.get(&step.name()) < begun) {
+            return None;
+        }
+        *visits.entry(change.name()).or_default() += 1;
+        Some(change)
     }
 
     /// Removes the step that has been begun least often, so that short tours complement each other.
@@ -188,6 +208,9 @@ impl RecordingTourHost<'_> {
         });
 
         let effect = tour.perform_step(&step, &cast).await?;
+        if self.session.execution.borrow().open_change.is_some() {
+            return Ok(false);
+        }
         let serves = self.wait_until_all_serve().await?;
         if self.session.executor.shared.is_over() {
             return Ok(false);
@@ -307,6 +330,7 @@ impl TourHost for RecordingTourHost<'_> {
     async fn start_fault(&self, fault: &Fault, nodes: &[NodeId]) -> Result<(), NoEffectReason> {
         self.log_action(match fault.kind() {
             FaultKind::Isolate => format!("the tour isolates {}", listed(nodes)),
+            FaultKind::MemberReplace => format!("the tour replaces {} by a new member", listed(nodes)),
             _ => format!("the tour runs {} on {}", fault_name(fault), listed(nodes)),
         });
         self.session.faults.borrow_mut().push((fault.clone(), nodes.to_vec()));
@@ -325,6 +349,27 @@ impl TourHost for RecordingTourHost<'_> {
         self.target().stop(fault, nodes).await.map_err(anyhow::Error::new)?;
         self.session.faults.borrow_mut().retain(|(active, _)| active != fault);
         Ok(())
+    }
+
+    /// Few stores promise to survive a crash of all nodes during the change, so the crash states begin at its end. The new
+    /// member then still has all that it has not synced.
+    async fn replace_member(&self, fault: &Fault, node: NodeId, within: Duration) -> StepResult<Self> {
+        let session = self.session;
+        session.execution.borrow_mut().open_change = Some("the store failed during it".to_owned());
+        session.nodes.begin_replacement(node);
+
+        let nodes = [node];
+        let effect = tokio::select! {
+            effect = perform_fault(self, fault, &nodes, within) => effect?,
+            _ = self.wait_until(Duration::MAX, || false) => Err(NoEffectReason("the test was over".to_owned())),
+        };
+        if effect.is_ok() {
+            session.nodes.end_replacement(node)?;
+        }
+        let mut execution = session.execution.borrow_mut();
+        execution.open_change = effect.clone().err().map(|NoEffectReason(reason)| reason);
+        execution.setup_end_ns = monotonic_ns();
+        Ok(effect)
     }
 
     async fn write(&self, count: u64) -> Result<bool, AbortReason> {

@@ -81,7 +81,7 @@ impl<W: World> PhaseRunner<'_, W> {
         rules.compares_after_restarts = self.compares_after_restarts();
         rules.can_await_followers =
             spec.system.status_checks.followers && spec.system.leadership != Leadership::Unknown;
-        rules.may_operate = spec.walk_may_operate() && rules.supporting.is_empty();
+        rules.may_operate = spec.may_operate() && rules.supporting.is_empty();
         rules.overlaps_member_changes = spec.checks.extensions.search.tolerates_member_changes;
         rules.may_wipe = rules.may_operate && spec.checks.extensions.search.tolerates_data_loss;
         rules.upgrades = spec.cluster.upgrade_to.is_some();

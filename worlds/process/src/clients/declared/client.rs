@@ -24,7 +24,7 @@ use crate::system::declared::ClientDeclaration;
 use crate::system::declared::function::{DeclaredFunction, OutputKind, RuleKind};
 use crate::system::declared::request::Request;
 use crate::system::declared::response::{Response, Status};
-use crate::system::declared::template::{Arguments, Escaping, NODE_PLACEHOLDERS};
+use crate::system::declared::template::{Arguments, Escaping, MEMBER_PLACEHOLDERS, NODE_PLACEHOLDERS};
 use crate::system::declared::value::{Selection, integer_or_text, json_to_text};
 use crate::system::template::Values;
 
@@ -33,6 +33,20 @@ const TRANSCRIPT_MAX: usize = 1_000;
 
 /// Maximum number of requests for one operation. A cycle ends earlier, unless each redirect has a new path.
 const HOPS_MAX: usize = 20;
+
+/// The field of a request with the placeholders of the node that joins or leaves.
+const MEMBER_FIELD: &str = "member";
+
+fn member_placeholders() -> impl Iterator<Item = &'static str> {
+    NODE_PLACEHOLDERS.into_iter().chain(MEMBER_PLACEHOLDERS)
+}
+
+/// Returns a request of `client.membership` about the node that has these values.
+pub(crate) fn member_request(name: &str, values: &Values) -> Body {
+    let value = |name| values.get(name).map_or(Value::Null, integer_or_text);
+    let member = member_placeholders().map(|name| (name, value(name)));
+    Body::of_type(name).with(MEMBER_FIELD, Value::from_iter(member))
+}
 
 /// A node that serves clients.
 pub(crate) struct NodeEndpoint {
@@ -301,6 +315,9 @@ impl DeclaredClient {
     fn arguments(&self, function: &DeclaredFunction, message: &Body, node: NodeId) -> Option<Arguments> {
         let mut arguments = placeholder_arguments(message);
         arguments.extend(self.cluster.nodes[&node].placeholders.clone());
+        if let Some(member) = message.get(MEMBER_FIELD) {
+            arguments.extend(member_placeholders().map(|name| (name, member[name].clone())));
+        }
         if function.sends_version {
             arguments.insert(
                 "version",

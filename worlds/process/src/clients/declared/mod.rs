@@ -14,4 +14,4 @@ pub(crate) mod tests;
 mod versions;
 mod wire;
 
-pub(crate) use self::client::{DeclaredClient, DeclaredCluster, NodeEndpoint};
+pub(crate) use self::client::{DeclaredClient, DeclaredCluster, NodeEndpoint, member_request};

@@ -16,6 +16,10 @@ use super::rule::ResponseRule;
 use super::template::Arguments;
 use super::value::{Selection, integer_or_text};
 
+pub(crate) const ADD_MEMBER: &str = "membership.add";
+pub(crate) const REMOVE_MEMBER: &str = "membership.remove";
+pub(crate) const LIST_MEMBERS: &str = "membership.list";
+
 /// What a function returns if it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OutputKind {
@@ -85,6 +89,9 @@ pub(super) const SIGNATURES: &[Signature] = &[
     probe_signature("status", OutputKind::Status),
     probe_signature("holds", OutputKind::Dump),
     probe_signature("ready", OutputKind::Nothing),
+    probe_signature(ADD_MEMBER, OutputKind::Nothing),
+    probe_signature(REMOVE_MEMBER, OutputKind::Nothing),
+    probe_signature(LIST_MEMBERS, OutputKind::Dump),
 ];
 
 impl Signature {
@@ -104,12 +111,17 @@ impl Signature {
         self.workload.is_some() && !matches!(self.name, "read" | "list")
     }
 
+    /// Returns true if its placeholders are those of a node that joins or leaves, and not of the one that gets the request.
+    pub(super) fn is_about_member(&self) -> bool {
+        [ADD_MEMBER, REMOVE_MEMBER, LIST_MEMBERS].contains(&self.name)
+    }
+
     pub(super) fn allows(&self, kind: RuleKind) -> bool {
         match kind {
             RuleKind::Ok => true,
             RuleKind::Absent => self.returns_data() || matches!(self.name, "cas" | "remove"),
             RuleKind::Mismatch => matches!(self.name, "cas" | "create"),
-            RuleKind::Rejected | RuleKind::Redirect => self.workload.is_some(),
+            RuleKind::Rejected | RuleKind::Redirect => self.workload.is_some() || self.is_about_member(),
         }
     }
 }

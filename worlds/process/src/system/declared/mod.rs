@@ -30,7 +30,7 @@ use self::request::RequestTemplate;
 pub(crate) use self::rule::RuleValue;
 use self::status::FieldRules;
 pub(crate) use self::status::{StatusRequest, StatusTable};
-pub(crate) use self::table::{RequestTable, RequestTables, TlsTable};
+pub(crate) use self::table::{MemberRequests, RequestTable, RequestTables, TlsTable};
 use self::template::TextTemplate;
 
 /// The protocol of a declared client.

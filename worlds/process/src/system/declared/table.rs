@@ -8,11 +8,13 @@ use schemars::JsonSchema;
 use serde::Deserialize;
 use tribunal_clients::net::{TlsOptions, Verification};
 
-use super::function::{DeclaredFunction, OutputKind, RuleKind, SIGNATURES, Signature};
+use super::function::{
+    ADD_MEMBER, DeclaredFunction, LIST_MEMBERS, OutputKind, REMOVE_MEMBER, RuleKind, SIGNATURES, Signature,
+};
 use super::request::{Headers, RequestTemplate};
 use super::rule::{ResponseRule, RuleValue, compile_pattern};
 use super::status::FieldRules;
-use super::template::{DERIVED_PLACEHOLDERS, NODE_PLACEHOLDERS, TextTemplate};
+use super::template::{DERIVED_PLACEHOLDERS, MEMBER_PLACEHOLDERS, NODE_PLACEHOLDERS, TextTemplate};
 use super::{ClientDeclaration, Protocol};
 use crate::system::file::Spanned;
 use crate::system::file::client::ClientTable;
@@ -32,7 +34,7 @@ pub(crate) struct RequestTable {
     /// Further HTTP headers for this request.
     #[serde(default)]
     headers: Headers,
-    /// The request succeeded. This rule also selects the returned value. It is required, except for `holds` and for reads with `resp`.
+    /// The request succeeded. This rule also selects the returned value. It is required, except for `holds`, the list of members, and reads with `resp`.
     ok: Option<Spanned<RuleValue>>,
     /// The key has no value, or the collection is empty.
     absent: Option<Spanned<RuleValue>>,
@@ -43,6 +45,19 @@ pub(crate) struct RequestTable {
     rejected: Option<Spanned<RuleValue>>,
     /// In `register.read`, selects the version of the value, which `register.cas` sends as `{version}`.
     version: Option<Spanned<RuleValue>>,
+}
+
+/// Declared requests in place of the commands of `[membership]`. They go to another member, and have the placeholders of the
+/// node that changes.
+#[derive(Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub(crate) struct MemberRequests {
+    /// Adds the node to the cluster.
+    add: Option<RequestTable>,
+    /// Removes the node from the cluster.
+    remove: Option<RequestTable>,
+    /// Returns the members.
+    list: Option<RequestTable>,
 }
 
 /// The TLS settings of a declared client.
@@ -135,8 +150,12 @@ impl ClientTable {
     }
 
     fn probe_request(&self, signature: &Signature) -> Option<&RequestTable> {
+        let members = self.membership.as_ref();
         match signature.output {
             _ if signature.workload.is_some() => None,
+            _ if signature.name == ADD_MEMBER => members?.add.as_ref(),
+            _ if signature.name == REMOVE_MEMBER => members?.remove.as_ref(),
+            _ if signature.name == LIST_MEMBERS => members?.list.as_ref(),
             OutputKind::Leader => self.leader.as_ref(),
             OutputKind::Status => self.status.as_ref().map(|status| &status.request),
             OutputKind::Dump => self.holds.as_ref(),
@@ -308,6 +327,7 @@ impl RequestTable {
         let mut known = Vec::from_iter(signature.parameters.iter().copied().flat_map(forms_of));
         known.push("unique");
         known.extend(NODE_PLACEHOLDERS);
+        known.extend(MEMBER_PLACEHOLDERS.into_iter().filter(|_| signature.is_about_member()));
 
         let headers = client.headers.iter().chain(&self.headers);
         let request = match protocol {

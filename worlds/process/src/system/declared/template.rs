@@ -15,6 +15,17 @@ use crate::system::template::syntax::{TemplatePart, parse_template};
 /// The placeholders of a node that a request may use.
 pub(crate) const NODE_PLACEHOLDERS: [&str; 6] = ["name", "number", "index", "host", "client", "client_port"];
 
+/// The further placeholders of a node that joins or leaves.
+pub(crate) const MEMBER_PLACEHOLDERS: [&str; 7] = [
+    "link",
+    "link_host",
+    "peer",
+    "peer_port",
+    "peer_port_2",
+    "peer_url",
+    "client_url",
+];
+
 /// The placeholders that send a parameter of a function in another form, each after that parameter.
 pub(super) const DERIVED_PLACEHOLDERS: [(&str, &str); 6] = [
     ("key", "key_number"),

@@ -15,7 +15,8 @@ use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
 use super::{ClientKind, Details, Functions, FunctionsByName, Nodes, Spanned};
 use crate::system::declared::{
-    ClientDeclaration, Headers, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest, StatusTable, TlsTable,
+    ClientDeclaration, Headers, MemberRequests, Protocol, RequestTable, RequestTables, RuleValue, StatusRequest,
+    StatusTable, TlsTable,
 };
 use crate::system::template::{Template, Values};
 
@@ -84,6 +85,7 @@ pub(crate) struct ClientTable {
     pub holds: Option<RequestTable>,
     /// A declared request in place of the top-level `ready`.
     pub ready: Option<RequestTable>,
+    pub membership: Option<MemberRequests>,
     /// The responses to any declared function after which it certainly has no effect.
     pub rejected: Option<Spanned<RuleValue>>,
     /// Like `rejected`, but the request then goes to the node that the response names.

@@ -231,6 +231,7 @@ impl Document {
 
         // A test that is written in Rust may bring its own client.
         let mut of_client = Details::default();
+        let client_span = self.client.as_ref().map_or(0..0, Spanned::span);
         let client = match self.client {
             Some(table) => {
                 let span = table.span();
@@ -259,9 +260,9 @@ impl Document {
         }
 
         let (faults, named_faults) = faults::validate_fault_tables(self.fault)?;
-        let membership = self
-            .membership
-            .map(|table| faults::validate_membership_table(table, &nodes));
+        let declared = of_client.declared.as_ref().map(|client| client.function_names(None));
+        let membership =
+            faults::validate_membership_table(self.membership, &declared.unwrap_or_default(), client_span, &nodes);
 
         let details = Details {
             status: command_or_request("status", self.status, &of_client)?,
@@ -275,7 +276,7 @@ impl Document {
             has_volatile_disk,
 
             named_faults,
-            membership: membership.transpose()?,
+            membership: membership?,
 
             ssh,
             network: compose

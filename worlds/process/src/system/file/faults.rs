@@ -1,6 +1,7 @@
 //! The tables `[fault.NAME]` and `[membership]`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
 use schemars::JsonSchema;
 use serde::Deserialize;
@@ -12,6 +13,7 @@ use super::Spanned;
 use super::command::{Words, parse_command};
 use super::error::{SpannedError, unknown_name_message};
 use super::{FaultCommands, Nodes};
+use crate::system::declared::function::{ADD_MEMBER, LIST_MEMBERS, REMOVE_MEMBER};
 use crate::system::template::Template;
 
 /// The kinds that can surround a user's fault.
@@ -44,15 +46,15 @@ pub(crate) struct FaultTable {
     pub during: Option<Spanned<String>>,
 }
 
-/// The commands with which `--nemesis membership` changes the members. They have the placeholders of the node that
-/// changes, and run on another member.
-#[derive(Deserialize, JsonSchema)]
+/// The commands with which walks, tours and `--nemesis membership` change the members. They have the placeholders of the
+/// node that changes, and run on another member. `client.membership` can replace each by a request.
+#[derive(Default, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(crate) struct MembershipTable {
     /// The command that adds a node to the cluster. It is repeated until it succeeds or `list` shows the node.
-    add: Spanned<Words>,
+    add: Option<Spanned<Words>>,
     /// The command that removes a node from the cluster. Tribunal then stops the node and deletes its data.
-    remove: Spanned<Words>,
+    remove: Option<Spanned<Words>>,
     /// A command that prints the members, each with its name or its peer address. Without it, the success of `add` or
     /// `remove` is the proof, and both must succeed when the change has already been made.
     list: Option<Spanned<Words>>,
@@ -78,7 +80,7 @@ pub struct NamedFault {
     pub(crate) check: Option<Template>,
 }
 
-/// The checked table `[membership]`.
+/// The checked table `[membership]`. `@client` stands for a declared request.
 #[derive(Clone, Debug)]
 pub(crate) struct MembershipCommands {
     pub add: Template,
@@ -163,21 +165,40 @@ impl FaultTable {
     }
 }
 
-/// Checks the commands that change the members.
+/// Checks the commands that change the members. The table at `client` has the `declared` requests.
 pub(super) fn validate_membership_table(
-    table: Spanned<MembershipTable>,
+    table: Option<Spanned<MembershipTable>>,
+    declared: &BTreeSet<String>,
+    client: Range<usize>,
     nodes: &Nodes,
-) -> Result<MembershipCommands, SpannedError> {
+) -> Result<Option<MembershipCommands>, SpannedError> {
+    let has_requests = [ADD_MEMBER, REMOVE_MEMBER, LIST_MEMBERS]
+        .iter()
+        .any(|name| declared.contains(*name));
+    let (span, table) = match table {
+        Some(table) => (table.span(), table.into_inner()),
+        None if has_requests => (client, MembershipTable::default()),
+        None => return Ok(None),
+    };
     if let Nodes::Running(_) = nodes {
         let message = "Tribunal must start the nodes to change the members; use [node] instead of `endpoints`";
-        return Err((table.span(), message.to_owned()));
+        return Err((span, message.to_owned()));
     }
-    let table = table.into_inner();
-    Ok(MembershipCommands {
-        add: parse_command(table.add)?,
-        remove: parse_command(table.remove)?,
-        list: table.list.map(parse_command).transpose()?,
+
+    let optional = |name: &str, words: Option<Spanned<Words>>| match (words, declared.contains(name)) {
+        (Some(words), true) => Err((words.span(), format!("[client] also has `{name}`; remove one of them"))),
+        (Some(words), false) => parse_command(words).map(Some),
+        (None, is_declared) => Ok(is_declared.then(Template::client)),
+    };
+    let required = |name: &str, words| {
+        let message = format!("member changes also need `{name}`; add it as a command, or as a request in [client]");
+        optional(name, words)?.ok_or((span.clone(), message))
+    };
+    Ok(Some(MembershipCommands {
+        add: required(ADD_MEMBER, table.add)?,
+        remove: required(REMOVE_MEMBER, table.remove)?,
+        list: optional(LIST_MEMBERS, table.list)?,
         join: table.join.map(parse_command).transpose()?,
         start_first: table.start_first,
-    })
+    }))
 }

@@ -268,6 +268,27 @@ fn declaration_errors_have_line_numbers() {
         (
             LINE,
             "ignore",
+            "membership.add = { send = 'join {link}', ok = 'ok' }\nignore",
+            2,
+            "`membership.remove`",
+        ),
+        (
+            LINE,
+            "ignore",
+            "membership.add = { send = 'join {key}', ok = 'ok' }\nignore",
+            6,
+            "unknown placeholder",
+        ),
+        (
+            LINE,
+            "ignore",
+            "ready = { send = 'ping {link}', ok = 'ok' }\nignore",
+            6,
+            "unknown placeholder",
+        ),
+        (
+            LINE,
+            "ignore",
             "stale_followers = true\nroute = 'leader'\nignore",
             6,
             "add `leader`",
