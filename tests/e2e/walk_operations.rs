@@ -60,6 +60,12 @@ fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
     assert_eq!(report.findings, []);
     assert_eq!(verdict_of(&report, "retries"), Some(Outcome::Pass));
     assert_eq!(nodes_hit_by(&report, FaultKind::Upgrade).len(), 3);
+    let gaps = report
+        .properties
+        .iter()
+        .filter(|one| one.detail.contains("had no turn"));
+    assert_eq!(gaps.count(), 0, "{}", report.verdict.headline);
+    tribunal(dir.path(), 64, "run --system store.toml --upgrade-to version=1");
     for node in 1..=3 {
         let log = fs::read_to_string(dir.path().join(format!("runs/run/latest/nodes/n{node}/log"))).expect("a log");
         assert!(log.contains("migrated the data to version 2"), "{log}");
@@ -87,6 +93,20 @@ fn walk_finds_an_add_that_is_applied_twice() {
         report.verdict.headline
     );
     tribunal(dir.path(), 1, "check --spec set runs/run/latest/set.jsonl");
+}
+
+#[test]
+fn final_reads_of_clients_that_follow_the_leader_are_complete() {
+    let Some(dir) = copy_store("") else { return };
+    edit_system_file(dir.path(), "functions.listing", "route = \"leader\"\nfunctions.listing");
+    let flags = "--system store.toml --nemesis majority-walk --time-limit 12s --liveness-bound 1m";
+    tribunal(
+        dir.path(),
+        0,
+        &format!("{} {flags}", RUN.replace("--rate 60", "--rate 300")),
+    );
+    let report = Report::load(&dir.path().join("runs/run/latest/report.json")).expect("a report");
+    assert_eq!(verdict_of(&report, "final-reads"), Some(Outcome::Pass));
 }
 
 #[test]

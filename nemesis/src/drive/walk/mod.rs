@@ -448,11 +448,15 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     /// Says why the walk has cut no node off.
     fn describe_obstacle(&self) -> String {
         let has_exclusions = !self.driver.target.exclusions(false).is_empty();
+        let written = &self.link.rules.moves;
         let reason = match self.moves {
             _ if self.link.result().outage.is_some() => {
                 "the store stopped serving before a move had cut nodes off; fix that outage first"
             }
             _ if self.is_stopped() => "the run ended before a move had cut nodes off",
+            _ if !written.is_empty() && written.iter().all(|one| one.connect == Connect::All) => {
+                "none of its moves cuts nodes off; add one, such as { connect = \"without-leader\" }"
+            }
             1.. if has_exclusions => "the exclusions rule out every move",
             _ => "no move could cut nodes off; the system must allow partitions or pauses",
         };

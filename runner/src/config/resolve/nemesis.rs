@@ -66,6 +66,8 @@ pub(super) fn resolve(spec: &mut RunSpec, request: &RunRequest<'_>, capabilities
         let names = written.iter().flat_map(|_| list.split(',').map(str::trim));
         let names = names.chain(request.selection.faults.iter().map(String::as_str));
         let names = names.chain(config.upgrade_to.as_ref().map(|_| FaultKind::Upgrade.name()));
+        let mut possible = possible.clone();
+        possible.extend(config.upgrade_to.as_ref().map(|_| FaultKind::Upgrade));
         spec.requested.faults = fault_requests(names, &possible);
     }
     if spec.cluster.upgrade_to.is_some() {

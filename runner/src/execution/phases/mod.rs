@@ -164,15 +164,17 @@ impl<'a, W: World> PhaseRunner<'a, W> {
         };
 
         // This starts all client programs at once. Their errors show when they are used.
+        // Those of a spare node would wait for its port.
+        let nodes = self.world.nodes();
         if self.has_client_programs() {
             let starts = clients
                 .iter_mut()
+                .filter(|state| nodes.contains(&state.client.node()))
                 .map(|state| state.client.connect(Settings::CONNECT_TIMEOUT));
             futures_util::future::join_all(starts).await;
         }
 
         // Clients go to the nodes in turn. A node that is left without one must still serve after the faults.
-        let nodes = self.world.nodes();
         let count = requests.client_count(nodes.len());
         let uncovered = (0..).zip(nodes).take(count).skip(clients.len());
         let mut extra = Vec::from_iter(uncovered.map(|(number, node)| self.new_client_state(node, number)));

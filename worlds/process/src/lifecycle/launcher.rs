@@ -240,10 +240,11 @@ impl Launcher {
     /// Returns the values of the placeholders in the system file for a node.
     pub(crate) fn placeholder_values(&self, file: &SystemFile, node: NodeId) -> Values {
         let members: BTreeSet<NodeId> = self.layout.members().into_iter().chain([node]).collect();
-        let members = members
-            .into_iter()
-            .map(|member| self.node_placeholder_values(file, member));
-        self.node_placeholder_values(file, node).with_members(members.collect())
+        let values = |node: &NodeId| self.node_placeholder_values(file, *node);
+        let spares = self.layout.nodes.iter().filter(|other| !members.contains(other));
+        values(&node)
+            .with_members(members.iter().map(values).collect())
+            .with_spares(spares.map(values).collect())
     }
 
     /// Like [`Launcher::placeholder_values`], without the placeholders that list the members.

@@ -375,7 +375,17 @@ impl System {
                     .transpose()?;
                 let is_local = |system: &Self| system.require_local_nodes().is_ok();
                 let other = other.filter(|other| is_local(self) && is_local(other));
-                other.ok_or_else(|| WorldError::NoOtherVersion(file.name.clone()))
+                let other = other.ok_or_else(|| WorldError::NoOtherVersion(file.name.clone()))?;
+                match other.file().is_some_and(|other| file.starts_nodes_like(other)) {
+                    false => Ok(other),
+                    true => Err(WorldError::ProgramUnusable {
+                        program: file.name.clone().into(),
+                        reason:
+                            "both versions start their nodes in the same way; use the option in `command` or `env`, \
+                                 or name another file"
+                                .to_owned(),
+                    }),
+                }
             }
         }
     }

@@ -74,7 +74,7 @@ const MONGODB: Shipped = Shipped {
     name: "mongodb",
     about: "a MongoDB replica set; options: w=majority|1, program; needs mongod and pymongo",
     text: include_str!("../../systems/mongodb/mongodb.toml"),
-    files: client!("mongodb"),
+    files: client!("mongodb", "admin.py"),
     variant: None,
 };
 
@@ -143,7 +143,7 @@ const ZOOKEEPER: Shipped = Shipped {
     name: "zookeeper",
     about: "ZooKeeper; options: reads=sync|local, classpath or a version; needs zookeeper and kazoo",
     text: include_str!("../../systems/zookeeper/zookeeper.toml"),
-    files: client!("zookeeper"),
+    files: client!("zookeeper", "admin.py"),
     variant: None,
 };
 

@@ -30,9 +30,9 @@ impl<W: World> PhaseRunner<'_, W> {
 
         // A node that has already missed a key would cost another wait.
         let mut assignments = Vec::new();
-        for node in reads.iter_mut() {
+        for (index, node) in reads.iter_mut().enumerate() {
             if node.unread.is_empty() && !self.is_stopped() {
-                assignments.extend(shares.clone().map(|share| (node.node, share)));
+                assignments.extend(shares.clone().map(|share| (index, share)));
             }
             node.unread.extend(keys.iter().cloned());
         }
@@ -40,12 +40,12 @@ impl<W: World> PhaseRunner<'_, W> {
         // The clients of the walk have ended, so their numbers are free.
         let mut clients: Vec<_> = (self.spec.clients_without_walk()..)
             .zip(&assignments)
-            .map(|(number, (node, _))| self.new_client_state(*node, number))
+            .map(|(number, (index, _))| self.new_client_state(reads[*index].node, number))
             .collect();
         self.start_clients(&mut clients).await;
 
         let bound = self.final_reads_bound(seen);
-        let tasks = clients.into_iter().zip(assignments).map(|(mut state, (node, share))| {
+        let tasks = clients.into_iter().zip(assignments).map(|(mut state, (index, share))| {
             // Under a limit on the rate, each key waits for its turn.
             let load = self.load.clone().filter(|_| self.spec.clients.limits.binds_rate);
             let batches = share.chunks(if load.is_some() { 1 } else { share.len() });
@@ -60,7 +60,7 @@ impl<W: World> PhaseRunner<'_, W> {
                     let (worker, generator) = state.worker_and_generator();
                     let reads = tribunal_workload::final_reads(worker, generator, &batch, bound).await;
                     let has_missed = !reads.unread.is_empty();
-                    ended.push(NodeReads { node, ..reads });
+                    ended.push((index, reads));
                     if has_missed {
                         break;
                     }
@@ -70,15 +70,15 @@ impl<W: World> PhaseRunner<'_, W> {
         });
 
         let mut successes = 0;
-        for share in join_tasks(tasks.collect(), seen).await.into_iter().flatten() {
+        // Clients that follow the leader all name that node, so only the index tells their reads apart.
+        for (index, share) in join_tasks(tasks.collect(), seen).await.into_iter().flatten() {
             successes += share.counts.ok;
-            if let Some(node) = reads.iter_mut().find(|node| node.node == share.node) {
-                for key in &share.read {
-                    node.unread.remove(key);
-                }
-                node.read.extend(share.read);
-                node.counts += share.counts;
+            let node = &mut reads[index];
+            for key in &share.read {
+                node.unread.remove(key);
             }
+            node.read.extend(share.read);
+            node.counts += share.counts;
         }
         successes
     }

@@ -160,6 +160,19 @@ impl SystemFile {
         Ok((path, read_bounded(path)?))
     }
 
+    /// Returns true if an upgrade to `other` would certainly change nothing.
+    pub(super) fn starts_nodes_like(&self, other: &Self) -> bool {
+        let (Ok(own), Ok(theirs)) = (self.details(), other.details()) else {
+            return false;
+        };
+        let mut roles = own.roles.iter().zip(theirs.roles.iter());
+        (&self.folder, &self.nodes, &self.build) == (&other.folder, &other.nodes, &other.build)
+            && own.search_path() == theirs.search_path()
+            && roles.all(|((one, _), (other, _))| {
+                one.image.is_none() && (&one.node, &one.env, &one.cwd) == (&other.node, &other.env, &other.cwd)
+            })
+    }
+
     /// Returns `text` without the values of this system's secret options.
     #[doc(hidden)]
     pub fn hide_secrets(&self, text: &str) -> String {

@@ -39,7 +39,7 @@ pub const PLACEHOLDERS: [(&str, &str); 16] = [
     ("peer", "the address to listen on for other nodes, as HOST:PORT"),
     ("link", "the HOST:PORT through which other nodes must reach the node"),
     ("link_host", "the host of {link}"),
-    ("direct", "the {peer} of every node: n1=HOST:PORT,n2=HOST:PORT,…"),
+    ("direct", "the {peer} of every member: n1=HOST:PORT,n2=HOST:PORT,…"),
     ("peers", "the {link} of every member: n1=HOST:PORT,n2=HOST:PORT,…"),
 ];
 
@@ -155,6 +155,8 @@ pub struct Values {
     role: String,
     /// The values of each member of the cluster, for lists.
     members: Vec<Values>,
+    /// The same for the nodes that may become members.
+    spares: Vec<Values>,
 }
 
 impl Values {
@@ -243,6 +245,10 @@ impl Values {
         Self { members, ..self }
     }
 
+    pub(crate) fn with_spares(self, spares: Vec<Self>) -> Self {
+        Self { spares, ..self }
+    }
+
     /// Fills in the placeholders of a text; those without a value become empty.
     pub fn fill(&self, text: &str) -> String {
         let filled = parse_template(text).into_iter().map(|part| match part {
@@ -255,7 +261,9 @@ impl Values {
 
     /// Returns the item of a list for each node of its group.
     fn expand_list(&self, list: ListPlaceholder<'_>) -> Vec<String> {
-        let members = self.members.iter().filter(|member| match list.group {
+        let spares = self.spares.iter().filter(|_| list.group == NodeGroup::Hosts);
+        let members = self.members.iter().chain(spares).filter(|member| match list.group {
+            NodeGroup::Hosts => member.own.get("name") != self.own.get("name"),
             NodeGroup::All => member.role == self.role,
             NodeGroup::Others => member.role == self.role && member.own.get("name") != self.own.get("name"),
             NodeGroup::Role(role) => member.role == role,

@@ -7,6 +7,8 @@ pub(crate) enum NodeGroup<'a> {
     All,
     /// The same, without the node itself.
     Others,
+    /// All nodes but the node itself, even those that are no members.
+    Hosts,
     /// The nodes of a role.
     Role(&'a str),
 }
@@ -68,6 +70,7 @@ fn parse_placeholder(text: &str) -> Option<(TemplatePart<'_>, &str)> {
         _ if role.is_some() => NodeGroup::Role(name),
         "all" => NodeGroup::All,
         "others" => NodeGroup::Others,
+        "other_hosts" => NodeGroup::Hosts,
         _ => {
             return rest
                 .strip_prefix('}')
