@@ -98,8 +98,8 @@ fn store_without_failover_passes_only_if_it_promises_none() {
     let Some(dir) = copy_store("") else { return };
     let raft = include_str!("reference_store/raft.py");
     let raft = raft.replace(
-        "if self.role is Role.LEADER:\n            self._postpone_election()\n        elif",
-        "if self.role is Role.LEADER or self.name != 'n1':\n            self._postpone_election()\n        elif",
+        "if self.role is Role.LEADER or not may_lead:",
+        "if self.role is Role.LEADER or self.name != 'n1':",
     );
     fs::write(dir.path().join("raft.py"), raft).expect("written");
 

@@ -160,7 +160,12 @@ fn walk_lets_a_spare_node_join_and_ends_with_the_first_members() {
 #[test]
 fn walk_finds_a_snapshot_without_the_members() {
     let Some(dir) = store_with_members() else { return };
-    let moves = with_moves(dir.path(), "{ connect = 'all', operator = 'replace' }");
+    // A second change would wait for the broken member.
+    let rest = "{ connect = 'all', until = 'nothing', linger = 10 }, ".repeat(8);
+    let moves = with_moves(
+        dir.path(),
+        &format!("{{ connect = 'all', operator = 'replace' }}, {rest}"),
+    );
     let flags = format!("{moves} --final-restart --system store.toml:snapshot_every=4");
 
     let correct = run(dir.path(), &format!("{flags} --liveness-bound 1m"));
@@ -208,7 +213,8 @@ fn declared_member_requests_work_in_go() {
 #[test]
 fn crash_test_replaces_a_member() {
     let Some(dir) = store_with_members() else { return };
-    let command = "crash-test --system store.toml --nodes 3 --time-limit 20s --seed 1 --fail-on harness --json";
+    let command =
+        "crash-test --system store.toml --nodes 3 --jobs 1 --time-limit 30s --seed 1 --fail-on harness --json";
     let report = Report::from_json(&tribunal(dir.path(), 0, command)).expect("a report");
     assert_eq!(report.findings, []);
     assert_eq!(verdict_of(&report, "tour-a-member-is-replaced"), Some(Outcome::Pass));

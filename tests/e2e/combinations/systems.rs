@@ -166,7 +166,7 @@ fn move_to(host: Host, file: &mut Table) {
         }
         Host::Running => {
             // The rest of the file is about nodes that Tribunal starts.
-            file.retain(|key, _| !["node", "role", "network", "nemesis", "sequence"].contains(&key));
+            file.retain(|key, _| !["node", "role", "network", "nemesis", "sequence", "membership"].contains(&key));
             file.insert(
                 "endpoints".to_owned(),
                 vec!["127.0.0.1:1", "127.0.0.2:1", "127.0.0.3:1"].into(),

@@ -269,7 +269,7 @@ fn supported_faults(without: &[&str]) -> BTreeSet<FaultKind> {
 async fn an_isolated_leader_is_replaced_and_comes_back() {
     let Some(system) = etcd() else { return };
     let mut run = Running::start(system, 3).await;
-    let possible = supported_faults(&["membership"]);
+    let possible = supported_faults(&[]);
     assert_eq!(run.target.abilities(), possible);
     assert_eq!(run.recorder.count("Ready"), 3);
 
@@ -436,7 +436,7 @@ async fn isolation_is_unsupported_without_link_proxies() {
     config.bypass_links = true;
     let cluster = Cluster::start(config, Arc::new(NoRecorder)).await.expect("etcd starts");
     let mut target = cluster.target();
-    let possible = supported_faults(&["membership", "partition", "link"]);
+    let possible = supported_faults(&["partition", "link"]);
     assert_eq!(target.abilities(), possible);
     let nodes = [NodeId(1)];
     assert!(target.start(&isolate(&nodes, Direction::Both), &nodes).await.is_err());

@@ -163,9 +163,16 @@ impl RecordedCluster {
         }
     }
 
-    /// Makes the disk of the next new member record its operations.
+    /// Makes the disk of the next new member record its operations. All nodes must be serving.
     pub fn record_next_join(&self, settings: RecordingSettings) {
-        self.0.target.supervisor.lock().recorded_join = Some(RecordedJoin { settings, files: None });
+        let supervisor = &self.0.target.supervisor;
+        let mut table = supervisor.lock();
+        table.recorded_join = Some(RecordedJoin { settings, files: None });
+
+        // A member change waits for nodes that are known to be ready, and no monitor has noticed that.
+        for &node in &self.0.layout.nodes {
+            supervisor.set_ready(&mut table, node);
+        }
     }
 
     /// Returns the files with which that member has started.
