@@ -117,7 +117,7 @@ impl ClientConfig {
         login: Option<&Login<'_>>,
     ) -> anyhow::Result<Self> {
         let mut table: Table = shipped.text().parse()?;
-        table.retain(|key, _| !["node", "role", "network", "path", "build"].contains(&key));
+        table.retain(|key, _| !["node", "role", "network", "path", "build", "membership"].contains(&key));
 
         // Tribunal cannot hold the syncs of containers. Larger projects may have observers, and Kafka's quorum is a setting.
         if table.remove("quorum").is_some() && nodes.services.len() == 3 && shipped.name != "kafka" {

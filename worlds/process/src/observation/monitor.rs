@@ -114,6 +114,11 @@ impl Monitor {
 
     pub(super) async fn etcd_status(&self, node: NodeId) -> Result<EtcdStatus, StatusError> {
         let channel = self.channels.get(&node).ok_or(StatusError::UnknownNode(node))?;
+        // etcd panics if this request arrives just after it has applied its own removal (its issue 21966).
+        let is_etcd = matches!(self.supervisor.layout.config.system, crate::system::System::Etcd(_));
+        if is_etcd && self.supervisor.lock().node(node).is_leaving {
+            return Err(StatusError::Leaving);
+        }
         status::fetch(channel.clone(), self.supervisor.layout.addresses.local_client(node)).await
     }
 

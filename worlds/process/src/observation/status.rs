@@ -82,6 +82,8 @@ impl EtcdStatus {
 pub(crate) enum StatusError {
     #[error("there is no {0}")]
     UnknownNode(NodeId),
+    #[error("its member is being removed")]
+    Leaving,
     #[error("no response within {STATUS_TIMEOUT:?}")]
     TimedOut,
     #[error("{}", .0.message())]

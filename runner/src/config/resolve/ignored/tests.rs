@@ -54,6 +54,9 @@ const ALWAYS_APPLIED_KEYS: &[(&str, &str)] = &[
         "send body headers.* ok role leader id term last commit applied digest",
     ),
     ("client.ready.", REQUEST_KEYS),
+    ("client.membership.add.", REQUEST_KEYS),
+    ("client.membership.remove.", REQUEST_KEYS),
+    ("client.membership.list.", REQUEST_KEYS),
     ("fault.*.", "start stop check about target during"),
     ("membership.", "add remove list join start_first"),
     (
