@@ -87,7 +87,7 @@ impl<'a> AdaptiveTiming<'a> {
     }
 
     /// Returns the part of a wait that this limit leaves.
-    fn shortened(&self, wait: Option<Duration>) -> Option<Duration> {
+    pub(super) fn shortened(&self, wait: Option<Duration>) -> Option<Duration> {
         let left = self.delay_max.saturating_sub(self.delay);
         wait.map(|wait| wait.min(left)).filter(|wait| !wait.is_zero())
     }

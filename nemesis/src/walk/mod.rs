@@ -136,6 +136,8 @@ pub struct WalkResult {
     pub has_diverged: bool,
     /// True if a connected follower has not caught up.
     pub has_stuck_follower: bool,
+    /// The [openings](plan::opening_names) of which it has made every move.
+    pub openings: BTreeSet<&'static str>,
     /// The latest moves, each with its start.
     pub moves: VecDeque<(Duration, Move)>,
 }

@@ -22,17 +22,30 @@ const STREAM: u64 = 9 << 32;
 pub(crate) const SHORT_RUSH: f64 = 0.1;
 
 /// The openings that every store gets.
-const OPENINGS: [Opening; 7] = [
-    Opening::MissedElection,
-    Opening::EmptyTerms,
-    Opening::SimultaneousTimeouts,
-    Opening::LateVotes,
-    Opening::WaitingCandidate,
-    Opening::LongAbsence,
-    Opening::Flicker,
+const OPENINGS: [(Opening, &str); 8] = [
+    (Opening::MissedElection, "missed election"),
+    (Opening::EmptyTerms, "empty terms"),
+    (Opening::SimultaneousTimeouts, "simultaneous timeouts"),
+    (Opening::LateVotes, "late votes"),
+    (Opening::WaitingCandidate, "waiting candidate"),
+    (Opening::LongAbsence, "long absence"),
+    (Opening::Flicker, "flicker"),
+    (Opening::PausedLeader, "paused leader"),
 ];
 
-#[derive(Clone, Copy, Debug)]
+/// Returns the names of the openings that every store gets. The others show as faults.
+pub fn opening_names() -> impl Iterator<Item = &'static str> {
+    OPENINGS.into_iter().map(|(_, name)| name)
+}
+
+/// The moves between two audits.
+pub(crate) struct Round {
+    pub moves: Vec<Move>,
+    /// The name of its opening, and the number of moves that belong to that.
+    pub opening: Option<(&'static str, usize)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
 enum Opening {
     None,
     MissedElection,
@@ -42,6 +55,7 @@ enum Opening {
     WaitingCandidate,
     LongAbsence,
     Flicker,
+    PausedLeader,
     MemberChange,
     HandOver,
     Wipe,
@@ -73,6 +87,8 @@ pub(crate) struct WalkPlan {
     /// The rounds depend only on the seed, so a repetition has the same ones under other leaders.
     rounds: ChaCha8Rng,
     openings: Vec<Opening>,
+    /// The number of times that all openings were drawn.
+    cycles: u32,
     repertoire: Repertoire,
     nodes: ChaCha8Rng,
     members: Vec<NodeId>,
@@ -94,6 +110,7 @@ impl WalkPlan {
             rounds: rng(STREAM),
             // A store with slow elections has time for few terms, and those under load find the most.
             openings: vec![Opening::None],
+            cycles: 0,
             nodes: rng(STREAM + 1),
             connected: members.clone(),
             shared: members[0],
@@ -103,7 +120,12 @@ impl WalkPlan {
         }
     }
 
-    pub fn next_round(&mut self) -> Vec<Move> {
+    /// Returns true if every opening was part of a round.
+    pub fn has_used_all_openings(&self) -> bool {
+        self.cycles > u32::from(!self.openings.is_empty())
+    }
+
+    pub fn next_round(&mut self) -> Round {
         // A short walk has few rounds, so the openings take turns.
         if self.openings.is_empty() {
             self.draw_openings();
@@ -124,6 +146,7 @@ impl WalkPlan {
                 until: Until::Time,
                 ..Move::new(Connect::All)
             }],
+            Some(Opening::PausedLeader) => paused_leader(),
             Some(Opening::MemberChange) => self.member_change(),
             Some(Opening::HandOver) => vec![operate(Operation::HandOver)],
             Some(Opening::Wipe) => vec![operate(Operation::Wipe)],
@@ -132,16 +155,20 @@ impl WalkPlan {
             Some(Opening::EmptyTerms) => (0..3).map(|_| self.empty_term()).collect(),
         };
 
+        let named = OPENINGS.into_iter().find(|(one, _)| Some(*one) == opening);
+        let named = named.map(|(_, name)| (name, moves.len()));
+
         // These do their harm at once. Further terms would only take time from the other openings.
         if let Some(
             Opening::WaitingCandidate
             | Opening::LongAbsence
             | Opening::Flicker
+            | Opening::PausedLeader
             | Opening::HandOver
             | Opening::ClaimedFault,
         ) = opening
         {
-            return moves;
+            return Round { moves, opening: named };
         }
 
         for _ in 0..self.rounds.random_range(2..=4) {
@@ -152,12 +179,13 @@ impl WalkPlan {
                 _ => moves.push(term),
             }
         }
-        moves
+        Round { moves, opening: named }
     }
 
     /// The user has declared or claimed the further ones, so a short walk must not miss them.
     fn draw_openings(&mut self) {
-        self.openings = OPENINGS.into();
+        self.cycles += 1;
+        self.openings = OPENINGS.map(|(opening, _)| opening).into();
         self.openings.shuffle(&mut self.rounds);
 
         let Repertoire {
@@ -440,6 +468,21 @@ fn staggered_cut() -> Move {
     }
 }
 
+/// A leader sleeps through a failover, and is still cut off when it wakes, so that no message corrects it.
+fn paused_leader() -> Vec<Move> {
+    let asleep = Move {
+        pauses: true,
+        linger: 0.3,
+        ..Move::new(Connect::WithoutLeader)
+    };
+    let awake = Move {
+        until: Until::Time,
+        linger: 0.5,
+        ..Move::new(Connect::Same)
+    };
+    vec![asleep, awake]
+}
+
 fn operate(operation: Operation) -> Move {
     Move {
         operation: Some(operation),
@@ -505,7 +548,7 @@ mod tests {
                 wipes: true,
                 claimed: vec![FaultKind::WallJump],
             };
-            let moves = Vec::from_iter((0..7).flat_map(|_| offering.next_round()));
+            let moves = Vec::from_iter((0..7).flat_map(|_| offering.next_round().moves));
             let has = |group| {
                 moves
                     .iter()
@@ -519,10 +562,22 @@ mod tests {
             );
 
             let mut plain = plan(seed, 3, &[]);
-            let moves = Vec::from_iter((0..20).flat_map(|_| plain.next_round()));
+            let moves = Vec::from_iter((0..20).flat_map(|_| plain.next_round().moves));
             assert!(moves.iter().all(|one| one.operation.is_none() && one.claimed.is_none()));
             assert!(moves.iter().any(|one| one.flicker > 0.0) && moves.iter().any(|one| one.is_staggered));
         }
+    }
+
+    #[test]
+    fn plan_knows_when_every_opening_has_had_its_turn() {
+        let mut plan = plan(1, 3, &[]);
+        let mut missing = Vec::from_iter(opening_names());
+        for _ in 0..20 {
+            assert_eq!(plan.has_used_all_openings(), missing.is_empty());
+            let opening = plan.next_round().opening;
+            missing.retain(|name| opening.is_none_or(|(used, _)| used != *name));
+        }
+        assert_eq!(missing, [""; 0]);
     }
 
     #[test]
@@ -540,7 +595,7 @@ mod tests {
         let rounds = |seed, leader| {
             let mut plan = plan(seed, 5, &[]);
             plan.advance(Connect::WithoutLeader, leader);
-            [plan.next_round(), plan.next_round()]
+            [plan.next_round().moves, plan.next_round().moves]
         };
         assert_eq!(rounds(1, None), rounds(1, Some(NodeId(3))));
         assert_ne!(rounds(1, None), rounds(2, None));

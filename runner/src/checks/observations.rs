@@ -132,6 +132,7 @@ pub(crate) struct Measurements {
     pub statuses: StatusLog,
     /// The latest moves of the walks, each with its time in the history.
     pub walk_moves: Vec<(u64, Move)>,
+    pub walk_openings: Vec<String>,
     /// The history of the set beside the registers of a walk.
     pub set_history: Option<Vec<Event>>,
 }

@@ -44,6 +44,9 @@ pub(crate) struct Course {
     /// True if it ended before its time, so that it had less chance to show a failure.
     pub is_cut_short: bool,
     pub has_final_restart: bool,
+    /// The openings that its walk has completed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub walk_openings: Vec<String>,
     pub exits: Vec<NodeExit>,
     pub exceptions: Vec<SurvivedException>,
 }

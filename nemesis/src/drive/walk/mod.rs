@@ -15,7 +15,7 @@ use self::faults::InnerFault;
 use super::{Driver, StepEnd};
 use crate::footprint::Footprint;
 use crate::target::{FaultError, NemesisRecorder, Target};
-use crate::walk::plan::{Connect, Move, Repertoire, SHORT_RUSH, Until, WalkPlan};
+use crate::walk::plan::{Connect, Move, Repertoire, Round, SHORT_RUSH, Until, WalkPlan};
 use crate::walk::{Load, NODES_MIN, Order, WalkLink, is_walk};
 
 /// Short, because a move that follows an acknowledgment must come before the next message or sync.
@@ -66,8 +66,14 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
 
         self.record_nemesis_event(number, NemesisAction::Start, &[], "");
+        let planned_end = self.planned_interval(number).1.min(self.end);
+
+        // On a slow store or a busy machine, the walk takes longer rather than leave out some kinds of moves.
+        let length = Some(planned_end.saturating_sub(self.now())).filter(|_| link.rules.moves.is_empty());
+        let extension = self.timing.as_ref().and_then(|timing| timing.shortened(length));
         let mut walker = Walker {
-            deadline: self.planned_interval(number).1.min(self.end),
+            planned_end,
+            deadline: planned_end + extension.unwrap_or_default(),
             failover_bound: link.rules.failover_bound.filter(|_| has_replicas),
             driver: self,
             link,
@@ -93,7 +99,6 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
 
         let obstacle = walker.describe_obstacle();
         let Walker {
-            deadline,
             next_step,
             proof,
             has_cut_network,
@@ -115,7 +120,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Driver<'_, '_, E, T, R> {
         }
         self.record_nemesis_event(number, NemesisAction::Stop, &[], "");
         self.set_outcome(number, Vec::new(), end, detail);
-        self.delay_schedule(self.now().saturating_sub(deadline));
+        self.delay_schedule(self.now().saturating_sub(planned_end));
         next_step
     }
 }
@@ -126,6 +131,8 @@ struct Walker<'w, 'a, 't, E, T, R> {
     /// The step of the walk, and the first one after it that has not started.
     number: u32,
     next_step: u32,
+    planned_end: Duration,
+    /// Later than the planned end until every opening has had its turn.
     deadline: Duration,
     failover_bound: Option<Duration>,
     members: Vec<NodeId>,
@@ -175,7 +182,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
         while !self.is_over() || !outdated.is_empty() && !self.is_stopped() {
             let is_upgrading = self.upgrade_next(&mut plan, &mut outdated).await;
             let written = Some(self.link.rules.moves.clone()).filter(|moves| !moves.is_empty());
-            for next in written.unwrap_or_else(|| plan.next_round()) {
+            let round = written.map_or_else(|| plan.next_round(), |moves| Round { moves, opening: None });
+            for (count, next) in (1..).zip(round.moves) {
                 // A majority that does not serve is audited before another move can help it.
                 let has_ended = if is_upgrading {
                     self.is_stopped()
@@ -185,6 +193,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
                 if has_ended || !self.make_move(&mut plan, &next).await {
                     break;
                 }
+                if let Some((name, _)) = round.opening.filter(|(_, moves)| *moves == count) {
+                    self.link.result().openings.insert(name);
+                }
+            }
+            if plan.has_used_all_openings() {
+                self.deadline = self.planned_end;
             }
             rounds += 1;
             self.audit(&mut plan, rounds % ROUNDS_PER_CATCH_UP == 0).await;

@@ -50,7 +50,8 @@ pub(super) fn resolve(spec: &mut RunSpec) -> anyhow::Result<()> {
         _ => Some(recovery.max(FAILOVER_WITHIN)),
     };
     let failover = failover.filter(|_| spec.cluster.nodes > 1);
-    let spare_time = spec.config.spare_time.filter(|_| spec.config.fault_timing.is_none());
+    let is_users_choice = spec.config.fault_timing.is_some() && !spec.config.is_part_of_search;
+    let spare_time = spec.config.spare_time.filter(|_| !is_users_choice);
     spec.nemesis.adaptive_timing = is_adaptive.then_some(TimingBounds {
         recovery,
         failover,

@@ -147,6 +147,7 @@ impl<'a, W: World> PhaseRunner<'a, W> {
             partial_partitions,
             set_history,
             walk_moves: self.moves_in_history_time(&walk),
+            walk_openings: walk.openings.iter().map(ToString::to_string).collect(),
             properties: Vec::from_iter(recall),
             missed_write: missed_write.flatten(),
             ..of_final_reads

@@ -72,6 +72,7 @@ pub(crate) fn evaluate_run(
         course: Course {
             is_cut_short: seen.is_cut_short,
             has_final_restart: measured.has_final_restart,
+            walk_openings: measured.walk_openings.clone(),
             exits: measured.exits.clone(),
             exceptions: Vec::new(),
         },
