@@ -1,5 +1,7 @@
 //! Describes a first request that has failed, and suggests the setting that is likely to be wrong.
 
+use std::time::Duration;
+
 use tribunal_history::{Cause, CauseCode, NodeId, Value};
 use tribunal_maelstrom::excerpt;
 use tribunal_reports::brief;
@@ -11,6 +13,13 @@ const ROUTE: &str = "it works through another node; if only the leader serves, s
                      and otherwise check that this node has joined the cluster";
 
 const LOGIN_WORDS: [&str; 5] = ["auth", "password", "denied", "credential", "user name"];
+
+/// The start timeout is divided by these for a response that stays the same: if it points to a mistake, and otherwise.
+const MISTAKE_DIVISOR: u32 = 9;
+const REJECTION_DIVISOR: u32 = 3;
+
+/// A file with a short start timeout has already said how long its store may take.
+const PATIENCE_MIN: Duration = Duration::from_secs(10);
 
 /// The error of a client that has never worked.
 #[derive(Debug, thiserror::Error)]
@@ -70,6 +79,33 @@ impl FailedRequest {
     pub fn has_own_advice(&self) -> bool {
         self.request.exchange.advice.is_some()
             || !matches!(self.problem, Problem::NoConnection(_) | Problem::Unsuccessful(_))
+    }
+
+    pub fn response_text(&self) -> &str {
+        match (&self.request.exchange.response, &self.problem) {
+            (Some(response), _) => response,
+            (None, Problem::NoConnection(cause) | Problem::Unsuccessful(cause)) => &cause.text,
+            (None, _) => "",
+        }
+    }
+
+    /// Returns the time for which the same response may be that of a store which is still starting.
+    pub fn patience(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> Duration {
+        let is_silence = |cause: &Cause| {
+            matches!(
+                cause.code,
+                CauseCode::Timeout | CauseCode::NotConnected | CauseCode::ConnectionLost
+            )
+        };
+        let divisor = match &self.problem {
+            Problem::NoConnection(_) => 1,
+            Problem::Unsuccessful(cause) if is_silence(cause) && self.request.exchange.response.is_none() => 1,
+            _ if works_elsewhere || self.has_own_advice() => MISTAKE_DIVISOR,
+            // A client program may report a silence of the store as its own error.
+            _ if settings.is_declared => REJECTION_DIVISOR,
+            _ => 1,
+        };
+        (settings.timeout / divisor).max(PATIENCE_MIN)
     }
 
     pub fn to_error(&self, settings: &FirstRequests<'_>, works_elsewhere: bool) -> SetupError {

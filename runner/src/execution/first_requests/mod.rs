@@ -2,6 +2,7 @@
 //!
 //! Through each node, one request at a time, a client reads a key that was never written, writes another one, and reads that.
 //! Requests are repeated until the start timeout, since a node that accepts connections may still be electing a leader.
+//! A response that never changes gets only a part of that time.
 //!
 //! They are part of the history. Only their form is examined here, so a wrong number is left to the checker. A response
 //! that is no value at all is recorded as a failure, because the client has not yet shown that it understands the store.
@@ -162,6 +163,7 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
         let began = clock.monotonic();
         let mut has_notified = false;
         let mut unusable_rounds = 0;
+        let mut unchanged = (None, Duration::ZERO);
 
         loop {
             self.send_round().await;
@@ -170,11 +172,26 @@ impl<E: Env, C: Client, R: Recorder> Trial<'_, '_, E, C, R> {
             };
 
             let waited = clock.monotonic().saturating_sub(began);
-            let error = failure.to_error(settings, works_elsewhere);
+            let mut error = failure.to_error(settings, works_elsewhere);
             let is_unusable = matches!(failure.problem, Problem::NotAValue(_) | Problem::NoVersion);
             unusable_rounds += u32::from(is_unusable && !self.is_pending(Step::Write));
             let is_hopeless = unusable_rounds >= UNUSABLE_ROUNDS_MAX || matches!(failure.problem, Problem::OldData(_));
             if is_hopeless || waited >= settings.timeout {
+                return Err(error);
+            }
+
+            let response = Some((
+                failure.request.node,
+                failure.response_text().to_owned(),
+                works_elsewhere,
+            ));
+            if unchanged.0 != response {
+                unchanged = (response, waited);
+            }
+            let patience = failure.patience(settings, works_elsewhere);
+            if waited.saturating_sub(unchanged.1) >= patience {
+                error.detail +=
+                    &format!(" (the same response for {patience:.0?}; to wait longer, raise `timeouts.start`)");
                 return Err(error);
             }
 
