@@ -167,6 +167,7 @@ impl From<&Plan> for Test {
                 extended_model: None,
                 liveness_bound: plan.liveness_bound,
                 stops_at_crash: plan.fail_fast,
+                outlasts_crashes: false,
                 ok_min: plan.ok_min,
             },
             record: RunRecord {

@@ -147,6 +147,8 @@ pub(crate) struct CheckSpec {
     pub liveness_bound: Duration,
     /// True if the run ends when a node crashes.
     pub stops_at_crash: bool,
+    /// True if the run looks for another failure, and goes on however many nodes crash.
+    pub outlasts_crashes: bool,
     /// Minimum number of successful operations.
     pub ok_min: u64,
 }

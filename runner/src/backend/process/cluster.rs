@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use anyhow::anyhow;
 use tribunal_history::{FaultKind, NodeId, jsonl};
@@ -137,6 +138,7 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
     };
 
     let mut has_announced_crash = false;
+    let mut last_had_majority = Duration::ZERO;
     let mut future = std::pin::pin!(future);
     loop {
         sample();
@@ -155,7 +157,24 @@ async fn monitor_cluster<T>(run: ActiveRun<'_>, cluster: Option<&Cluster>, futur
             run.stop.fetch_or(run.spec.checks.stops_at_crash, Ordering::SeqCst);
             run.progress.notice(&format!("VIOLATED: {exit}"));
         }
+
+        // Further faults would only add outages to the report. The grace lets a restart that is under way finish.
+        let now = run.recorder.elapsed();
+        if !has_announced_crash || !cluster.is_some_and(|cluster| has_crashed_majority(run, cluster)) {
+            last_had_majority = now;
+        } else if now.saturating_sub(last_had_majority) > run.spec.config.op_timeout() * 2
+            && !run.ends_workload.swap(true, Ordering::SeqCst)
+        {
+            run.progress.notice("ending the faults, since no majority is left");
+        }
     }
+}
+
+/// The next kill restarts a crashed node, so a store with one or two nodes has much to show after a crash.
+fn has_crashed_majority(run: ActiveRun<'_>, cluster: &Cluster) -> bool {
+    let voters = cluster.voters();
+    let crashed = voters.iter().filter(|node| run.recorder.has_exited(**node)).count();
+    voters.len() > 2 && crashed * 2 >= voters.len() && !run.spec.checks.outlasts_crashes
 }
 
 async fn run_phases(cluster: &Cluster, run: ActiveRun<'_>, seen: &mut Observations) -> Measurements {

@@ -173,6 +173,7 @@ pub(crate) fn resolve(
         },
         liveness_bound: config.liveness_bound.unwrap_or(DEFAULT_LIVENESS_BOUND),
         stops_at_crash: config.ends_at_crash || config.fail_fast && !request.selection.outlasts_crashes,
+        outlasts_crashes: request.selection.outlasts_crashes,
         ok_min: config.min_ok.unwrap_or((default_ok_min as u64).max(1)),
     };
 
