@@ -22,6 +22,7 @@ pub(crate) enum ToleranceAssumption {
     Corruption,
     DataLoss,
     ClockFaults,
+    WallJumps,
 }
 
 #[cfg(feature = "bundled")]
@@ -32,6 +33,7 @@ impl ToleranceAssumption {
             (FaultKind::SlowSync, _) => None,
             (FaultKind::BitRot, _) => Some(Self::Corruption),
             (FaultKind::LyingSync, _) | (_, "folder") => Some(Self::DataLoss),
+            (FaultKind::WallJump, _) => Some(Self::WallJumps),
             (_, "disk") => Some(Self::DiskErrors),
             (_, "clock") => Some(Self::ClockFaults),
             _ => None,
@@ -46,6 +48,7 @@ impl ToleranceAssumption {
             Self::Corruption => ("corruption", "flipped bits on a minority of the nodes"),
             Self::DataLoss => ("data_loss", "the loss of synced data on a minority of the nodes"),
             Self::ClockFaults => ("clock_faults", "clocks that drift or jump"),
+            Self::WallJumps => ("wall_jumps", "jumps of the wall clock"),
         }
     }
 }
@@ -183,6 +186,10 @@ impl SearchTable {
                     ToleranceAssumption::ClockFaults,
                     tolerates.clock_faults.unwrap_or(false),
                 ),
+                (
+                    ToleranceAssumption::WallJumps,
+                    tolerates.wall_jumps.or(tolerates.clock_faults).unwrap_or(false),
+                ),
             ];
             let unclaimed = claims.into_iter().filter(|(_, is_claimed)| !is_claimed);
             table.not_tolerated = unclaimed.map(|(assumption, _)| assumption).collect();
@@ -221,9 +228,12 @@ mod tests {
 
     #[test]
     fn only_power_failures_and_declared_damage_are_tolerated_by_default() {
-        use ToleranceAssumption::{ClockFaults, DataLoss, DiskErrors, PowerFailures};
+        use ToleranceAssumption::{ClockFaults, DataLoss, DiskErrors, PowerFailures, WallJumps};
         let table = parsed("vary = [\"size\"]").expect("valid");
-        assert_eq!(table.not_tolerated, [DiskErrors, DataLoss, ClockFaults].into());
+        assert_eq!(
+            table.not_tolerated,
+            [DiskErrors, DataLoss, ClockFaults, WallJumps].into()
+        );
         assert_eq!(table.options["size"], ["1"]);
         let table = parsed("tolerates = { power_failures = false, clock_faults = true }").expect("valid");
         assert_eq!(table.not_tolerated, [PowerFailures, DiskErrors, DataLoss].into());

@@ -92,6 +92,7 @@ built_in! {
     CrashTests: Coverage, "crash-tests", "A crash test was run";
     Tours: Coverage, "tours", "A tour was run";
     HeavyLoad: Coverage, "heavy-load", "A heavy load was tested";
+    Ingredients: Coverage, "ingredients", "Every move, trigger, setting and claim was tried";
 
     // `tribunal quorum` and `tribunal explore`
     MajorityRecall: Safety, "majority-recall", "Every majority has all acknowledged writes";

@@ -25,6 +25,9 @@ use crate::cli::values::positive_duration;
 /// Number of tests that `--list` prints.
 const LISTED: usize = 30;
 
+/// Number of tests that a short search has time for. `--list` says what these lack.
+const COVERING: usize = 8;
+
 /// Flags of `tribunal search`.
 #[derive(Clone, Debug, Args)]
 #[command(
@@ -51,7 +54,7 @@ pub struct SearchArgs {
     /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
     #[arg(long, value_parser = parse_shard, value_name = "I/N")]
     shard: Option<Shard>,
-    /// Print the first tests, but run nothing
+    /// Print the first tests and what they leave out, but run nothing
     #[arg(long)]
     list: bool,
     #[command(flatten)]
@@ -67,6 +70,9 @@ pub fn run(args: SearchArgs) -> CommandResult {
     if let Some(jobs) = args.jobs {
         search.set_jobs(jobs.into());
     }
+    if let Some(baseline) = args.results.baseline() {
+        search.continue_from(baseline).map_err(usage_error)?;
+    }
     let first = search
         .first_tests(if args.list { LISTED } else { 1 })
         .map_err(usage_error)?;
@@ -75,10 +81,11 @@ pub fn run(args: SearchArgs) -> CommandResult {
         for (strategy, command) in first {
             answer!("{strategy}: {}", visible(&command));
         }
+        let count = COVERING.div_ceil(shard.of as usize) + usize::from(shard.of > 1);
+        for gap in search.gaps_of_first_tests(count).map_err(usage_error)? {
+            status!("{}", visible(&gap));
+        }
         return Ok(0);
-    }
-    if let Some(baseline) = args.results.baseline() {
-        search.continue_from(baseline).map_err(usage_error)?;
     }
     let finish = FinishArgs::new(args.results, search.runs_dir().to_owned());
     let baseline = finish.load_baseline().map_err(usage_error)?;

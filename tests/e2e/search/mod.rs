@@ -1,6 +1,7 @@
 //! `tribunal search` on the reference store. `.ci/full/62-search` searches for each of its bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
+mod ingredients;
 mod redis;
 
 use std::fs;
@@ -17,12 +18,11 @@ fn flags_and_tolerated_faults_restrict_search_space() {
     let Some(dir) = copy_store("search.tolerates.power_failures = false") else {
         return;
     };
-    let list = |flags: &str| tribunal(dir.path(), 0, &format!("search --list --system store.toml{flags}"));
+    let list = |flags: &str| tribunal(dir.path(), 0, &format!("search -q --list --system store.toml{flags}"));
     let all = list(" --seed 7");
     assert_eq!(all, list(" --seed 7"));
     for wanted in [
-        "kill: ",
-        "partition: ",
+        "mixed: ",
         "scenarios: ",
         "stalls: ",
         "pile-ups: ",
@@ -47,19 +47,18 @@ fn flags_and_tolerated_faults_restrict_search_space() {
 }
 
 #[test]
-fn heavy_load_follows_first_walk_unless_flags_rule_it_out() {
+fn heavy_load_is_tried_early_unless_flags_rule_it_out() {
     let Some(dir) = copy_store("") else { return };
     let list = |flags: &str| tribunal(dir.path(), 0, &format!("search --list --seed 7 {flags}"));
     for (system, clients) in [("builtin", "--concurrency 100 "), ("store.toml", "--concurrency 24 ")] {
         let tests = list(&format!("--system {system}"));
-        let lines = Vec::from_iter(tests.lines());
-        assert!(lines[1].starts_with("majority-walk: "), "{tests}");
-        let third = lines[2];
-        assert!(third.starts_with("heavy-load: ") && third.contains(clients), "{tests}");
+        let heavy = tests.lines().take(8).find(|line| line.starts_with("heavy-load: "));
+        let heavy = heavy.expect(&tests);
+        assert!(heavy.contains(clients), "{tests}");
         // With the usual timeouts, the backlog of a slow store would look like a hang.
         assert!(
-            third.contains("--op-timeout 8s") && third.contains("--liveness-bound 1m"),
-            "{third}"
+            heavy.contains("--op-timeout 8s") && heavy.contains("--liveness-bound 1m"),
+            "{heavy}"
         );
         assert_eq!(tests.matches("heavy-load: ").count(), 1, "{tests}");
     }
@@ -91,7 +90,7 @@ fn excluding_kill_all_disables_full_cluster_restarts() {
     let Some(dir) = copy_store("nemesis.exclude = ['kill:all']") else {
         return;
     };
-    let all = tribunal(dir.path(), 0, "search --list --system store.toml --seed 7");
+    let all = tribunal(dir.path(), 0, "search -q --list --system store.toml --seed 7");
     for unwanted in ["--final-restart", "--trigger tour", "crash-test", "--bandwidth"] {
         assert!(!all.contains(unwanted), "{unwanted}\n{all}");
     }

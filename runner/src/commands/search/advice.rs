@@ -2,17 +2,20 @@
 
 use tribunal_history::campaign::SeenFailure;
 
-use super::draw::TestFeature;
-use super::feature_names::format_features_by_kind;
+use super::ingredient::{Ingredient, format_by_kind};
 use super::journal::SmallestTest;
 use crate::support::counted;
 
-pub(super) fn describe_smallest_test(smallest: &SmallestTest) -> Vec<String> {
+pub(super) fn describe_smallest_test(smallest: &SmallestTest, occurs_under_usual_load: bool) -> Vec<String> {
     let mut notes = vec![describe_origin(smallest)];
-    notes.extend(smallest.features.iter().filter_map(describe_assumption));
+    let needed = smallest
+        .features
+        .iter()
+        .filter(|one| **one != Ingredient::HeavyLoad || !occurs_under_usual_load);
+    notes.extend(needed.filter_map(describe_assumption));
 
     // A crash state that loses nothing may still depend on a power failure during its tour.
-    if notes.len() == 1 && !smallest.features.contains(&TestFeature::CrashTest) {
+    if notes.len() == 1 && !smallest.features.contains(&Ingredient::CrashTest) {
         notes.push("assumes: nothing about disks or clocks".to_owned());
     }
     notes
@@ -32,7 +35,7 @@ pub(super) fn acceptance_note(failure: &SeenFailure) -> String {
 }
 
 fn describe_origin(smallest: &SmallestTest) -> String {
-    if smallest.features.contains(&TestFeature::CrashTest) {
+    if smallest.features.contains(&Ingredient::CrashTest) {
         return match smallest.crash_state {
             Some(number) => format!(
                 "found by a crash test; to start that state again, run `tribunal rerun DIRECTORY/findings/{number} --trust`"
@@ -52,24 +55,24 @@ fn describe_origin(smallest: &SmallestTest) -> String {
     let needed = smallest
         .features
         .iter()
-        .filter(|feature| !matches!(feature, TestFeature::Assumes(_)));
-    let needed = format_features_by_kind(needed.map(|feature| (feature, String::new()))).join("; ");
+        .filter(|feature| !matches!(feature, Ingredient::Assumes(_)));
+    let needed = format_by_kind(needed.map(|feature| (feature, String::new()))).join("; ");
     format!("smallest test ({needed}): {rate}")
 }
 
-fn describe_assumption(feature: &TestFeature) -> Option<String> {
+fn describe_assumption(feature: &Ingredient) -> Option<String> {
     match feature {
-        TestFeature::Assumes(assumption) => {
+        Ingredient::Assumes(assumption) => {
             let (key, what) = assumption.key_and_description();
             Some(format!(
                 "assumes: the store tolerates {what}; if not, set `tolerates.{key} = false` in the `[search]` table of its system file"
             ))
         }
-        TestFeature::PosixState => Some(
+        Ingredient::PosixState => Some(
             "assumes: a file system with weaker guarantees than ext4 and XFS; if yours is one of these, use `--filesystem ext4`"
                 .to_owned(),
         ),
-        TestFeature::HeavyLoad => {
+        Ingredient::HeavyLoad => {
             Some("assumes: the store tolerates a heavy load; if not, limit it with `--concurrency`".to_owned())
         }
         _ => None,

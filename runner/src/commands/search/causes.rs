@@ -75,6 +75,10 @@ impl<'a> FailureOccurrence<'a> {
         self.workload.is_none() || self.faults.contains("kill")
     }
 
+    pub fn may_need_disk_fault(&self) -> bool {
+        self.faults.contains("disk")
+    }
+
     pub fn is_stale_read(&self) -> bool {
         self.anomaly() == AnomalyClass::StaleRead.name()
     }

@@ -1,30 +1,37 @@
-//! Makes one test from a seed, and describes it by its features.
+//! Draws the settings of one test. Each choice prefers the ingredients that add the most to the coverage.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use itertools::Itertools as _;
-use rand::seq::IndexedRandom as _;
-use rand::{RngExt as _, SeedableRng as _};
+use rand::RngExt as _;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
 use rand_chacha::ChaCha8Rng;
-use serde::{Deserialize, Serialize};
+use tribunal_history::FaultKind;
 use tribunal_nemesis::walk;
 use tribunal_world_process::DiskMode;
 
 use super::aimed_trigger;
+use super::coverage::Coverage;
+use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
-use super::requirements::ExercisedFeatureCounts;
-use super::space::{CRASH_TEST_TIME_MIN, FaultChoice, SearchSpace};
-use crate::backend::Test;
-use crate::config::capabilities::Defaults;
-use crate::config::resolve::{CallerOptions, partial_partitions};
+use super::space::{FaultChoice, SearchSpace};
+use super::test::TestSettings;
+use crate::config::RunConfig;
+use crate::config::nemesis::trigger::TOUR;
+use crate::config::resolve::{needs_volatile_disk, partial_partitions};
 use crate::config::search_table::ToleranceAssumption;
 use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
-use crate::config::variation::with_options;
-use crate::config::{Registry, RunConfig};
 
-/// Length of a test in which each of the default faults has a turn.
+/// Length of a walk, and of a test with pile-ups.
 const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
+
+/// The first walk finds most bugs, so it gets more time.
+const FIRST_WALK_TIME_LIMIT: Duration = Duration::from_secs(38);
+
+/// Largest number of faults in a test that covers new ones, the time for each, and the time before and after them.
+const NEW_FAULTS_MAX: usize = 15;
+const TIME_PER_FAULT: Duration = Duration::from_secs(2);
+const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(4);
 
 /// Length of a crash test of a cluster: one tour, and four times as long for its states.
 const CRASH_TEST_TIME_LIMIT: Duration = Duration::from_secs(90);
@@ -38,79 +45,62 @@ const TRIGGERED_OK_MIN: u64 = 40;
 /// etcd's default election timeout. Runs usually have a shorter one.
 const ETCD_ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Something that a test has or lacks. The search reports which features it tried, and which ones a failure needs.
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-pub(crate) enum TestFeature {
-    Workload(String),
-    Fault(String),
-    FinalRestart,
-    CrashTest,
-    /// A crash state that level `ext4` does not allow. Only the example of a failure has it.
-    PosixState,
-    HeavyLoad,
-    Trigger(String),
-    /// A setting of the system, as `NAME=VALUE`.
-    Setting(String),
-    Assumes(ToleranceAssumption),
+const POWER_FAILURES: Ingredient = Ingredient::Assumes(ToleranceAssumption::PowerFailures);
+
+/// What a draw aims at.
+#[derive(Clone, Copy)]
+pub(super) struct Aim<'a> {
+    pub coverage: &'a Coverage,
+    /// The groups of ingredients that the test should go without.
+    pub avoided: &'a Ingredients,
 }
 
-/// The settings of a test, with the options of its system apart, so that each can be removed.
-#[derive(Clone, Debug)]
-pub(super) struct TestSettings {
-    pub config: RunConfig,
-    /// Each as `NAME=VALUE`.
-    pub options: Vec<String>,
-}
-
-/// Returns the workload among the features of a test.
-pub(super) fn workload_of(features: &BTreeSet<TestFeature>) -> &str {
-    match features.first() {
-        Some(TestFeature::Workload(name)) => name,
-        _ => "",
-    }
-}
-
-/// A test of the search.
-#[derive(Clone)]
-pub(super) struct DrawnTest {
-    /// The index of its strategy.
-    pub case: usize,
-    pub settings: TestSettings,
-    pub test: Test,
-    pub features: BTreeSet<TestFeature>,
+/// One test while it is drawn. Settings that the user has made stay as they are.
+struct Draw<'a> {
+    space: &'a SearchSpace,
+    aim: Aim<'a>,
+    rng: &'a mut ChaCha8Rng,
+    config: RunConfig,
+    options: Vec<String>,
+    chosen: Ingredients,
 }
 
 impl SearchSpace {
-    /// Draws the settings of a test. Those that the user has set stay as they are.
-    pub fn draw(&self, case: usize, seed: u64) -> TestSettings {
-        let rng = &mut ChaCha8Rng::seed_from_u64(seed);
-        rng.set_stream(case as u64);
-        let choice = &self.strategies[case].faults;
-        let mut config = self.plain_config(case, seed);
+    /// Returns the settings of a test, and the ingredients that they were chosen for.
+    pub fn draw(&self, case: usize, seed: u64, aim: Aim<'_>, rng: &mut ChaCha8Rng) -> (TestSettings, Ingredients) {
+        let strategy = &self.strategies[case];
+        let mut draw = Draw {
+            space: self,
+            aim,
+            rng,
+            config: self.plain_config(case, seed),
+            options: Vec::new(),
+            chosen: strategy.faults.ingredients(),
+        };
 
-        // The choices that matter most take turns, so that a short search reaches each of them.
-        let round = seed / self.shards;
-        let turn = (round + case as u64) % self.workloads.len() as u64;
-        let is_usual = rng.random_bool(choice.usual_workload_chance());
-        config.workload = Some(self.workloads[if is_usual { 0 } else { turn as usize }].clone());
-        match choice {
-            FaultChoice::CrashTest => return self.draw_crash_test(config, round),
-            FaultChoice::SlowLinks => return self.draw_slow_links(config, rng),
-            FaultChoice::PartialPartitions => return self.draw_partial_partitions(config, rng),
-            FaultChoice::Walk => return self.draw_walk(config, seed % super::SEEDS / self.shards, rng),
-            FaultChoice::PileUps => return self.draw_pile_ups(config, rng),
-            FaultChoice::HeavyLoad(load) => return self.draw_heavy_load(config, *load, rng),
-            _ => {}
+        match &strategy.faults {
+            FaultChoice::CrashTest => draw.crash_test(),
+            FaultChoice::SlowLinks => draw.slow_links(),
+            FaultChoice::PartialPartitions => draw.partial_partitions(),
+            FaultChoice::Walk => draw.walk(),
+            FaultChoice::PileUps => draw.pile_ups(),
+            FaultChoice::HeavyLoad(load) => draw.heavy_load(*load),
+            FaultChoice::Mixed if draw.due_faults().next().is_some() => draw.new_faults(),
+            choice => {
+                draw.random_test(choice);
+                if self.base.time_limit.is_none() {
+                    draw.config.time_limit = draw.config.time_limit.max(Some(strategy.time_limit_min));
+                }
+            }
         }
 
-        self.draw_faults(&mut config, choice, round, rng);
-        if self.base.time_limit.is_none() {
-            config.time_limit = config.time_limit.max(Some(self.strategies[case].time_limit_min));
-        }
-        self.draw_load(&mut config, choice, rng);
-        let options = self.draw_cluster(&mut config, choice, rng);
-        TestSettings { config, options }
+        let Draw {
+            config,
+            options,
+            chosen,
+            ..
+        } = draw;
+        (TestSettings { config, options }, chosen)
     }
 
     pub fn plain_config(&self, case: usize, seed: u64) -> RunConfig {
@@ -123,253 +113,254 @@ impl SearchSpace {
             fail_fast: !is_crash_test || given.fail_fast,
             no_sensitivity: true,
             is_part_of_search: true,
+            quorum: None,
             ..given.with_seed(seed).with_limits(given.limits())
         }
     }
+}
 
+impl<'a> Draw<'a> {
     /// A crash test varies the system's settings on its own, for each tour.
-    fn draw_crash_test(&self, mut config: RunConfig, round: u64) -> TestSettings {
+    fn crash_test(&mut self) {
+        self.workload(1.0);
+
         // Replicas hide what one node loses, and one node recovers many times faster.
-        let may_be_alone = self.base.nodes.is_none() && (self.takes_etcd_flags || self.table.nodes.contains(&1));
-        if may_be_alone && round % 4 == 2 && !self.forbidden.contains(&ToleranceAssumption::PowerFailures) {
-            config.nodes = Some(1);
+        let space = self.space;
+        let may_be_alone = space.sizes.contains(&1) && !space.forbidden.contains(&ToleranceAssumption::PowerFailures);
+        let coverage = self.aim.coverage;
+        let is_first_alone = !coverage.has_pair(&Ingredient::CrashTest, &Ingredient::size(1));
+        if may_be_alone && coverage.has(&Ingredient::CrashTest) && (is_first_alone || self.rng.random_bool(0.25)) {
+            self.config.nodes = Some(1);
         }
+
+        let config = &mut self.config;
         if config.nodes == Some(1) {
             config.filesystem.get_or_insert_with(|| "ext4".to_owned());
-            config.time_limit.get_or_insert(CRASH_TEST_TIME_MIN);
+            config.time_limit.get_or_insert(CRASH_TEST_TIME_LIMIT / 3);
         }
         config.time_limit.get_or_insert(CRASH_TEST_TIME_LIMIT);
-        TestSettings {
-            config,
-            options: Vec::new(),
-        }
     }
 
     /// The largest value takes one or two seconds to transmit, which is longer than most fixed deadlines.
-    fn draw_slow_links(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
-        let bandwidth = u64::from(self.value_bytes_max) / pick(rng, &[1, 2]);
-        config.bandwidth = Some(bandwidth.max(32 << 10));
-        config.nemesis = Some("none".to_owned());
-        if self.varies_disk {
-            config.disk = Some(DiskMode::Real.name().to_owned());
-        }
-        TestSettings {
-            config,
-            options: Vec::new(),
-        }
+    fn slow_links(&mut self) {
+        self.workload(1.0);
+        let bandwidth = u64::from(self.space.value_bytes_max) / pick(self.rng, &[1, 2]);
+        self.config.bandwidth = Some(bandwidth.max(32 << 10));
+        self.config.nemesis = Some("none".to_owned());
+        self.set_disk(false);
     }
 
-    fn draw_partial_partitions(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
-        config.partial_partitions = true;
-        config.nemesis = Some("none".to_owned());
-        config.time_limit.get_or_insert(partial_partitions::DEFAULT_TIME_LIMIT);
-        if !self.table.nodes.is_empty() {
-            config.nodes = config
-                .nodes
-                .or(Some(pick(rng, &self.table.nodes)).filter(|nodes| *nodes >= 3));
-        }
-        if self.varies_disk {
-            config.disk = Some(DiskMode::Real.name().to_owned());
-        }
-        TestSettings {
-            config,
-            options: Vec::new(),
-        }
+    fn partial_partitions(&mut self) {
+        self.workload(1.0);
+        self.size(3, 0.5);
+        self.config.partial_partitions = true;
+        self.config.nemesis = Some("none".to_owned());
+        self.config
+            .time_limit
+            .get_or_insert(partial_partitions::DEFAULT_TIME_LIMIT);
+        self.set_disk(false);
     }
 
     /// The default timing lets a successor take over, and with so few keys it overwrites all of them.
-    fn draw_pile_ups(&self, mut config: RunConfig, rng: &mut ChaCha8Rng) -> TestSettings {
-        config.nemesis = Some("pause".to_owned());
-        config.keys.get_or_insert(2);
-        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
-        if self.adapts_timing && config.nemesis_interval.is_none() {
-            config.fault_timing = Some(FaultTiming::Adaptive);
-        }
-        if self.varies_disk {
-            config.disk = Some(DiskMode::Real.name().to_owned());
-        }
-
-        let options = self.draw_settings(&mut config, 0.3, rng);
-        TestSettings { config, options }
+    fn pile_ups(&mut self) {
+        self.workload(1.0);
+        self.set_faults(vec!["pause".to_owned()]);
+        self.config.keys.get_or_insert(2);
+        self.config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
+        self.adapt_timing();
+        self.set_disk(false);
+        self.settings(0.3);
     }
 
     /// Three nodes have the most elections for their CPU time, but some bugs need five.
-    fn draw_walk(&self, mut config: RunConfig, round: u64, rng: &mut ChaCha8Rng) -> TestSettings {
-        let count = pick(rng, &[0, 1, 2]);
-        let maintenance = self.maintenance.sample(rng, count).map(String::as_str);
-        config.nemesis = Some(fault_list([walk::NAME].into_iter().chain(maintenance)));
-        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
-        config.final_restart |= self.survives_restart;
-        if self.adapts_timing {
-            config.fault_timing = Some(FaultTiming::Adaptive);
-        }
-        if self.varies_disk {
-            // Nodes restart faster on the real disk.
-            let loses_power = !self.forbidden.contains(&ToleranceAssumption::PowerFailures) && round % 2 == 1;
-            let disk = if loses_power {
-                DiskMode::Volatile
-            } else {
-                DiskMode::Real
-            };
-            config.disk = Some(disk.name().to_owned());
-        }
-        config.probes_usual_quorum = round % 4 == 3;
-        if round.is_multiple_of(4) {
-            let largest = self.table.nodes.iter().copied().max();
-            config.nodes = config.nodes.or(largest).or(self.takes_etcd_flags.then_some(5));
-        }
+    fn walk(&mut self) {
+        let space = self.space;
+        let is_first = !self.aim.coverage.has(&Ingredient::Fault(walk::NAME.to_owned()));
 
-        // A short search has few walks, so the first has the default options, and the next take their values in turns.
-        let mut options = self.draw_cluster_for_tour(&mut config, rng);
-        let in_turn = |(name, values): (&String, &Vec<String>)| {
-            let value = values.iter().rev().nth(round.checked_sub(2)? as usize)?;
-            Some(format!("{name}={value}"))
-        };
-        let turns = Vec::from_iter(self.table.options.iter().filter_map(in_turn));
-        if round == 1 || !turns.is_empty() {
-            options = turns;
+        // Only the usual workload has clients that do not wait for each other, so it gets most walks.
+        let is_usual = self.rng.random_bool(0.8) || space.workloads.iter().any(|name| self.is_due_workload(name));
+        self.workload(if is_usual { 1.0 } else { 0.0 });
+
+        let mut faults = self.maintenance(&[0, 1, 2]);
+        faults.insert(0, walk::NAME.to_owned());
+        self.set_faults(faults);
+        self.config.time_limit.get_or_insert(if is_first {
+            FIRST_WALK_TIME_LIMIT
+        } else {
+            BROAD_TIME_LIMIT
+        });
+        self.config.final_restart |= space.survives_restart;
+        self.adapt_timing();
+
+        // Nodes restart faster on the real disk.
+        let loses_power = self.loses_power(0.5);
+        self.set_disk(loses_power);
+        self.frequent_snapshots();
+
+        // The first walk tests the system as its file describes it.
+        if !is_first {
+            self.size(walk::NODES_MIN, 0.25);
+            self.settings(0.75);
         }
-        TestSettings { config, options }
+        self.exclude_avoided_faults();
+        if !space.has_mixed_tests() || space.base.quorum.is_some() {
+            self.probe_quorum();
+        }
     }
 
     /// Faults and the volatile disk would lower the throughput. The final restart shows what has not reached the files.
-    fn draw_heavy_load(&self, mut config: RunConfig, load: HeavyLoad, rng: &mut ChaCha8Rng) -> TestSettings {
-        load.apply_to(&mut config);
-        config.nemesis = Some("none".to_owned());
-        config.final_restart |= self.survives_restart;
-        config.time_limit.get_or_insert(HEAVY_LOAD_TIME_LIMIT);
-        if self.varies_disk {
-            config.disk = Some(DiskMode::Real.name().to_owned());
-        }
-
-        let options = self.draw_settings(&mut config, 0.3, rng);
-        TestSettings { config, options }
+    fn heavy_load(&mut self, load: HeavyLoad) {
+        self.workload(1.0);
+        load.apply_to(&mut self.config);
+        self.config.nemesis = Some("none".to_owned());
+        self.config.final_restart |= self.space.survives_restart;
+        self.config.time_limit.get_or_insert(HEAVY_LOAD_TIME_LIMIT);
+        self.set_disk(false);
+        self.settings(0.3);
     }
 
-    /// Returns a test with the faults and the workload that a pass still needs. The first one is like a default run.
-    pub fn coverage_test_settings(&self, case: usize, seed: u64, exercised: &ExercisedFeatureCounts) -> TestSettings {
-        let mut faults = BTreeSet::from_iter(self.usual_faults.iter().filter(|_| exercised.is_empty()));
-        for names in self.required.missing_faults(exercised).into_values() {
-            let mut possible = names.iter().filter(|name| self.faults.contains(name));
-            let usual = possible
-                .clone()
-                .filter(|name| Defaults::default().nemesis.split(',').contains(name.as_str()))
-                .collect_vec();
-            faults.extend(possible.next().filter(|_| usual.is_empty()));
-            faults.extend(usual);
-        }
+    /// Gives one turn to each of many faults that have not taken effect yet, under the usual load.
+    fn new_faults(&mut self) {
+        let space = self.space;
+        let fitting = space.base.time_limit.map_or(usize::MAX, |limit| {
+            limit
+                .saturating_sub(TIME_WITHOUT_FAULTS)
+                .div_duration_f64(TIME_PER_FAULT) as usize
+        });
 
-        let mut config = self.plain_config(case, seed);
-        let missing = self.required.missing_workloads(exercised);
-        config.workload = missing.first().copied().or(self.workloads.first()).cloned();
-        config.time_limit.get_or_insert(BROAD_TIME_LIMIT);
-        if self.varies_disk {
-            let may_lose_power = !self.forbidden.contains(&ToleranceAssumption::PowerFailures);
-            let needs_disk = faults.iter().any(|name| *name == "kill" || needs_volatile_disk(name));
-            let disk = if may_lose_power && needs_disk {
-                DiskMode::Volatile
-            } else {
-                DiskMode::Real
-            };
-            config.disk = Some(disk.name().to_owned());
+        // Damage rules out the final restart, and a member change the probes of the quorum, so those come last.
+        let mut due = self.due_faults().collect_vec();
+        due.shuffle(self.rng);
+        due.sort_by_key(|name| {
+            let is_new = self.aim.coverage.is_new(&Ingredient::Fault((*name).clone()));
+            (!is_new, !space.usual_faults.contains(name), is_invasive(name))
+        });
+        due.truncate(fitting.clamp(1, NEW_FAULTS_MAX));
+        let mut faults = due.into_iter().cloned().collect_vec();
+
+        let probes = self.is_due(&Ingredient::Quorum) && !space.quorum_workloads.is_empty();
+        if probes && !faults.iter().all(|name| is_invasive(name)) {
+            faults.retain(|name| !is_invasive(name));
         }
-        config.final_restart |= self.survives_restart;
-        config.probes_usual_quorum = self.base.nemesis.is_none();
-        config.nemesis = Some(fault_list(faults.into_iter()));
-        TestSettings {
-            config,
-            options: Vec::new(),
+        let is_first = !space
+            .workloads
+            .iter()
+            .any(|name| self.aim.coverage.has(&Ingredient::Workload(name.clone())));
+        self.workload_among(if is_first { 1.0 } else { 0.0 }, |name| {
+            !probes || space.quorum_workloads.contains(name)
+        });
+
+        // Kills expose what the other faults have left on the disks.
+        let may_kill = !self.aim.avoided.contains(&Ingredient::Fault("kill".to_owned())) && fitting > faults.len();
+        faults.extend(space.faults.iter().find(|name| *name == "kill" && may_kill).cloned());
+
+        // Members change in a cycle of their own, which must get as far as a removal.
+        let turns_min = match faults.iter().any(|name| changes_members(name)) {
+            true => NEW_FAULTS_MAX,
+            false if is_first => 10,
+            false => 5,
+        };
+        let turns = faults.len().max(turns_min) as u32;
+        self.config
+            .time_limit
+            .get_or_insert(TIME_WITHOUT_FAULTS + TIME_PER_FAULT * turns);
+        self.config.final_restart |= space.survives_restart;
+        self.adapt_timing();
+        self.disk_for(&faults, 1.0);
+        self.set_faults(faults);
+
+        if !is_first {
+            self.settings(0.0);
+        }
+        self.probe_quorum();
+    }
+
+    fn random_test(&mut self, choice: &FaultChoice) {
+        self.workload(choice.usual_workload_chance());
+        self.random_faults(choice);
+        self.load(choice);
+        self.cluster(choice);
+        if matches!(choice, FaultChoice::Mixed) || !self.space.has_mixed_tests() {
+            self.probe_quorum();
         }
     }
 
-    fn draw_faults(&self, config: &mut RunConfig, choice: &FaultChoice, round: u64, rng: &mut ChaCha8Rng) {
-        let mut faults: Vec<String> = match choice {
-            FaultChoice::Subset(faults) => {
-                let count = pick(rng, &[1, 1, 1, 2, 3]);
-                faults.sample(rng, count).cloned().collect()
-            }
+    fn random_faults(&mut self, choice: &FaultChoice) {
+        let space = self.space;
+        let mut faults = match choice {
             FaultChoice::Mixed => {
-                // Every mix has a fault that can depose a leader, since the milder ones find little without it.
-                let core = self
-                    .faults
-                    .iter()
-                    .filter(|name| ["kill", "pause", "isolate"].contains(&name.as_str()));
-                let core = core.cloned().collect_vec();
-                let count = pick(rng, &[1, 1, 2, 3]);
-                let others = self.faults.sample(rng, count).cloned().collect_vec();
-                config.overlap = config.overlap.or(pick(rng, &[None, Some(2), Some(2), Some(3)]));
-                core.choose(rng).cloned().into_iter().chain(others).collect()
+                // The milder faults find little without one that can depose a leader.
+                let mut faults = Vec::from_iter(self.rng.random_bool(0.7).then(|| self.core_fault()).flatten());
+                for _ in 0..pick(self.rng, &[0, 1, 1, 2, 3]).max(1 - faults.len()) {
+                    faults.extend(self.choose(&space.faults, |name| Ingredient::Fault(name.clone())));
+                }
+                if faults.len() > 1 {
+                    self.config.overlap = self.config.overlap.or(pick(self.rng, &[None, None, Some(2), Some(3)]));
+                }
+                faults
             }
-            FaultChoice::CrashPoints
-            | FaultChoice::Tour { .. }
-            | FaultChoice::CrashTest
-            | FaultChoice::SlowLinks
-            | FaultChoice::PartialPartitions
-            | FaultChoice::HeavyLoad(_)
-            | FaultChoice::Walk
-            | FaultChoice::PileUps => {
-                config
+            FaultChoice::OneTrigger => {
+                let round = self.config.seed.unwrap_or_default() / space.shards;
+                let aimed = aimed_trigger::draw(&space.faults, space.knows_leader, round, self.rng);
+                self.config.trigger = vec![aimed.trigger];
+                let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
+                self.config
+                    .nemesis_interval
+                    .get_or_insert(Duration::from_millis(interval));
+                aimed.provoked_by.into_iter().collect()
+            }
+            FaultChoice::Fixed(list) => vec![list.clone()],
+            _ => {
+                self.config
                     .trigger
                     .extend(choice.triggers().iter().copied().map(str::to_owned));
                 Vec::new()
             }
-            FaultChoice::OneTrigger => {
-                let aimed = aimed_trigger::draw(&self.faults, self.knows_leader, round, rng);
-                config.trigger = vec![aimed.trigger];
-                let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
-                config.nemesis_interval.get_or_insert(Duration::from_millis(interval));
-                aimed.provoked_by.into_iter().collect()
-            }
-            FaultChoice::Fixed(list) => vec![list.clone()],
         };
-        let is_scheduled = matches!(choice, FaultChoice::Subset(_) | FaultChoice::Mixed);
-        if !matches!(choice, FaultChoice::Fixed(_) | FaultChoice::Tour { .. }) && rng.random_bool(0.5) {
-            let count = pick(rng, &[1, 2, 3]);
-            faults.extend(self.maintenance.sample(rng, count).cloned());
+        if !matches!(choice, FaultChoice::Fixed(_) | FaultChoice::Tour { .. }) {
+            faults.extend(self.maintenance(&[0, 0, 0, 1, 2, 3]));
         }
-        if config.trigger != self.base.trigger {
+        if self.config.trigger != space.base.trigger {
             // Triggers rest while a run is short of operations, and faults matter more here than one test's coverage.
-            config.min_ok.get_or_insert(TRIGGERED_OK_MIN);
+            self.config.min_ok.get_or_insert(TRIGGERED_OK_MIN);
         }
+
+        let is_scheduled = matches!(choice, FaultChoice::Mixed);
         if is_scheduled {
-            let interval = pick(rng, &[None, Some(400), Some(700), Some(1_500), Some(3_000)]);
-            config.nemesis_interval = config.nemesis_interval.or(interval.map(Duration::from_millis));
-            if self.adapts_timing && config.nemesis_interval.is_none() {
-                // Some faults then last until the store has failed over, however long that takes.
-                config.fault_timing = Some(FaultTiming::Adaptive);
-            }
-            if config.exclude.is_empty() && self.knows_leader && rng.random_bool(0.1) {
+            let interval = pick(self.rng, &[None, Some(400), Some(700), Some(1_500), Some(3_000)]);
+            self.config.nemesis_interval = self.config.nemesis_interval.or(interval.map(Duration::from_millis));
+            self.adapt_timing();
+            if self.config.exclude.is_empty() && space.knows_leader && self.rng.random_bool(0.1) {
                 // Followers then fall far behind one leader, which a failover would hide.
-                config.exclude = vec!["leader".to_owned()];
+                self.config.exclude = vec!["leader".to_owned()];
             }
         }
         let seconds = match choice {
             // A scenario takes up to 15 s, and the last one is cut off.
-            FaultChoice::CrashPoints | FaultChoice::Tour { .. } => pick(rng, &[24, 32]),
-            _ if is_scheduled && config.nemesis_interval.is_some() => pick(rng, &[8, 12, 16]),
-            _ => pick(rng, &[12, 20]),
+            FaultChoice::CrashPoints | FaultChoice::Tour { .. } => pick(self.rng, &[24, 32]),
+            _ if is_scheduled && self.config.nemesis_interval.is_some() => pick(self.rng, &[8, 12, 16]),
+            _ => pick(self.rng, &[12, 20]),
         };
-        config.time_limit.get_or_insert(Duration::from_secs(seconds));
+        self.config.time_limit.get_or_insert(Duration::from_secs(seconds));
 
         // A few tests do without the restart, since it repairs stale replicas before the final reads.
-        config.final_restart |= self.survives_restart && rng.random_bool(0.85);
-        let may_kill = !config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
-        if self.varies_disk {
-            let is_volatile =
-                !self.forbidden.contains(&ToleranceAssumption::PowerFailures) && may_kill && rng.random_bool(0.85);
-            let needs_volatile = faults.iter().any(|name| needs_volatile_disk(name));
-            let disk = if is_volatile || needs_volatile {
-                DiskMode::Volatile
-            } else {
-                DiskMode::Real
-            };
-            config.disk = Some(disk.name().to_owned());
+        self.config.final_restart |= space.survives_restart && self.rng.random_bool(0.85);
+
+        // If every test follows one sequence, the faults of the search are those of that sequence.
+        let is_only_sequence = matches!(choice, FaultChoice::Fixed(_)) && !space.has_mixed_tests();
+        self.disk_for(if is_only_sequence { &space.faults } else { &faults }, 0.85);
+        match choice {
+            FaultChoice::Fixed(list) => self.config.nemesis = Some(list.clone()),
+            _ => self.set_faults(faults),
         }
-        config.nemesis = Some(fault_list(faults.into_iter().sorted().dedup()));
+        if matches!(choice, FaultChoice::Tour { .. }) {
+            self.exclude_avoided_faults();
+        }
     }
 
-    fn draw_load(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) {
-        let (many, fast) = if self.uses_etcd_api { (8, 1_000.0) } else { (3, 600.0) };
+    fn load(&mut self, choice: &FaultChoice) {
+        let Self { space, config, rng, .. } = self;
+        let (many, fast) = if space.uses_etcd_api { (8, 1_000.0) } else { (3, 600.0) };
         let mut keys = pick(rng, &[Some(1), Some(3), None, None, Some(100)]);
         let mut per_node = pick(rng, &[Some(1), None, None, Some(many)]);
         // Requests cost most of the CPU time, so low rates leave room for more clusters.
@@ -394,188 +385,226 @@ impl SearchSpace {
         config.rate = config.rate.or(rate);
         config.read_share = config.read_share.or(read_share);
         config.load = config.load.or(pick(rng, &[None, None, Some(LoadShape::Bursts)]));
-        if self.uses_etcd_api && config.workload.as_deref() == Some("register") {
+        if space.uses_etcd_api && config.workload.as_deref() == Some("register") {
             config.value_bytes = config.value_bytes.or(pick(rng, &[None, None, Some(512), Some(16_384)]));
             config.delete_share = config.delete_share.or(pick(rng, &[None, None, Some(0.3)]));
         }
     }
 
-    /// Draws the size and the settings of the cluster, and returns the options of its system file.
-    fn draw_cluster(&self, config: &mut RunConfig, choice: &FaultChoice, rng: &mut ChaCha8Rng) -> Vec<String> {
+    /// Draws the size and the settings of the cluster.
+    fn cluster(&mut self, choice: &FaultChoice) {
         if let FaultChoice::Tour { .. } = choice {
-            return self.draw_cluster_for_tour(config, rng);
+            self.frequent_snapshots();
+            return self.settings(0.75);
         }
-        config.nodes = config.nodes.or(self.table.nodes.choose(rng).copied());
-        if self.takes_etcd_flags {
-            config.nodes = config.nodes.or(pick(rng, &[Some(1), None, None, None, None, Some(5)]));
+
+        // Sequences name their nodes, and most faults need peers.
+        let needs_peers = matches!(choice, FaultChoice::Fixed(_)) || self.chosen.iter().any(needs_peers);
+        self.size(if needs_peers { 3 } else { 1 }, 0.35);
+
+        let Self { space, config, rng, .. } = self;
+        if space.takes_etcd_flags {
             config.snapshot_count = config.snapshot_count.or(pick(rng, &[None, Some(20), Some(200)]));
-            if self.takes_catchup_entries && config.snapshot_count.is_some() {
+            if space.takes_catchup_entries && config.snapshot_count.is_some() {
                 config.snapshot_catchup_entries = config.snapshot_catchup_entries.or(pick(rng, &[None, Some(10)]));
             }
         }
+
         // With etcd's own timing, its internal retries fall inside a failover. Scenarios would only get slower.
         let chance = match choice {
             FaultChoice::Fixed(_) => 0.6,
-            FaultChoice::Subset(_) | FaultChoice::Mixed => 0.15,
+            FaultChoice::Mixed => 0.15,
             _ => 0.0,
         };
         let is_timed = config.election_timeout.is_some() || config.op_timeout.is_some();
-        if self.takes_etcd_flags && !is_timed && rng.random_bool(chance) {
+        if space.takes_etcd_flags && !is_timed && rng.random_bool(chance) {
             config.election_timeout = Some(ETCD_ELECTION_TIMEOUT);
             config.op_timeout = Some(ETCD_ELECTION_TIMEOUT * 2);
         }
-        self.draw_settings(config, 0.6, rng)
+        self.settings(0.6);
     }
 
-    /// A tour needs peers, and gets the most out of frequent snapshots.
-    fn draw_cluster_for_tour(&self, config: &mut RunConfig, rng: &mut ChaCha8Rng) -> Vec<String> {
-        if self.takes_etcd_flags {
-            config.snapshot_count.get_or_insert(pick(rng, &[20, 50]));
+    fn frequent_snapshots(&mut self) {
+        if self.space.takes_etcd_flags {
+            self.config.snapshot_count.get_or_insert(pick(self.rng, &[20, 50]));
         }
-        if self.takes_catchup_entries {
-            config.snapshot_catchup_entries.get_or_insert(10);
+        if self.space.takes_catchup_entries {
+            self.config.snapshot_catchup_entries.get_or_insert(10);
         }
-        self.draw_settings(config, 0.75, rng)
     }
 
-    /// Draws etcd's flags, and returns the options of a system file, each with the given chance.
-    fn draw_settings(&self, config: &mut RunConfig, chance: f64, rng: &mut ChaCha8Rng) -> Vec<String> {
-        for choices in &self.etcd_flags {
-            let flag = choices.choose(rng).filter(|_| rng.random_bool(0.3));
-            config.etcd_flag.extend(flag.cloned());
+    /// Draws etcd's flags and the options of a system file. One whose values are all covered is set with this `chance`.
+    fn settings(&mut self, chance: f64) {
+        let space = self.space;
+        for flags in &space.etcd_flags {
+            let flag = self.choose_sometimes(flags, chance.min(0.3), |flag| Ingredient::Setting(flag.clone()));
+            self.config.etcd_flag.extend(flag);
         }
-        let options = self.table.options.iter().filter_map(|(name, values)| {
-            let value = values.choose(rng).filter(|_| rng.random_bool(chance))?;
-            Some(format!("{name}={value}"))
-        });
-        options.collect()
-    }
+        let tour = Ingredient::Trigger(TOUR.to_owned());
+        for (name, values) in &space.table.options {
+            let mut options = values.iter().map(|value| format!("{name}={value}")).collect_vec();
 
-    /// Resolves the settings. Returns an error if they do not fit together, or assume more than the system claims.
-    pub fn resolve(&self, case: usize, mut settings: TestSettings) -> anyhow::Result<DrawnTest> {
-        let mut config = settings.config.clone();
-        if !settings.options.is_empty() {
-            config.system = Some(with_options(config.system(), &settings.options));
-        }
-
-        // These timeouts are not among the settings, so that no simplification can remove them and keep the load.
-        let has_heavy_load = match self.strategies[case].faults {
-            FaultChoice::HeavyLoad(load) if load.is_applied_to(&config) => {
-                load.extend_timeouts(&mut config);
-                true
+            // Files usually list the value that makes rare work most frequent last, and the first tour depends on that work.
+            let is_new = |option: &String| self.is_new(&Ingredient::Setting(option.clone()));
+            let is_first_tour = self.chosen.contains(&tour) && !self.aim.coverage.has(&tour);
+            if let Some(last) = options.iter().rfind(|option| is_first_tour || is_new(option)).cloned() {
+                options = vec![last];
             }
-            _ => false,
-        };
-
-        let test = Test::new(&config, &Registry::default(), &CallerOptions::for_generated_test())?;
-        let spec = &test.spec;
-        let applicable = crate::config::nemesis::schedule::nemesis_plan(spec).applicable();
-        if let Some(kind) = spec.nemesis.kinds.difference(&applicable).next() {
-            anyhow::bail!("a cluster of {} is too small for {kind}", spec.cluster.nodes);
+            let chance = if is_first_tour { 1.0 } else { chance };
+            let option = self.choose_sometimes(&options, chance, |option| Ingredient::Setting(option.clone()));
+            self.options.extend(option);
         }
-        let mut features = BTreeSet::from([TestFeature::Workload(spec.clients.workload.name().to_owned())]);
-        let triggered = spec
-            .nemesis
-            .triggers
-            .triggers
-            .iter()
-            .map(|trigger| trigger.fault.kind());
-        let kinds: BTreeSet<_> = applicable.into_iter().chain(triggered).collect();
-        let faults = kinds
-            .iter()
-            .filter(|kind| **kind != tribunal_history::FaultKind::Recorded)
-            .map(|kind| kind.name());
-        features.extend(
-            faults
-                .chain(spec.nemesis.custom_names())
-                .map(|name| TestFeature::Fault(name.to_owned())),
-        );
-        features.extend(config.trigger.iter().cloned().map(TestFeature::Trigger));
-        features.extend(settings.options.iter().cloned().map(TestFeature::Setting));
-        let flags = config.etcd_flag.iter().skip(self.base.etcd_flag.len());
-        features.extend(flags.cloned().map(TestFeature::Setting));
-        features.extend(config.final_restart.then_some(TestFeature::FinalRestart));
-        features.extend(
-            config
-                .partial_partitions
-                .then(|| TestFeature::Setting(partial_partitions::FLAG.to_owned())),
-        );
-        features.extend(config.crash_test.then_some(TestFeature::CrashTest));
-        features.extend(has_heavy_load.then_some(TestFeature::HeavyLoad));
-        if let Some(model) = config.consistency.as_ref().filter(|_| self.base.consistency.is_none()) {
-            features.insert(TestFeature::Setting(format!("consistency={model}")));
-        }
-        features.extend(
-            config
-                .bandwidth
-                .map(|bytes| TestFeature::Setting(format!("bandwidth={}KiB", bytes >> 10))),
-        );
-        if Some(spec.cluster.nodes) != self.crash_test.nodes {
-            features.insert(TestFeature::Setting(format!("nodes={}", spec.cluster.nodes)));
-        }
-        let mut assumptions: BTreeSet<_> = kinds
-            .iter()
-            .filter_map(|kind| ToleranceAssumption::from_fault_kind(*kind))
-            .collect();
-
-        // After a restart of all nodes, a damaged one may be part of the first quorum.
-        let damages_data =
-            !assumptions.is_disjoint(&[ToleranceAssumption::Corruption, ToleranceAssumption::DataLoss].into());
-        if damages_data && config.final_restart && !self.base.final_restart {
-            settings.config.final_restart = false;
-            return self.resolve(case, settings);
-        }
-
-        let may_kill = config.final_restart
-            || spec.has_walk()
-            || kinds.iter().any(|kind| ["kill", "disk"].contains(&kind.group()));
-        if spec.disk_model().loses_unsynced_writes() && may_kill {
-            assumptions.insert(ToleranceAssumption::PowerFailures);
-        }
-        if let Some(assumption) = assumptions.intersection(&self.forbidden).next() {
-            anyhow::bail!(
-                "the system does not claim to tolerate {}",
-                assumption.key_and_description().1
-            );
-        }
-        features.extend(assumptions.into_iter().map(TestFeature::Assumes));
-        Ok(DrawnTest {
-            case,
-            settings,
-            test,
-            features,
-        })
     }
 
-    /// Returns the features that a long search tries.
-    pub fn possible_features(&self) -> BTreeSet<TestFeature> {
-        let mut features: BTreeSet<_> = self.workloads.iter().cloned().map(TestFeature::Workload).collect();
-        features.extend(self.faults.iter().cloned().map(TestFeature::Fault));
-        for choice in self.strategies.iter().map(|strategy| &strategy.faults) {
-            features.extend(
-                choice
-                    .triggers()
-                    .iter()
-                    .map(|name| TestFeature::Trigger((*name).to_owned())),
-            );
-            features.extend(matches!(choice, FaultChoice::Walk).then(|| TestFeature::Fault(walk::NAME.to_owned())));
-            features.extend(matches!(choice, FaultChoice::CrashTest).then_some(TestFeature::CrashTest));
-            features.extend(matches!(choice, FaultChoice::HeavyLoad(_)).then_some(TestFeature::HeavyLoad));
+    fn size(&mut self, nodes_min: u16, chance: f64) {
+        let sizes = self.space.sizes.iter().copied().filter(|nodes| *nodes >= nodes_min);
+        let size = self.choose_sometimes(&sizes.collect_vec(), chance, |nodes| Ingredient::size(*nodes));
+        self.config.nodes = self.config.nodes.or(size);
+    }
+
+    fn workload(&mut self, usual_chance: f64) {
+        self.workload_among(usual_chance, |_| true);
+    }
+
+    /// A `usual_chance` of 1 always chooses the usual workload. Below that, the workloads that are due come first.
+    fn workload_among(&mut self, usual_chance: f64, is_suitable: impl Fn(&String) -> bool) {
+        let all = &self.space.workloads;
+        let suitable = all.iter().filter(|name| is_suitable(name)).cloned().collect_vec();
+        let other = (usual_chance < 1.0)
+            .then(|| self.choose_sometimes(&suitable, 1.0 - usual_chance, |name| Ingredient::Workload(name.clone())));
+
+        let name = other.flatten().unwrap_or_else(|| all[0].clone());
+        self.chosen.insert(Ingredient::Workload(name.clone()));
+        self.config.workload = Some(name);
+    }
+
+    fn is_due_workload(&self, name: &str) -> bool {
+        self.is_due(&Ingredient::Workload(name.to_owned()))
+    }
+
+    fn due_faults(&self) -> impl Iterator<Item = &'a String> {
+        let faults = self.space.faults.iter();
+        faults.filter(|name| self.is_due(&Ingredient::Fault((*name).clone())))
+    }
+
+    fn core_fault(&mut self) -> Option<String> {
+        let faults = self.space.faults.iter();
+        let core = faults.filter(|name| ["kill", "pause", "isolate"].contains(&name.as_str()));
+        self.choose(&core.cloned().collect_vec(), |name| Ingredient::Fault(name.clone()))
+    }
+
+    fn maintenance(&mut self, counts: &[usize]) -> Vec<String> {
+        let names = &self.space.maintenance;
+        let count = pick(self.rng, counts);
+        (0..count)
+            .filter_map(|_| self.choose(names, |name| Ingredient::Fault(name.clone())))
+            .collect()
+    }
+
+    fn set_faults(&mut self, faults: Vec<String>) {
+        self.config.nemesis = Some(fault_list(faults.iter().unique()));
+        self.chosen.extend(faults.into_iter().map(Ingredient::Fault));
+    }
+
+    /// Walks and tours choose their own faults, so only an exclusion keeps one away.
+    fn exclude_avoided_faults(&mut self) {
+        let nodes = self.config.nodes.or(self.space.crash_test.nodes).unwrap_or(1);
+        for ingredient in self.aim.avoided {
+            if let Ingredient::Fault(group) = ingredient {
+                self.config
+                    .exclude
+                    .extend((1..=nodes).map(|node| format!("{group}:n{node}")));
+            }
         }
-        features.extend(self.etcd_flags.concat().into_iter().map(TestFeature::Setting));
-        for (name, values) in &self.table.options {
-            features.extend(
-                values
-                    .iter()
-                    .map(|value| TestFeature::Setting(format!("{name}={value}"))),
-            );
+    }
+
+    /// The probes take longer than many tests, and depend only on the store's settings. So each setting gets them once.
+    fn probe_quorum(&mut self) {
+        let coverage = self.aim.coverage;
+        let is_unprobed = |one: &Ingredient| {
+            matches!(one, Ingredient::Setting(_)) && coverage.has(one) && !coverage.has_pair(one, &Ingredient::Quorum)
+        };
+        let is_wanted = self.is_due(&Ingredient::Quorum)
+            || coverage.has(&Ingredient::Quorum) && self.chosen.iter().any(is_unprobed);
+
+        let has_member_changes = self
+            .chosen
+            .iter()
+            .any(|one| matches!(one, Ingredient::Fault(name) if changes_members(name)));
+        let is_suitable = self
+            .config
+            .workload
+            .as_ref()
+            .is_some_and(|name| self.space.quorum_workloads.contains(name));
+        if is_wanted && is_suitable && !has_member_changes && self.config.nodes != Some(1) {
+            self.config.quorum = self.space.base.quorum;
+            self.config.probes_usual_quorum = true;
+            self.chosen.insert(Ingredient::Quorum);
         }
-        if !self.forbidden.contains(&ToleranceAssumption::PowerFailures)
-            && self.faults.iter().any(|name| name == "kill")
-        {
-            features.insert(TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+    }
+
+    /// Faults then last until the store has failed over, and a walk until it has made each kind of move.
+    fn adapt_timing(&mut self) {
+        if self.space.adapts_timing && self.config.nemesis_interval.is_none() {
+            self.config.fault_timing = Some(FaultTiming::Adaptive);
         }
-        features
+    }
+
+    fn disk_for(&mut self, faults: &[String], power_failure_chance: f64) {
+        let may_kill = !self.config.trigger.is_empty() || faults.iter().any(|name| name == "kill");
+        let needs_volatile = faults
+            .iter()
+            .any(|name| name.parse().is_ok_and(|kind| needs_volatile_disk(&kind)));
+        let loses_power = may_kill && self.loses_power(power_failure_chance);
+        self.set_disk(loses_power || needs_volatile);
+    }
+
+    fn loses_power(&mut self, chance: f64) -> bool {
+        let is_allowed = self.space.varies_disk && !self.space.forbidden.contains(&ToleranceAssumption::PowerFailures);
+        is_allowed && self.choose_sometimes(&[()], chance, |()| POWER_FAILURES).is_some()
+    }
+
+    fn set_disk(&mut self, is_volatile: bool) {
+        if self.space.varies_disk {
+            let disk = if is_volatile {
+                DiskMode::Volatile
+            } else {
+                DiskMode::Real
+            };
+            self.config.disk = Some(disk.name().to_owned());
+        }
+    }
+
+    /// Returns the choice that adds the most to the ingredients so far, or a random one of several.
+    fn choose<T: Clone>(&mut self, choices: &[T], ingredient: impl Fn(&T) -> Ingredient) -> Option<T> {
+        let open = choices.iter().filter(|choice| {
+            let ingredient = ingredient(choice);
+            !self.chosen.contains(&ingredient) && !self.aim.avoided.contains(&ingredient.group())
+        });
+        let best = open.max_set_by_key(|choice| self.aim.coverage.gain(&ingredient(choice), &self.chosen));
+
+        let choice = *best.choose(self.rng)?;
+        self.chosen.insert(ingredient(choice));
+        Some(choice.clone())
+    }
+
+    /// Chooses if one of the choices is due, and otherwise with this `chance`.
+    fn choose_sometimes<T: Clone>(
+        &mut self,
+        choices: &[T],
+        chance: f64,
+        ingredient: impl Fn(&T) -> Ingredient,
+    ) -> Option<T> {
+        let is_due = choices.iter().any(|choice| self.is_due(&ingredient(choice)));
+        (is_due || self.rng.random_bool(chance)).then(|| self.choose(choices, ingredient))?
+    }
+
+    fn is_due(&self, ingredient: &Ingredient) -> bool {
+        self.aim.coverage.is_due(ingredient) && !self.aim.avoided.contains(&ingredient.group())
+    }
+
+    fn is_new(&self, ingredient: &Ingredient) -> bool {
+        self.is_due(ingredient) && self.aim.coverage.is_new(ingredient)
     }
 }
 
@@ -586,9 +615,27 @@ pub(super) fn fault_list(mut faults: impl Iterator<Item = impl std::fmt::Display
         .unwrap_or_else(|| "none".to_owned())
 }
 
-fn needs_volatile_disk(name: &str) -> bool {
-    let mut kinds = tribunal_history::FaultKind::ALL.iter();
-    kinds.any(|kind| kind.name() == name && crate::config::resolve::needs_volatile_disk(kind))
+/// Returns true for a fault that changes the members, or damages the data of one.
+fn is_invasive(name: &str) -> bool {
+    let assumption = name.parse().ok().and_then(ToleranceAssumption::from_fault_kind);
+    changes_members(name)
+        || matches!(
+            assumption,
+            Some(ToleranceAssumption::Corruption | ToleranceAssumption::DataLoss)
+        )
+}
+
+fn changes_members(name: &str) -> bool {
+    name.parse().is_ok_and(|kind: FaultKind| kind.group() == "membership")
+}
+
+fn needs_peers(ingredient: &Ingredient) -> bool {
+    let Ingredient::Fault(name) = ingredient else {
+        return false;
+    };
+    let is_between_nodes =
+        |kind: FaultKind| ["partition", "link"].contains(&kind.group()) || kind == FaultKind::TransferLeader;
+    is_invasive(name) || name.parse().is_ok_and(is_between_nodes)
 }
 
 fn pick<T: Copy>(rng: &mut ChaCha8Rng, choices: &[T]) -> T {

@@ -14,13 +14,14 @@ use tribunal_history::report::RunOutcome;
 
 use super::causes::{FailureCauses, FailureOccurrence};
 use super::cutoff::{TestWatchdog, TimeLimits};
-use super::draw::{DrawnTest, TestSettings, workload_of};
-use super::feedback::TestScheduler;
+use super::ingredient::{Ingredient, workload_of};
 use super::journal::{Journal, JournalEntry, SmallestTest, TestEntry};
 use super::observations::{TestObservations, is_undecided};
+use super::order::TestScheduler;
 use super::perform::{self, TestOutput};
 use super::reduce::{self, FailureReduction};
-use super::space::CRASH_TEST_TIME_MIN;
+use super::space::{CRASH_TEST_TIME_MIN, TOUR_TIME_MIN};
+use super::test::{DrawnTest, TestSettings};
 use super::{Search, journal};
 use crate::batch::folder::RUNS_DIR;
 use crate::batch::record::{RunRecord, remove_empty_case_dirs};
@@ -39,6 +40,12 @@ const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
 
 /// Tests are not lengthened beyond the point at which this many fit into the budget.
 const TESTS_MIN: u32 = 20;
+
+/// One test may wait for the store for the budget divided by this.
+const DELAY_DIVISOR: u32 = 8;
+
+/// Time that must be left after a test for the probes of the quorum.
+const QUORUM_TIME: Duration = Duration::from_secs(10);
 
 /// Largest share of the tests that reduce or repeat known failures.
 const FOLLOW_UP_SHARE: f64 = 0.2;
@@ -136,7 +143,8 @@ impl Search {
         });
         let earlier = earlier.collect_vec();
         let mut journal = Journal::open(&dir)?;
-        journal.append(JournalEntry::Space(self.space.possible_features()))?;
+        journal.append(JournalEntry::Space(self.space.ingredients.clone()))?;
+        journal.append(JournalEntry::Inherited(self.coverage_before.inherited().clone()))?;
         journal.append(JournalEntry::Required(self.space.required.clone()))?;
         journal.append(JournalEntry::LeftOut(self.space.left_out.clone()))?;
 
@@ -231,12 +239,23 @@ impl TestSource for SearchSource<'_> {
         let shortest = Duration::from_secs((overhead * 4).min(self.search.budget / TESTS_MIN).as_secs());
         let longest = Duration::from_secs(room.as_secs()).max(time_limit_min);
         let fit = |mut settings: TestSettings| {
-            let longest = match settings.config.crash_test {
-                true => longest.min((self.search.budget / 4).max(CRASH_TEST_TIME_MIN)),
+            let config = &mut settings.config;
+
+            // These continue where the last one of their kind has ended, so a short budget gives them only a part.
+            let longest = match config.trigger != space.base.trigger {
+                _ if config.crash_test => longest.min((self.search.budget / 4).max(CRASH_TEST_TIME_MIN)),
+                true => longest.min((self.search.budget / 10).max(TOUR_TIME_MIN)),
                 false => longest,
             };
-            let drawn = settings.config.time_limit.map(|time| time.max(shortest).min(longest));
-            settings.config.time_limit = space.base.time_limit.or(drawn);
+            let drawn = config.time_limit.map(|time| time.max(shortest).min(longest));
+            config.time_limit = space
+                .base
+                .time_limit
+                .or(drawn.map(|time| Duration::from_secs(time.as_secs())));
+
+            let spare_time = room.saturating_sub(config.time_limit.unwrap_or_default());
+            config.spare_time = Some(spare_time.min(self.search.budget / DELAY_DIVISOR));
+            config.probes_usual_quorum &= spare_time >= QUORUM_TIME;
             self.results.configure_run(&mut settings.config);
             settings
         };
@@ -300,7 +319,14 @@ impl TestSource for SearchSource<'_> {
         if drawn.settings.config.crash_test {
             self.finish_crash_test(drawn.case, &observed)?;
         } else {
-            self.record_overhead(&run, took.saturating_sub(drawn.test.time_limit()));
+            // Probes and waits for the store are no cost that the next test would have.
+            let probes = [Ingredient::Quorum, Ingredient::PartialPartitions];
+            if self.overheads.is_empty() || !probes.iter().any(|one| drawn.features.contains(one)) {
+                self.record_overhead(
+                    &run,
+                    took.saturating_sub(observed.faults_took.max(drawn.test.time_limit())),
+                );
+            }
         }
 
         let mut is_kept = is_cut_off || observed.obstacle.is_some();
@@ -381,7 +407,10 @@ impl SearchSource<'_> {
                 }
                 JournalEntry::Smallest(test) => examples.push(test),
                 JournalEntry::CrashStates(tried) => self.series.add_try_counts(&tried),
-                JournalEntry::Space(_) | JournalEntry::Required(_) | JournalEntry::LeftOut(_) => {}
+                JournalEntry::Space(_)
+                | JournalEntry::Inherited(_)
+                | JournalEntry::Required(_)
+                | JournalEntry::LeftOut(_) => {}
             }
         }
         self.journaled_states = self.series.try_counts();
@@ -554,6 +583,8 @@ impl SearchSource<'_> {
     ) -> SmallestTest {
         let saved = observed.crash_states.get(&failure.id);
         let mut features = drawn.features.clone();
+        features.retain(|one| !matches!(one, Ingredient::Move(_) | Ingredient::Assumes(_)));
+        features.extend(observed.assumptions_before(drawn, &FailureOccurrence::from_id(&failure.id)));
         features.extend(saved.iter().flat_map(|saved| saved.assumptions.clone()));
 
         SmallestTest {

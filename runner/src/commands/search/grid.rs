@@ -1,20 +1,19 @@
-//! The grid on a search's page: how many tests of each workload had each group of faults.
+//! The grid on a search's page: how many tests of each workload had each group of ingredients.
 
 use std::collections::BTreeSet;
 
-use tribunal_history::FaultKind;
 use tribunal_reports::campaign::Notes;
 
-use super::draw::{TestFeature, workload_of};
+use super::ingredient::{Ingredient, workload_of};
 use super::journal::TestEntry;
 
 /// Adds an empty cell for everything that the search can draw.
-pub(super) fn add_empty_cells(notes: &mut Notes, possible: &BTreeSet<TestFeature>) {
+pub(super) fn add_empty_cells(notes: &mut Notes, possible: &BTreeSet<Ingredient>) {
     for feature in possible {
-        if let TestFeature::Workload(workload) = feature {
+        if let Ingredient::Workload(workload) = feature {
             row_names(possible)
                 .into_iter()
-                .for_each(|row| notes.add_coverage(row, workload, 0, 0));
+                .for_each(|row| notes.add_coverage(&row, workload, 0, 0));
         }
     }
 }
@@ -25,20 +24,27 @@ pub(super) fn add_test(notes: &mut Notes, test: &TestEntry) {
         return;
     }
     for row in row_names(&test.exercised) {
-        notes.add_coverage(row, workload, 1, (!test.failures.is_empty()).into());
+        notes.add_coverage(&row, workload, 1, (!test.failures.is_empty()).into());
     }
 }
 
-fn row_names(features: &BTreeSet<TestFeature>) -> BTreeSet<&str> {
-    let rows = features.iter().filter_map(|feature| match feature {
-        TestFeature::Fault(name) => Some(name.parse::<FaultKind>().map_or(name.as_str(), |kind| kind.group())),
-        TestFeature::Trigger(text) if text.contains(' ') => Some("single triggers"),
-        TestFeature::Trigger(name) => Some(name),
-        TestFeature::FinalRestart => Some("final restart"),
-        TestFeature::CrashTest => Some("crash test"),
-        TestFeature::HeavyLoad => Some("heavy load"),
-        TestFeature::Workload(_) | TestFeature::Setting(_) | TestFeature::PosixState | TestFeature::Assumes(_) => None,
+fn row_names(ingredients: &BTreeSet<Ingredient>) -> BTreeSet<String> {
+    let rows = ingredients.iter().filter_map(|ingredient| {
+        Some(match ingredient.group() {
+            Ingredient::Workload(_) | Ingredient::PosixState => return None,
+            Ingredient::Trigger(text) if text.contains(' ') => "single triggers".to_owned(),
+            Ingredient::Move(name) => format!("move: {name}"),
+            Ingredient::Setting(name) => format!("setting: {name}"),
+            Ingredient::FinalRestart => "final restart".to_owned(),
+            Ingredient::CrashTest => "crash test".to_owned(),
+            Ingredient::HeavyLoad => "heavy load".to_owned(),
+            other => other.kind_and_name().1,
+        })
     });
-    let rows: BTreeSet<&str> = rows.collect();
-    if rows.is_empty() { ["no faults"].into() } else { rows }
+    let rows: BTreeSet<String> = rows.collect();
+    if rows.is_empty() {
+        ["no faults".to_owned()].into()
+    } else {
+        rows
+    }
 }

@@ -12,7 +12,7 @@ use tribunal_history::campaign::FailingRun;
 use tribunal_history::{Record, file};
 use tribunal_world_process::disk::ClusterNames;
 
-use super::draw::TestFeature;
+use super::ingredient::Ingredient;
 use super::load::ReachedLoad;
 use super::requirements::CoverageRequirements;
 use crate::batch::folder::{
@@ -25,7 +25,9 @@ use crate::batch::resume::JOURNAL_FILE as FILE;
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum JournalEntry {
     /// The features that the search can draw.
-    Space(BTreeSet<TestFeature>),
+    Space(BTreeSet<Ingredient>),
+    /// Those that earlier searches have covered, since the last one that completed the list.
+    Inherited(BTreeSet<Ingredient>),
     Required(CoverageRequirements),
     /// The kinds of test that the search cannot draw, each with the reason.
     LeftOut(Vec<String>),
@@ -36,13 +38,13 @@ pub(crate) enum JournalEntry {
 }
 
 /// A drawn test that has ended.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(crate) struct TestEntry {
     pub case: usize,
     pub seed: u64,
-    pub features: BTreeSet<TestFeature>,
-    /// The features that took effect. It is empty if the test reached no verdict on the system.
-    pub exercised: BTreeSet<TestFeature>,
+    pub features: BTreeSet<Ingredient>,
+    /// The features that took effect, including the faults that a walk or a tour has chosen. It is empty if the test reached no verdict on the system.
+    pub exercised: BTreeSet<Ingredient>,
     /// The IDs of its failures, without symptoms.
     pub failures: Vec<String>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -74,7 +76,7 @@ impl TestEntry {
 pub(crate) struct SmallestTest {
     pub failure: String,
     pub run: FailingRun,
-    pub features: BTreeSet<TestFeature>,
+    pub features: BTreeSet<Ingredient>,
     /// Number of simplifications that kept the failure.
     pub simplifications: u32,
     /// Number of times that the test was repeated, and in how many of them it failed in the same way.
@@ -96,11 +98,11 @@ impl SmallestTest {
         let mut faults = 0;
         for feature in &self.features {
             match feature {
-                TestFeature::Fault(_) | TestFeature::FinalRestart => faults += 1,
+                Ingredient::Fault(_) | Ingredient::FinalRestart => faults += 1,
                 // A saved state is a single crash.
-                TestFeature::CrashTest => faults += if self.crash_state.is_some() { 1 } else { 4 },
+                Ingredient::CrashTest => faults += if self.crash_state.is_some() { 1 } else { 4 },
                 // A trigger of one word chooses many different faults.
-                TestFeature::Trigger(text) => faults += if text.contains(' ') { 0 } else { 2 },
+                Ingredient::Trigger(text) => faults += if text.contains(' ') { 0 } else { 2 },
                 _ => {}
             }
         }
@@ -121,7 +123,7 @@ struct JournalLine {
 
 impl Record for JournalLine {
     const FORMAT: &'static str = "tribunal-search-entry";
-    const VERSION: u32 = 4;
+    const VERSION: u32 = 5;
     const VERSION_MIN: u32 = 1;
 }
 

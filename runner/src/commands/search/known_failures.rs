@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use rand::{Rng, RngExt as _};
 use tribunal_checker::convergence::EVENTUAL;
-use tribunal_world_process::DiskMode;
 
 use super::causes::{DIVERGENCE, FailureOccurrence};
-use super::draw::{TestFeature, TestSettings, workload_of};
+use super::ingredient::{Ingredient, Ingredients, workload_of};
 use super::journal::TestEntry;
 use super::space::SearchSpace;
+use super::test::TestSettings;
 use crate::config::search_table::ToleranceAssumption;
 use crate::verdict::BuiltInProperty;
 
@@ -20,9 +20,14 @@ const STALE_TESTS_MIN: u32 = 2;
 const WEAK_SHARE: f64 = 0.25;
 const WEAK_SHARE_IF_ALWAYS_STALE: f64 = 0.9;
 
-/// Number of live tests with one failure, all with power failures, from which on most kills keep unsynced writes.
-const POWER_FAILURE_TESTS_MIN: u32 = 2;
-const PLAIN_KILL_SHARE: f64 = 0.75;
+/// Number of live tests with one failure from which on the search avoids what they have in common.
+const OCCURRENCES_MIN: u32 = 2;
+
+/// Largest chance to avoid an ingredient. Some tests keep it, since the failure may not end all of them.
+const AVOID_MAX: f64 = 0.9;
+
+/// The same chance for a workload. Its tests go on after an anomaly, and may show other bugs, unless the replicas diverge.
+const WORKLOAD_AVOID_MAX: f64 = 0.3;
 
 /// What has gone wrong so far.
 #[derive(Default)]
@@ -32,10 +37,10 @@ pub(super) struct KnownFailures {
     diverging: BTreeSet<String>,
     stale_tests: BTreeMap<String, u32>,
     always_stale: BTreeSet<String>,
-    /// For each symptom, the number of live tests with power failures that have shown it.
-    after_power_failures: BTreeMap<String, u32>,
-    /// The symptoms that have occurred without one.
-    without_power_failures: BTreeSet<String>,
+    /// The number of live tests with each group of ingredients.
+    tests: BTreeMap<Ingredient, u32>,
+    /// For each failure, without its workload: the number of live tests with it, and the groups that all of those had.
+    recurring: BTreeMap<String, (u32, Ingredients)>,
 }
 
 impl KnownFailures {
@@ -44,7 +49,7 @@ impl KnownFailures {
         let occurrences = || test.occurrence_ids().map(|id| FailureOccurrence::from_id(id));
 
         // Reads that are stale under a heavy load may be correct in all other tests.
-        let has_usual_load = !test.features.contains(&TestFeature::HeavyLoad);
+        let has_usual_load = !test.features.contains(&Ingredient::HeavyLoad);
         for occurrence in occurrences() {
             if occurrence.symptom == DIVERGENCE {
                 self.diverging.insert(workload());
@@ -60,38 +65,55 @@ impl KnownFailures {
         }
 
         // The features of a crash test do not tell whether its failing state has lost anything.
-        if test.features.contains(&TestFeature::CrashTest) {
+        if test.features.contains(&Ingredient::CrashTest) {
             return;
         }
-        let loses_power = test
-            .features
-            .contains(&TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+        let groups = Ingredients::from_iter(
+            test.features
+                .union(&test.exercised)
+                .filter(|one| is_avoidable(one))
+                .map(Ingredient::group),
+        );
+        for group in &groups {
+            *self.tests.entry(group.clone()).or_default() += 1;
+        }
+
         for occurrence in test.failures.iter().map(|id| FailureOccurrence::from_id(id)) {
-            let symptom = occurrence.symptom.to_owned();
-            if loses_power && occurrence.may_need_kill() {
-                *self.after_power_failures.entry(symptom).or_default() += 1;
-            } else {
-                self.without_power_failures.insert(symptom);
-            }
+            let mut suspects = groups.clone();
+            suspects.retain(|one| match one {
+                Ingredient::Assumes(ToleranceAssumption::PowerFailures) => occurrence.may_need_kill(),
+                Ingredient::Workload(_) | Ingredient::Setting(_) | Ingredient::HeavyLoad => true,
+                _ => !occurrence.needs_no_fault(),
+            });
+            let failure = occurrence.id.rsplit_once('.').map_or(occurrence.id, |(rest, _)| rest);
+            let (count, common) = self
+                .recurring
+                .entry(failure.to_owned())
+                .or_insert((0, suspects.clone()));
+            *count += 1;
+            common.retain(|one| suspects.contains(one));
         }
     }
 
-    /// Moves most live tests to the real disk once power failures keep breaking the store. A missing sync would
-    /// otherwise end every test with kills, and hide the bugs that a plain kill exposes.
-    pub fn maybe_avoid_power_failures(&self, settings: &mut TestSettings, space: &SearchSpace, rng: &mut impl Rng) {
-        if space.varies_disk
-            && !settings.config.crash_test
-            && self.has_recurring_power_failure()
-            && rng.random_bool(PLAIN_KILL_SHARE)
-        {
-            settings.config.disk = Some(DiskMode::Real.name().to_owned());
-        }
-    }
-
-    fn has_recurring_power_failure(&self) -> bool {
-        self.after_power_failures
+    /// Returns the groups of ingredients that the next test should go without: for each recurring failure, the one whose
+    /// tests have shown it most often. If the failure recurs even so, that clears the suspect, and the next has its turn.
+    pub fn draw_avoided(&self, rng: &mut impl Rng) -> Ingredients {
+        let recurring = self
+            .recurring
             .iter()
-            .any(|(symptom, tests)| *tests >= POWER_FAILURE_TESTS_MIN && !self.without_power_failures.contains(symptom))
+            .filter(|(_, (count, _))| *count >= OCCURRENCES_MIN);
+        let suspects = recurring.filter_map(|(failure, (count, common))| {
+            // Among equals, claims and settings come before faults, since a test loses less without them.
+            let suspect = common.iter().rev().min_by_key(|one| self.tests[*one])?;
+            let is_mild = matches!(suspect, Ingredient::Workload(_)) && !failure.starts_with(DIVERGENCE);
+            let rate = f64::from(*count) / f64::from(self.tests[suspect]);
+            Some((
+                suspect,
+                (rate * AVOID_MAX).min(if is_mild { WORKLOAD_AVOID_MAX } else { AVOID_MAX }),
+            ))
+        });
+        let avoided = suspects.filter(|(_, chance)| rng.random_bool(*chance));
+        avoided.map(|(suspect, _)| suspect.clone()).collect()
     }
 
     /// Lets a test go on past a known anomaly, without analyzing it again.
@@ -128,41 +150,79 @@ impl KnownFailures {
     }
 }
 
+/// Nearly every test has the final restart, and every walk its moves.
+fn is_avoidable(ingredient: &Ingredient) -> bool {
+    !matches!(ingredient, Ingredient::FinalRestart | Ingredient::Move(_))
+}
+
 #[cfg(test)]
 mod tests {
+    use rand::SeedableRng as _;
+
+    use super::super::coverage::tests::faults;
     use super::*;
 
-    fn avoids_power_failures(tests: &[(&str, bool)]) -> bool {
+    const CRASH: &str = "no-crash/no-snapshot/all";
+    const LOSS: &str = "linearizable/lost-write/kill.register";
+
+    /// Returns what at least half of the tests avoid after these, each with its ingredients and its failure.
+    fn mostly_avoided(tests: &[(Ingredients, &str)]) -> Ingredients {
         let mut known = KnownFailures::default();
-        for (failure, loses_power) in tests {
-            let assumption = loses_power.then_some(TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+        for (ingredients, failure) in tests {
             known.add(&TestEntry {
-                case: 0,
-                seed: 1,
-                features: assumption.into_iter().collect(),
-                exercised: BTreeSet::new(),
-                failures: vec![(*failure).to_owned()],
-                symptoms: Vec::new(),
-                elapsed_ms: 0,
-                crash_points: BTreeMap::new(),
-                cluster_names: Default::default(),
-                obstacle: None,
-                load: None,
+                exercised: ingredients.clone(),
+                failures: failure.split_whitespace().map(str::to_owned).collect(),
+                ..TestEntry::default()
             });
         }
-        known.has_recurring_power_failure()
+
+        let mut rng = rand_chacha::ChaCha8Rng::seed_from_u64(1);
+        let draws = Vec::from_iter((0..200).flat_map(|_| known.draw_avoided(&mut rng)));
+        let is_frequent = |one: &&Ingredient| draws.iter().filter(|other| other == one).count() >= 100;
+        draws.iter().filter(is_frequent).cloned().collect()
+    }
+
+    #[test]
+    fn only_what_every_occurrence_had_is_avoided() {
+        let first = (faults("kill pause member-grow"), CRASH);
+        assert_eq!(mostly_avoided(std::slice::from_ref(&first)), faults(""));
+
+        let tests = [
+            first,
+            (faults("kill"), ""),
+            (faults("kill split member-replace"), CRASH),
+        ];
+        assert_eq!(mostly_avoided(&tests), faults("membership"));
+
+        // The failure has recurred without the suspect.
+        let tests = [&tests[..], &[(faults("kill"), CRASH)]].concat();
+        assert_eq!(mostly_avoided(&tests), faults("kill"));
     }
 
     #[test]
     fn power_failures_are_avoided_only_if_a_recurring_failure_needs_them() {
-        let crash = "no-crash/no-snapshot/all";
-        let loss = "linearizable/lost-write/kill.register";
+        let power = Ingredients::from([Ingredient::Assumes(ToleranceAssumption::PowerFailures)]);
+        let avoids_them = |tests: &[(&str, bool)]| {
+            let ingredients = |loses_power| {
+                if loses_power {
+                    &power | &faults("kill")
+                } else {
+                    faults("kill")
+                }
+            };
+            let tests = Vec::from_iter(
+                tests
+                    .iter()
+                    .map(|(failure, loses_power)| (ingredients(*loses_power), *failure)),
+            );
+            mostly_avoided(&tests).is_superset(&power)
+        };
         let stale = "linearizable/stale-read/delay.register";
 
-        assert!(avoids_power_failures(&[(crash, true), (crash, true)]));
-        assert!(avoids_power_failures(&[(loss, true), (stale, false), (loss, true)]));
-        assert!(!avoids_power_failures(&[(crash, true), (loss, true)]));
-        assert!(!avoids_power_failures(&[(crash, true), (crash, true), (crash, false)]));
-        assert!(!avoids_power_failures(&[(stale, true), (stale, true)]));
+        assert!(avoids_them(&[(CRASH, true), (CRASH, true)]));
+        assert!(avoids_them(&[(LOSS, true), (stale, false), (LOSS, true)]));
+        assert!(!avoids_them(&[(CRASH, true), (LOSS, true)]));
+        assert!(!avoids_them(&[(CRASH, true), (CRASH, true), (CRASH, false)]));
+        assert!(!avoids_them(&[(stale, true), (stale, true)]));
     }
 }

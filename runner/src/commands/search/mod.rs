@@ -1,48 +1,54 @@
-//! The search for bugs: many short tests, each with a random subset of the features of a run.
+//! The search for bugs: many short tests, each with a few of the ingredients that a system allows.
 //!
-//! This is swarm testing (Groce et al., ISSTA 2012). Features suppress each other: a test with every fault spends
-//! little time on the one that matters, and a write repairs what a pause in the writes would have exposed.
+//! The first tests cover every ingredient once, and the later ones pairs of them. No test has all, because ingredients
+//! suppress each other: a test with every fault spends little time on the one that matters, and a write repairs what a
+//! pause in the writes would have exposed. This is swarm testing (Groce et al., ISSTA 2012).
 //!
-//! A search is a campaign whose cases are strategies and whose seeds draw the tests. It begins with short live tests, and
-//! then divides its time between those, tours and crash tests.
+//! A search is a campaign whose cases are strategies.
 //!
 //! | Modules | Job |
 //! |---|---|
-//! | `space`, `requirements` | what the system allows, and what a pass needs |
-//! | `draw`, `aimed_trigger`, `load` | make a test from a seed |
-//! | `feedback`, `known_failures` | choose the next test, and step around known failures |
+//! | `space`, `ingredient`, `requirements` | what the system allows, and what a pass needs |
+//! | `draw`, `aimed_trigger`, `load`, `test` | make a test |
+//! | `order`, `coverage`, `known_failures` | choose the next test, and step around known failures |
 //! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
 //! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
-//! | `journal`, `summary`, `grid`, `advice`, `feature_names` | what a campaign's files and pages have no field for |
+//! | `journal`, `summary`, `grid`, `advice` | what a campaign's files and pages have no field for |
 
 mod advice;
 mod aimed_trigger;
 mod causes;
+mod coverage;
 mod cutoff;
 mod draw;
 mod execute;
-mod feature_names;
-mod feedback;
 mod fingerprint;
 mod grid;
+mod ingredient;
 pub(crate) mod journal;
 mod known_failures;
 mod load;
 mod observations;
+mod order;
 mod perform;
 mod reduce;
 mod requirements;
 mod space;
 pub(crate) mod summary;
+mod test;
 
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::Duration;
 
 use anyhow::ensure;
+use itertools::Itertools as _;
 use tribunal_history::campaign::{CampaignCase, CampaignPlan, Shard};
 
+use self::coverage::Coverage;
 pub use self::execute::SearchEvent;
+use self::ingredient::{Ingredient, format_by_kind};
+use self::order::TestScheduler;
 use self::space::{FaultChoice, SearchSpace};
 use crate::batch::folder::{BLOCKS_MAX, load_plan};
 use crate::batch::resume::has_finished;
@@ -65,6 +71,7 @@ pub struct Search {
     jobs: Option<usize>,
     /// The classes of crash states that an earlier search has tried.
     tried_before: BTreeMap<String, u64>,
+    coverage_before: Coverage,
 }
 
 impl Search {
@@ -123,6 +130,7 @@ impl Search {
             budget,
             jobs: None,
             tried_before: BTreeMap::new(),
+            coverage_before: Coverage::default(),
         })
     }
 
@@ -131,12 +139,14 @@ impl Search {
         self.jobs = Some(jobs);
     }
 
-    /// Continues with the crash states that the search in `baseline` has not tried.
+    /// Continues with the ingredients and the crash states that the search in `baseline` has not tried.
     ///
     /// # Errors
     /// Returns an error if the journal of that search cannot be read.
     pub fn continue_from(&mut self, baseline: &Path) -> anyhow::Result<()> {
-        for entry in journal::read(baseline)?.unwrap_or_default() {
+        let entries = journal::read(baseline)?.unwrap_or_default();
+        self.coverage_before = Coverage::continuing(&entries, &self.space.ingredients);
+        for entry in entries {
             let journal::JournalEntry::CrashStates(tried) = entry else {
                 continue;
             };
@@ -198,9 +208,44 @@ impl Search {
     /// # Errors
     /// Returns an error if the settings allow no test.
     pub fn first_tests(&self, count: usize) -> anyhow::Result<Vec<(String, String)>> {
-        let mut order = feedback::TestScheduler::new(self, &[]);
+        let mut order = TestScheduler::new(self, &[]);
         let tests = (0..count).map(|_| order.next_test(self, self.budget, &|settings| settings));
-        let named = |drawn: draw::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
+        let named = |drawn: test::DrawnTest| (self.plan.cases[drawn.case].name.clone(), drawn.test.command());
         tests.map(|drawn| drawn.map(named)).collect()
+    }
+
+    /// Returns a line for each kind of ingredient or test that the first `count` tests lack, with the reason.
+    ///
+    /// # Errors
+    /// Returns an error if the settings allow no test.
+    pub fn gaps_of_first_tests(&self, count: usize) -> anyhow::Result<Vec<String>> {
+        let mut order = TestScheduler::new(self, &[]);
+        for _ in 0..count {
+            order.next_test(self, self.budget, &|settings| settings)?;
+        }
+
+        let coverage = order.coverage();
+        let missing = self.space.ingredients.iter().filter(|one| !coverage.has(one));
+        let reason = |ingredient: &Ingredient| match ingredient {
+            _ if coverage.is_given_up(ingredient) => "the flags or the exclusions leave no test with this",
+            _ if coverage.inherited().contains(ingredient) => "the baseline has covered this",
+            Ingredient::Workload(_) => "a test has one workload",
+            Ingredient::Setting(_) => "a test has one value of each setting",
+            Ingredient::Fault(_) | Ingredient::Quorum => "the earlier tests have no room for this",
+            Ingredient::Assumes(_) => "none of them has a fault that needs this",
+            _ => "this needs a test of its own",
+        };
+
+        let mut lines = Vec::new();
+        for (reason, missing) in &missing.chunk_by(|one| reason(one)) {
+            let kinds = format_by_kind(missing.map(|one| (one, String::new())));
+            lines.extend(
+                kinds
+                    .iter()
+                    .map(|kind| format!("not in the first {count} tests: {kind} ({reason})")),
+            );
+        }
+        lines.extend(self.space.left_out.iter().map(|line| format!("left out: {line}")));
+        Ok(lines)
     }
 }

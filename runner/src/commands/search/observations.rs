@@ -2,16 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
+use std::time::Duration;
 
-use tribunal_history::report::RunOutcome;
+use tribunal_history::fault::FaultRole;
+use tribunal_history::report::{FaultSummary, RunOutcome};
 use tribunal_history::{FaultKind, Outcome, Record as _};
 use tribunal_nemesis::fault_name;
 use tribunal_world_process::disk::ClusterNames;
 
-use super::draw::{DrawnTest, TestFeature};
+use super::causes::FailureOccurrence;
+use super::ingredient::Ingredient;
 use super::load::ReachedLoad;
+use super::test::DrawnTest;
 use crate::batch::record::RunRecord;
-use crate::config::nemesis::trigger::Trigger;
+use crate::config::nemesis::trigger::{TOUR, Trigger};
 use crate::config::search_table::ToleranceAssumption;
 use crate::execution::triggers::record::{FILE, TriggerRecord};
 use crate::output::RenderedTest;
@@ -22,7 +26,7 @@ use crate::verdict::BuiltInProperty;
 #[derive(Default)]
 pub(super) struct TestObservations {
     /// The features that took effect.
-    pub exercised: BTreeSet<TestFeature>,
+    pub exercised: BTreeSet<Ingredient>,
     /// The triggers that repeat the generated scenario in which it failed; empty if there is none.
     pub scenario: Vec<String>,
     /// The kinds of file operation that it saw, each with whether a fault started at it.
@@ -33,13 +37,15 @@ pub(super) struct TestObservations {
     /// For each failure of a crash test, a finding with a saved state.
     pub crash_states: BTreeMap<String, SavedFinding>,
     pub load: Option<ReachedLoad>,
+    /// The time from the start of its history to its last fault.
+    pub faults_took: Duration,
 }
 
 /// A finding of a crash test whose state can be started again.
 pub(super) struct SavedFinding {
     pub number: usize,
     /// What that state assumes about the disk. Other states of the same test assume more or less.
-    pub assumptions: Vec<TestFeature>,
+    pub assumptions: Vec<Ingredient>,
 }
 
 impl TestObservations {
@@ -66,6 +72,15 @@ impl TestObservations {
         let has_load = !exercised.is_empty() && !drawn.settings.config.crash_test;
         Self {
             exercised,
+            faults_took: Duration::from_nanos(
+                report
+                    .faults
+                    .iter()
+                    .filter(|fault| !fault.is_quorum_probe())
+                    .map(|fault| fault.start_ns)
+                    .max()
+                    .unwrap_or(0),
+            ),
             load: has_load.then(|| ReachedLoad {
                 clients: drawn.test.spec.clients.count,
                 ok: report.operations.iter().map(|count| count.ok).sum(),
@@ -79,10 +94,22 @@ impl TestObservations {
             ..Self::default()
         }
     }
+
+    /// Returns the claims that a failure of this test may depend on.
+    pub fn assumptions_before(&self, drawn: &DrawnTest, failure: &FailureOccurrence<'_>) -> Vec<Ingredient> {
+        let all = drawn.features.union(&self.exercised).filter(|one| match one {
+            Ingredient::Assumes(ToleranceAssumption::PowerFailures) => {
+                failure.may_need_kill() || failure.may_need_disk_fault()
+            }
+            Ingredient::Assumes(_) => self.exercised.contains(one) && !failure.needs_no_fault(),
+            _ => false,
+        });
+        all.cloned().collect()
+    }
 }
 
 /// Returns the features of a test that took effect.
-fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRecord) -> BTreeSet<TestFeature> {
+fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRecord) -> BTreeSet<Ingredient> {
     let report = &test.report;
     let has_verdict = match report.verdict.outcome {
         RunOutcome::Pass | RunOutcome::Violation => true,
@@ -106,31 +133,45 @@ fn exercised_features(drawn: &DrawnTest, test: &RenderedTest, record: &TriggerRe
     let is_down_after_kill = effective().any(|fault| fault.kind == FaultKind::Kill)
         && (fails(BuiltInProperty::NoCrash) || fails(BuiltInProperty::Recovery));
 
-    let took_effect = |feature: &&TestFeature| match feature {
-        TestFeature::Workload(_) => !test.properties.iter().any(leaves_workload_untested),
-        TestFeature::Setting(_) | TestFeature::PosixState => true,
-        TestFeature::HeavyLoad => {
+    let took_effect = |feature: &&Ingredient| match feature {
+        Ingredient::Workload(_) => !test.properties.iter().any(leaves_workload_untested),
+        Ingredient::Setting(_) | Ingredient::PosixState => true,
+        Ingredient::HeavyLoad => {
             report.verdict.outcome == RunOutcome::Violation || holds(BuiltInProperty::EnoughOperations)
         }
-        TestFeature::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
-        TestFeature::FinalRestart => test.course.has_final_restart,
-        TestFeature::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
+        Ingredient::Fault(name) => effective().any(|fault| fault_name(&fault.fault) == name),
+        Ingredient::Move(name) => test.course.walk_openings.contains(name),
+        Ingredient::Sequence(_) => effective().next().is_some(),
+        Ingredient::Quorum => holds(BuiltInProperty::QuorumProbes) || fails(BuiltInProperty::Quorum),
+        Ingredient::SlowLinks => holds(BuiltInProperty::SlowLinks) || fails(BuiltInProperty::SlowLinks),
+        Ingredient::PartialPartitions => {
+            holds(BuiltInProperty::PartialPartitions) || fails(BuiltInProperty::PartialPartitions)
+        }
+        Ingredient::FinalRestart => test.course.has_final_restart,
+        Ingredient::CrashTest => holds(BuiltInProperty::CrashRecovery) || !report.findings.is_empty(),
         // The property holds only if all triggers of the test have fired.
-        TestFeature::Trigger(text) => holds(BuiltInProperty::Triggers) || has_fired(record, text),
-        TestFeature::Assumes(ToleranceAssumption::PowerFailures) => {
+        Ingredient::Trigger(text) => holds(BuiltInProperty::Triggers) || has_fired(record, text),
+        Ingredient::Assumes(ToleranceAssumption::PowerFailures) => {
             holds(BuiltInProperty::PowerFailure) || is_down_after_kill
         }
-        TestFeature::Assumes(assumption) => {
+        Ingredient::Assumes(assumption) => {
             effective().any(|fault| ToleranceAssumption::from_fault_kind(fault.kind) == Some(*assumption))
         }
     };
-    drawn
-        .features
-        .iter()
-        .filter(|_| has_verdict)
-        .filter(took_effect)
-        .cloned()
-        .collect()
+    let mut exercised = BTreeSet::from_iter(drawn.features.iter().filter(took_effect).cloned());
+
+    // Walks and tours choose faults of their own. The final restart and the probes prove nothing about a fault under load.
+    let is_tour = drawn.features.contains(&Ingredient::Trigger(TOUR.to_owned()));
+    let is_chosen = |fault: &&FaultSummary| {
+        FaultRole::of(fault.step, &fault.fault) == FaultRole::WalkMove || is_tour && fault.kind.group() == "membership"
+    };
+    for fault in effective().filter(is_chosen) {
+        exercised.insert(Ingredient::Fault(fault_name(&fault.fault).to_owned()));
+        exercised.extend(ToleranceAssumption::from_fault_kind(fault.kind).map(Ingredient::Assumes));
+    }
+
+    exercised.retain(|_| has_verdict);
+    exercised
 }
 
 fn has_fired(record: &TriggerRecord, trigger: &str) -> bool {

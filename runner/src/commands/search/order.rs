@@ -1,37 +1,41 @@
-//! The order of the tests. Strategies take turns, and tests that would only repeat a known failure are mostly skipped.
+//! The order of the tests: first those that cover new ingredients, and then the strategies in turns.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use anyhow::anyhow;
-use itertools::Itertools as _;
 use rand::{RngExt as _, SeedableRng as _};
 use rand_chacha::ChaCha8Rng;
 
 use super::Search;
-use super::causes::{DIVERGENCE, FailureOccurrence};
-use super::draw::{DrawnTest, TestFeature, TestSettings};
+use super::coverage::Coverage;
+use super::draw::Aim;
+use super::ingredient::{Ingredient, Ingredients};
 use super::journal::TestEntry;
 use super::known_failures::KnownFailures;
-use super::requirements::ExercisedFeatureCounts;
-use super::space::{FaultChoice, SearchSpace};
+use super::requirements::IngredientCounts;
+use super::space::FaultChoice;
+use super::test::{DrawnTest, TestSettings};
 use crate::batch::plan::runs;
 
-/// Number of draws in a row that may be skipped or invalid. The last valid one then runs anyway.
+/// Number of draws in a row that may be invalid.
 const DRAWS_MAX: usize = 200;
 
-/// Largest chance to skip a test. Some tests with a known failure still run, since it may not end all of them.
-const SKIP_MAX: f64 = 0.97;
+/// Number of draws that try to give a test all that it was chosen for, and nothing that it should avoid.
+const STRICT_DRAWS_MAX: usize = 12;
 
-/// The same chance if the workload alone provokes the failure. Skipping all its tests would hide its other bugs. That
-/// does not apply to a divergence, after which a test shows nothing else.
-const WORKLOAD_SKIP_MAX: f64 = 0.3;
+/// The numbers of tests after which the second walk, and the first test of other kinds, are overdue. Walks find the most
+/// in a short time, so they come first.
+const SECOND_WALK_AFTER: u32 = 1;
+const TOUR_AFTER: u32 = 2;
+const CRASH_TEST_AFTER: u32 = 3;
+const HEAVY_LOAD_AFTER: u32 = 5;
 
-/// Number of short tests before the first long one, so that easy bugs are found early and known by then.
-const SHORT_TESTS_FIRST: u32 = 4;
+/// Largest number of tests that shards divide between them.
+const DIVIDED_MAX: u64 = 1_000;
 
-/// Number of tests that aim at what a pass needs. A fault that still has no effect probably never will.
-const BROAD_TESTS_MAX: u32 = 4;
+/// Changes the settings of a test so that it fits into the search.
+pub(super) type Adjust<'a> = &'a dyn Fn(TestSettings) -> TestSettings;
 
 /// Chooses the next test.
 pub(super) struct TestScheduler {
@@ -39,11 +43,12 @@ pub(super) struct TestScheduler {
     seeds: Vec<Vec<u64>>,
     /// For each strategy, the number of its turns so far.
     turns: Vec<u32>,
-    exercised: ExercisedFeatureCounts,
-    broad_tests: u32,
-    /// The strategy and the seed of the broad test in progress.
-    running_broad: Option<(usize, u64)>,
-    risks: FailureRisks,
+    coverage: Coverage,
+    exercised: IngredientCounts,
+    /// The ingredients of the tests in progress, by their strategies and seeds.
+    running: BTreeMap<(usize, u64), Ingredients>,
+    /// This shard's part of the tests that cover the ingredients.
+    assigned: VecDeque<DrawnTest>,
     known: KnownFailures,
     rng: ChaCha8Rng,
 }
@@ -55,13 +60,18 @@ impl TestScheduler {
         let mut order = Self {
             seeds: vec![Vec::new(); cases],
             turns: vec![0; cases],
-            exercised: ExercisedFeatureCounts::new(),
-            broad_tests: 0,
-            running_broad: None,
-            risks: FailureRisks::default(),
+            coverage: search.coverage_before.clone(),
+            exercised: IngredientCounts::new(),
+            running: BTreeMap::new(),
+            assigned: VecDeque::new(),
             known: KnownFailures::default(),
             rng: ChaCha8Rng::seed_from_u64(search.plan.block),
         };
+        let shard = search.plan.shard;
+        if shard.of > 1 {
+            order.divide_ingredients(search, earlier.len());
+        }
+
         let mut last = vec![0; cases];
         for test in earlier.iter().filter(|test| test.case < cases) {
             last[test.case] = last[test.case].max(test.seed);
@@ -72,23 +82,49 @@ impl TestScheduler {
             order.seeds[case].push(seed);
         }
         order.seeds.iter_mut().for_each(|seeds| seeds.reverse());
+        order.rng.set_stream(shard.number << 32 | earlier.len() as u64);
         order
+    }
+
+    /// Every shard plans the same tests until all ingredients are covered, and takes every so many of them.
+    fn divide_ingredients(&mut self, search: &Search, finished: usize) {
+        let shard = search.plan.shard;
+        self.seeds.fill(vec![1]);
+        for position in 0..DIVIDED_MAX {
+            if !search.space.ingredients.iter().any(|one| self.coverage.is_due(one)) {
+                break;
+            }
+            // The shard's own first draw reports the same error.
+            let Ok(drawn) = self.draw(search, Duration::MAX, &|settings| settings) else {
+                break;
+            };
+
+            self.coverage.start(&drawn.features);
+            self.turns[drawn.case] += 1;
+            self.assigned
+                .extend((position % shard.of == shard.number - 1).then_some(drawn));
+        }
+
+        for drawn in &self.assigned {
+            self.coverage.withdraw(&drawn.features);
+            self.turns[drawn.case] -= 1;
+        }
+        self.assigned.drain(..finished.min(self.assigned.len()));
+        self.seeds.fill(Vec::new());
+    }
+
+    pub fn coverage(&self) -> &Coverage {
+        &self.coverage
     }
 
     pub fn record_result(&mut self, test: &TestEntry) {
         self.known.add(test);
-
-        // A failure that needs no fault occurs with all of them, which says nothing against any.
-        let ids = test.failures.iter();
-        self.risks.faultless.extend(
-            ids.map(|id| FailureOccurrence::from_id(id))
-                .filter(FailureOccurrence::needs_no_fault)
-                .map(|one| one.symptom.to_owned()),
-        );
-        self.risks.add(&test.features, &test.failures);
-        self.running_broad.take_if(|running| *running == (test.case, test.seed));
-        for feature in &test.exercised {
-            *self.exercised.entry(feature.clone()).or_default() += 1;
+        if let Some(planned) = self.running.remove(&(test.case, test.seed)) {
+            self.coverage.withdraw(&planned);
+        }
+        self.coverage.finish(&test.features, &test.exercised);
+        for ingredient in &test.exercised {
+            *self.exercised.entry(ingredient.clone()).or_default() += 1;
         }
     }
 
@@ -97,188 +133,159 @@ impl TestScheduler {
         self.seeds[case].clear();
     }
 
-    /// Returns the strategy and the seed for a test of what a pass needs, if one is due. A search begins with such a
-    /// test, so that it never does worse than a default run. Late in its budget, it makes up for unlucky draws.
-    fn next_coverage_test(&mut self, space: &SearchSpace, is_late: bool) -> Option<(usize, u64)> {
-        let has_gap = !space.required.missing_faults(&self.exercised).is_empty()
-            || !space.required.missing_workloads(&self.exercised).is_empty();
-        let limit = if is_late { BROAD_TESTS_MAX } else { 1 };
-        if !has_gap || self.running_broad.is_some() || self.broad_tests >= limit {
-            return None;
-        }
+    /// Returns the next test that fits into `room`.
+    pub fn next_test(&mut self, search: &Search, room: Duration, adjust: Adjust<'_>) -> anyhow::Result<DrawnTest> {
+        let drawn = match self.next_assigned(search, room, adjust) {
+            Some(drawn) => drawn,
+            None => self.draw(search, room, adjust)?,
+        };
 
-        let choices = || space.strategies.iter().map(|strategy| &strategy.faults);
-        let mixed = choices().position(|faults| matches!(faults, FaultChoice::Mixed));
-        let case = mixed.or_else(|| choices().position(|faults| matches!(faults, FaultChoice::Subset(_))))?;
-        self.broad_tests += 1;
-        Some((case, self.seeds[case].pop()?))
+        self.seeds[drawn.case].pop();
+        self.turns[drawn.case] += 1;
+        self.coverage.start(&drawn.features);
+        self.running
+            .insert((drawn.case, drawn.test.seed()), drawn.features.clone());
+        Ok(drawn)
     }
 
-    /// Returns the next test that fits into `room`, with the changes that `adjust` makes to its settings.
-    pub fn next_test(
-        &mut self,
-        search: &Search,
-        room: Duration,
-        adjust: &dyn Fn(TestSettings) -> TestSettings,
-    ) -> anyhow::Result<DrawnTest> {
-        // If the broad test does not fit the user's settings, the drawn ones report why.
+    /// An assigned test that cannot run now is dropped. Its ingredients stay due.
+    fn next_assigned(&mut self, search: &Search, room: Duration, adjust: Adjust<'_>) -> Option<DrawnTest> {
+        // Each shard has a verdict of its own.
+        if !self.late_requirements(search, room).is_empty() {
+            return None;
+        }
+        let DrawnTest { case, mut settings, .. } = self.assigned.pop_front()?;
+        let fits = search.space.strategies[case].time_limit_min <= room;
+        settings.config.seed = Some(*self.seeds[case].last().filter(|_| fits)?);
+        let settings = self.known.continue_past_known_anomalies(settings);
+        search.space.resolve(case, adjust(settings)).ok()
+    }
+
+    /// Returns what a pass still needs, once that cannot wait. No test in progress has it.
+    fn late_requirements(&self, search: &Search, room: Duration) -> Ingredients {
         let space = &search.space;
-        if let Some((case, seed)) = self.next_coverage_test(space, room < search.budget / 2)
-            && let Ok(test) = space.resolve(
-                case,
-                adjust(self.known.continue_past_known_anomalies(space.coverage_test_settings(
-                    case,
-                    seed,
-                    &self.exercised,
-                ))),
-            )
-        {
-            self.running_broad = Some((case, seed));
-            self.turns[case] += 1;
-            return Ok(test);
+        let mut missing = space.required.missing(&self.exercised, &space.faults);
+        missing.retain(|one| room < search.budget / 2 && !self.coverage.is_given_up(one));
+        missing.retain(|one| !self.running.values().any(|test| test.contains(one)));
+        missing
+    }
+
+    fn draw(&mut self, search: &Search, room: Duration, adjust: Adjust<'_>) -> anyhow::Result<DrawnTest> {
+        let space = &search.space;
+        let late = self.late_requirements(search, room);
+        let mut avoided = self.known.draw_avoided(&mut self.rng);
+        let mut coverage = self.coverage.clone();
+        if !late.is_empty() {
+            coverage = Coverage::default();
+            coverage.start(&(&space.ingredients - &late));
+            avoided.clear();
         }
 
+        let mut failed = vec![0; space.strategies.len()];
+        let mut postponed = Ingredients::new();
         let mut last = Err(anyhow!("the search has used all of its seeds; start another one"));
-        for _ in 0..DRAWS_MAX {
-            // Each turn is due in the middle of its share of a round, so a short search starts with the heavy strategies.
-            let due = |case: &usize| {
-                let strategy = &space.strategies[*case];
-                let is_early =
-                    strategy.faults.relative_test_length() > 1 && self.turns.iter().sum::<u32>() < SHORT_TESTS_FIRST;
-
-                // One heavy test finds most of what a heavy load can, so it follows the first walk despite its small share.
-                let can_wait =
-                    !matches!(strategy.faults, FaultChoice::HeavyLoad(_) | FaultChoice::Walk) || self.turns[*case] > 0;
-                let time = (u64::from(self.turns[*case]) * 2 + 1) * u64::from(strategy.faults.relative_test_length());
-                (
-                    strategy.time_limit_min > room,
-                    is_early,
-                    can_wait,
-                    time * 60 / u64::from(strategy.weight),
-                )
+        for attempt in 0..DRAWS_MAX {
+            let aim = Aim {
+                coverage: &coverage,
+                avoided: &avoided,
             };
-            let open = (0..self.seeds.len()).filter(|case| !self.seeds[*case].is_empty());
-            let Some(case) = open.min_by_key(due) else { break };
-            let Some(seed) = self.seeds[case].pop() else { break };
-            let mut settings = self.known.continue_past_known_anomalies(space.draw(case, seed));
+            let Some((case, mut settings, chosen)) = self.best_candidate(search, room, aim, &failed) else {
+                break;
+            };
+            settings = self.known.continue_past_known_anomalies(settings);
             self.known.maybe_weaken_consistency(&mut settings, space, &mut self.rng);
-            self.known
-                .maybe_avoid_power_failures(&mut settings, space, &mut self.rng);
+
+            let wanted = Ingredients::from_iter(chosen.into_iter().filter(|one| coverage.is_due(one)));
             match space.resolve(case, adjust(settings)) {
-                Ok(drawn)
-                    if self
-                        .rng
-                        .random_bool(self.risks.known_failure_probability(&drawn.features) * SKIP_MAX) =>
-                {
-                    last = Ok(drawn)
-                }
                 Ok(drawn) => {
-                    self.turns[case] += 1;
-                    return Ok(drawn);
+                    // A crash test goes on after a failure.
+                    let is_safe = drawn.settings.config.crash_test
+                        || !drawn.features.iter().any(|one| avoided.contains(&one.group()));
+                    let is_whole = wanted.is_subset(&drawn.features) || attempt >= STRICT_DRAWS_MAX / 2;
+                    if is_safe && is_whole || attempt >= STRICT_DRAWS_MAX {
+                        self.coverage.miss((&wanted | &postponed).difference(&drawn.features));
+                        return Ok(drawn);
+                    }
+                    failed[case] += u32::from(!is_safe) * STRICT_DRAWS_MAX as u32;
+                    last = Ok(drawn);
                 }
-                Err(error) => last = last.or(Err(error)),
+                Err(error) => {
+                    last = last.or(Err(error));
+                    failed[case] += 1;
+
+                    // Some of what it aims at cannot go together, so a few of those ingredients wait for another test.
+                    if failed[case] > STRICT_DRAWS_MAX as u32 / 3 {
+                        let some = Ingredients::from_iter(wanted.into_iter().filter(|_| self.rng.random_bool(0.3)));
+                        coverage.start(&some);
+                        postponed.extend(some);
+                    }
+                }
             }
-            // The strategy draws again, since its other tests may be fine. If it has none, it must not block the others.
-            self.turns[case] += u32::from(self.rng.random_bool(0.1));
         }
         last
     }
-}
 
-/// What provokes the failures that have occurred.
-#[derive(Default)]
-struct FailureRisks {
-    /// The features of every finished test.
-    tests: Vec<BTreeSet<TestFeature>>,
-    /// The symptoms that have occurred without any fault.
-    faultless: BTreeSet<String>,
-    /// For each failure and each feature, the number of tests with both, and the features that all of those have. One
-    /// failure can have several causes, and their tests may have nothing in common.
-    failures: BTreeMap<(String, TestFeature), (u32, BTreeSet<TestFeature>)>,
-}
-
-impl FailureRisks {
-    fn add(&mut self, features: &BTreeSet<TestFeature>, failures: &[String]) {
-        // A crash test goes on after a failure, and nearly every live test has the final restart.
-        if features.contains(&TestFeature::CrashTest) {
-            return;
-        }
-        let features = &(features - &[TestFeature::FinalRestart].into());
-
-        self.tests.push(features.clone());
-        let symptoms = failures
-            .iter()
-            .map(|id| FailureOccurrence::from_id(id).symptom.to_owned())
-            .unique();
-        for key in symptoms.cartesian_product(features.iter().cloned()) {
-            let (count, common) = self.failures.entry(key).or_insert_with(|| (0, features.clone()));
-            *count += 1;
-            common.retain(|feature| features.contains(feature));
-        }
-    }
-
-    /// Estimates the chance that a test with these features shows a failure that has already repeated.
-    fn known_failure_probability(&self, features: &BTreeSet<TestFeature>) -> f64 {
-        let repeated = self
-            .failures
-            .iter()
-            .filter(|(_, (count, common))| *count > 1 && common.is_subset(features));
-        let rates = repeated.map(|((symptom, _), (count, common))| {
-            let alike = self.tests.iter().filter(|test| common.is_subset(test)).count();
-            let rate = f64::from(*count) / alike as f64;
-            let is_workload = common.iter().all(|feature| matches!(feature, TestFeature::Workload(_)));
-            if symptom != DIVERGENCE && (is_workload || self.faultless.contains(symptom)) {
-                rate.min(WORKLOAD_SKIP_MAX)
-            } else {
-                rate
-            }
+    /// Draws a test of each strategy, and returns the most urgent one. Strategies that have often `failed` come last.
+    fn best_candidate(
+        &mut self,
+        search: &Search,
+        room: Duration,
+        aim: Aim<'_>,
+        failed: &[u32],
+    ) -> Option<(usize, TestSettings, Ingredients)> {
+        let space = &search.space;
+        let tests: u32 = self.turns.iter().sum();
+        let open = (0..)
+            .zip(&self.seeds)
+            .filter_map(|(case, seeds)| Some((case, *seeds.last()?)));
+        let candidates = open.map(|(case, seed)| {
+            let (settings, chosen) = space.draw(case, seed, aim, &mut self.rng);
+            (case, settings, chosen)
         });
-        rates.fold(0.0, f64::max).min(1.0)
-    }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::*;
+        candidates.max_by_key(|(case, _, chosen)| {
+            let strategy = &space.strategies[*case];
+            let turns = self.turns[*case];
 
-    fn faults(names: &str) -> BTreeSet<TestFeature> {
-        names
-            .split(' ')
-            .map(|name| TestFeature::Fault(name.to_owned()))
-            .collect()
-    }
+            // A walk with all of its moves has to be long, which a second try does not change.
+            let counts = |one: &&Ingredient| turns == 0 || !matches!(one, Ingredient::Move(_));
+            let count = |is_wanted: fn(&Coverage, &Ingredient) -> bool| {
+                chosen
+                    .iter()
+                    .filter(counts)
+                    .filter(|one| is_wanted(aim.coverage, one))
+                    .count()
+            };
+            let has_baseline = !aim.coverage.inherited().is_empty();
+            let new = if has_baseline { count(Coverage::is_new) } else { 0 };
+            let due = count(Coverage::is_due);
 
-    #[test]
-    fn failure_risk_includes_only_features_common_to_all_occurrences() {
-        let mut risks = FailureRisks::default();
-        let crash = ["no-crash".to_owned()];
-        risks.add(&faults("kill pause"), &crash);
-        risks.add(&faults("pause"), &[]);
-        assert!(
-            risks.known_failure_probability(&faults("kill pause")) < 0.01,
-            "it has not repeated"
-        );
-        risks.add(&faults("kill isolate"), &crash);
-        assert!(risks.known_failure_probability(&faults("kill")) > 0.99);
-        assert!(risks.known_failure_probability(&faults("pause isolate")) < 0.01);
-        risks.add(&faults("kill"), &[]);
-        risks.add(&faults("kill"), &[]);
-        assert!((risks.known_failure_probability(&faults("kill split")) - 0.5).abs() < 0.01);
-    }
+            let overdue_after = match (&strategy.faults, turns) {
+                (FaultChoice::Walk, 0) => Some(0),
+                (FaultChoice::Walk, 1) => Some(SECOND_WALK_AFTER),
+                (FaultChoice::Tour { has_stalls: false }, 0) => Some(TOUR_AFTER),
+                (FaultChoice::CrashTest, 0) => Some(CRASH_TEST_AFTER),
+                (FaultChoice::HeavyLoad(_), 0) => Some(HEAVY_LOAD_AFTER),
+                _ => None,
+            };
+            let urgency = overdue_after
+                .filter(|after| due > 0 && *after <= tests)
+                .map(std::cmp::Reverse);
+            let is_due_fault = |one: &Ingredient| matches!(one, Ingredient::Fault(_)) && aim.coverage.is_due(one);
+            let is_broad = matches!(strategy.faults, FaultChoice::Mixed) && chosen.iter().any(is_due_fault);
 
-    #[test]
-    fn failure_risk_is_tracked_per_cause() {
-        let mut risks = FailureRisks::default();
-        let stale = ["stale-read".to_owned()];
-        for _ in 0..2 {
-            risks.add(&faults("kill"), &stale);
-            risks.add(&faults("split"), &stale);
-            risks.add(&faults("pause"), &[]);
-        }
-        assert!(
-            risks.known_failure_probability(&faults("kill")) > 0.99
-                && risks.known_failure_probability(&faults("split")) > 0.99
-        );
-        assert!(risks.known_failure_probability(&faults("pause")) < 0.01);
+            // Each turn is due in the middle of its share of a round.
+            let time = (u64::from(turns) * 2 + 1) * u64::from(strategy.faults.relative_test_length());
+            let due_at = time * 60 / u64::from(strategy.weight);
+            (
+                strategy.time_limit_min <= room,
+                std::cmp::Reverse(failed[*case] / STRICT_DRAWS_MAX as u32),
+                new,
+                urgency,
+                is_broad,
+                due,
+                std::cmp::Reverse(due_at),
+            )
+        })
     }
 }

@@ -7,9 +7,10 @@ use tribunal_history::report::RunOutcome;
 use tribunal_history::{Outcome, PropertyClass};
 
 use super::cutoff::TestWatchdog;
-use super::draw::{DrawnTest, TestFeature};
 use super::fingerprint;
+use super::ingredient::Ingredient;
 use super::observations::{SavedFinding, TestObservations};
+use super::test::DrawnTest;
 use crate::backend::Test;
 use crate::batch::record::RunRecord;
 use crate::commands::crash::{self, CrashSeries, FindingSummary};
@@ -105,10 +106,10 @@ pub(super) fn run_crash_test(
     })
 }
 
-fn assumptions_of(finding: &FindingSummary) -> Vec<TestFeature> {
-    let power_failures = TestFeature::Assumes(ToleranceAssumption::PowerFailures);
+fn assumptions_of(finding: &FindingSummary) -> Vec<Ingredient> {
+    let power_failures = Ingredient::Assumes(ToleranceAssumption::PowerFailures);
     let mut assumptions = Vec::from_iter(finding.loses_unsynced_data.then_some(power_failures));
-    assumptions.extend(finding.needs_posix.then_some(TestFeature::PosixState));
+    assumptions.extend(finding.needs_posix.then_some(Ingredient::PosixState));
     assumptions
 }
 

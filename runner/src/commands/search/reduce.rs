@@ -8,9 +8,11 @@ use std::time::Duration;
 
 use tribunal_world_process::DiskMode;
 
-use super::draw::{DrawnTest, TestFeature, TestSettings, fault_list};
+use super::draw::fault_list;
+use super::ingredient::Ingredient;
 use super::journal::SmallestTest;
 use super::space::SearchSpace;
+use super::test::{DrawnTest, TestSettings};
 use crate::config::RunConfig;
 
 /// Number of times that the smallest test is repeated.
@@ -161,8 +163,7 @@ pub(super) fn restore_settings(smallest: &SmallestTest, space: &SearchSpace) -> 
         .filter(|config| config.seed.is_some())?;
     let plain = space.plain_config(case, smallest.run.seed);
 
-    let possible = space.possible_features();
-    let is_drawn = |setting: &String| possible.contains(&TestFeature::Setting(setting.clone()));
+    let is_drawn = |setting: &String| space.ingredients.contains(&Ingredient::Setting(setting.clone()));
     stored.etcd_flag.retain(is_drawn);
     let config = RunConfig {
         system: plain.system.clone(),
@@ -211,6 +212,10 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
         settings.config.overlap = base.overlap;
         settings.config.nemesis_interval = base.nemesis_interval;
     });
+    add("quorum", &|settings| {
+        settings.config.quorum = None;
+        settings.config.probes_usual_quorum = false;
+    });
     add("restart", &|settings| {
         settings.config.final_restart = base.final_restart
     });
@@ -226,6 +231,16 @@ fn simplifications(settings: &TestSettings, scenario: &[String], space: &SearchS
         });
     }
     let faults: Vec<&str> = config.nemesis.iter().flat_map(|list| list.split(',')).collect();
+    // Halves come first, since a test of new faults has many.
+    for half in faults
+        .chunks(faults.len().div_ceil(2).max(1))
+        .filter(|_| faults.len() > 3)
+    {
+        let list = fault_list(half.iter());
+        add(&format!("only {list}"), &|settings| {
+            settings.config.nemesis = Some(list.clone())
+        });
+    }
     for fault in faults.iter().filter(|_| faults.len() + config.trigger.len() > 1) {
         add(&format!("fault {fault}"), &|settings| without(settings, fault));
     }

@@ -7,7 +7,7 @@ use tribunal_history::text::listed;
 use tribunal_history::{Fault, FaultKind, NodeId, Select};
 use tribunal_nemesis::FaultContext;
 
-use super::draw::TestFeature;
+use super::ingredient::{Ingredient, Ingredients};
 use crate::config::RunConfig;
 use crate::config::spec::RunSpec;
 use crate::support::counted;
@@ -19,7 +19,7 @@ use crate::verdict::{Assessment, BuiltInProperty};
 const MAIN_GROUPS: [&str; 3] = ["kill", "partition", "pause"];
 
 /// The number of tests in which each feature took effect.
-pub(super) type ExercisedFeatureCounts = BTreeMap<TestFeature, usize>;
+pub(super) type IngredientCounts = BTreeMap<Ingredient, usize>;
 
 /// The requirements of a search. They are stored with its results, so that a merge can apply them.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -34,6 +34,9 @@ pub(crate) struct CoverageRequirements {
     /// True if the user has chosen the states of the crash tests.
     #[serde(default)]
     needs_crash_test: bool,
+    /// True if the user has asked for the probes of the quorum.
+    #[serde(default)]
+    pub needs_quorum: bool,
 }
 
 impl CoverageRequirements {
@@ -70,33 +73,51 @@ impl CoverageRequirements {
             workloads: workloads.split(',').map(str::to_owned).collect(),
             allowed,
             needs_crash_test: base.filesystem.is_some() || base.torn_sectors,
+            needs_quorum: base.quorum.is_some(),
         }
     }
 
+    /// Returns ingredients that would meet the remaining requirements. Only the `possible` faults count.
+    pub(super) fn missing(&self, exercised: &IngredientCounts, possible: &[String]) -> Ingredients {
+        let groups = self.missing_faults(exercised).into_values();
+        let faults = groups.filter_map(|names| names.iter().find(|name| possible.contains(name)));
+
+        let mut missing = Ingredients::from_iter(faults.cloned().map(Ingredient::Fault));
+        missing.extend(
+            self.missing_workloads(exercised)
+                .into_iter()
+                .cloned()
+                .map(Ingredient::Workload),
+        );
+        missing
+            .extend((self.needs_quorum && !exercised.contains_key(&Ingredient::Quorum)).then_some(Ingredient::Quorum));
+        missing
+    }
+
     /// Returns the groups and the requests that no test has met, with their faults.
-    pub(super) fn missing_faults(&self, exercised: &ExercisedFeatureCounts) -> BTreeMap<&String, &BTreeSet<String>> {
-        let took_effect = |name: &String| exercised.contains_key(&TestFeature::Fault(name.clone()));
+    fn missing_faults(&self, exercised: &IngredientCounts) -> BTreeMap<&String, &BTreeSet<String>> {
+        let took_effect = |name: &String| exercised.contains_key(&Ingredient::Fault(name.clone()));
         self.faults
             .iter()
             .filter(|(_, names)| !names.iter().any(took_effect))
             .collect()
     }
 
-    pub(super) fn missing_workloads(&self, exercised: &ExercisedFeatureCounts) -> Vec<&String> {
-        let is_missing = |name: &&String| !exercised.contains_key(&TestFeature::Workload((*name).clone()));
+    fn missing_workloads(&self, exercised: &IngredientCounts) -> Vec<&String> {
+        let is_missing = |name: &&String| !exercised.contains_key(&Ingredient::Workload((*name).clone()));
         self.workloads.iter().filter(is_missing).collect()
     }
 
     /// Returns the property for the faults. `unreached` are all that could have been drawn, and never took effect.
     pub(super) fn fault_coverage_property(
         &self,
-        exercised: &ExercisedFeatureCounts,
+        exercised: &IngredientCounts,
         unreached: &[String],
     ) -> Option<Assessed> {
         let missing = Vec::from_iter(self.missing_faults(exercised).into_keys());
         let count = exercised
             .keys()
-            .filter(|feature| matches!(feature, TestFeature::Fault(_)))
+            .filter(|feature| matches!(feature, Ingredient::Fault(_)))
             .count();
         let has_faults = count + missing.len() + unreached.len() > 0;
         has_faults.then(|| BuiltInProperty::Faults.property(assess_coverage(count, "fault", &missing, unreached)))
@@ -110,22 +131,18 @@ impl CoverageRequirements {
 
     pub(super) fn crash_test_coverage_property(
         &self,
-        exercised: &ExercisedFeatureCounts,
+        exercised: &IngredientCounts,
         obstacle: Option<&str>,
     ) -> Option<Assessed> {
         let reason = format!("no crash state was tried: {}", obstacle.unwrap_or("raise --budget"));
-        (self.needs_crash_test && !exercised.contains_key(&TestFeature::CrashTest))
+        (self.needs_crash_test && !exercised.contains_key(&Ingredient::CrashTest))
             .then(|| BuiltInProperty::CrashPoints.property(Assessment::untested(reason).fail_if_untested()))
     }
 
-    pub(super) fn workload_coverage_property(
-        &self,
-        exercised: &ExercisedFeatureCounts,
-        unreached: &[String],
-    ) -> Assessed {
+    pub(super) fn workload_coverage_property(&self, exercised: &IngredientCounts, unreached: &[String]) -> Assessed {
         let count = exercised
             .keys()
-            .filter(|feature| matches!(feature, TestFeature::Workload(_)))
+            .filter(|feature| matches!(feature, Ingredient::Workload(_)))
             .count();
         BuiltInProperty::Workloads.property(assess_coverage(
             count,

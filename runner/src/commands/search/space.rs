@@ -1,6 +1,6 @@
 //! What a search can draw from: the workloads, faults and settings that the system, the machine and the user allow.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, ensure};
@@ -12,14 +12,17 @@ use tribunal_nemesis::{Script, walk};
 use tribunal_workload::definition::Protocol;
 use tribunal_world_process::DiskMode;
 
+use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
 use super::requirements::CoverageRequirements;
 use crate::backend::{Backend, Test};
 use crate::batch::plan::sanitize_name;
 use crate::config::capabilities::Leadership;
 use crate::config::nemesis::trigger::{STALL, TOUR};
+use crate::config::quorum::suitable_workloads;
 use crate::config::resolve::{SequenceTooLong, needs_volatile_disk, slow_links};
 use crate::config::search_table::{SearchTable, ToleranceAssumption};
+use crate::config::settings::values::FaultTiming;
 use crate::config::spec::RunSpec;
 use crate::config::variation::{etcd_flag_choices, varied_options};
 use crate::config::{Registry, RunConfig};
@@ -27,9 +30,14 @@ use crate::config::{Registry, RunConfig};
 /// Largest number of strategies, which keeps a search within the limits of a campaign.
 const STRATEGIES_MAX: usize = 100;
 
+const MIXED: &str = "mixed";
+
 /// The shortest time limits in which a tour gets through a few steps, and a crash test also tries some of their states.
-const TOUR_TIME_MIN: Duration = Duration::from_secs(12);
-pub(super) const CRASH_TEST_TIME_MIN: Duration = Duration::from_secs(30);
+pub(super) const TOUR_TIME_MIN: Duration = Duration::from_secs(12);
+pub(super) const CRASH_TEST_TIME_MIN: Duration = Duration::from_secs(20);
+
+/// The time that a test of slow links or partial partitions needs.
+const PROBES_TIME_MIN: Duration = Duration::from_secs(30);
 
 /// A way to choose the faults of a test. It is a case of the search's campaign.
 #[derive(Clone)]
@@ -45,9 +53,7 @@ pub(super) struct Strategy {
 /// The faults of a strategy.
 #[derive(Clone)]
 pub(super) enum FaultChoice {
-    /// One or a few of these.
-    Subset(Vec<String>),
-    /// A few of all faults, often at the same time.
+    /// The faults that are due, or a few of all faults, often at the same time.
     Mixed,
     /// Kills at crash points, with nothing beside them but maintenance.
     CrashPoints,
@@ -72,17 +78,31 @@ pub(super) enum FaultChoice {
 }
 
 impl FaultChoice {
-    /// Returns the chance that a test has the system's usual workload instead of the one whose turn it is. Aimed faults
-    /// are too rare to be spread over all workloads.
+    /// Returns the ingredients that all of its tests have.
+    pub fn ingredients(&self) -> Ingredients {
+        match self {
+            Self::Walk => {
+                let moves = walk::plan::opening_names().map(|name| Ingredient::Move(name.to_owned()));
+                moves.chain([Ingredient::Fault(walk::NAME.to_owned())]).collect()
+            }
+            Self::CrashTest => [Ingredient::CrashTest].into(),
+            Self::HeavyLoad(_) => [Ingredient::HeavyLoad].into(),
+            Self::SlowLinks => [Ingredient::SlowLinks].into(),
+            Self::PartialPartitions => [Ingredient::PartialPartitions].into(),
+            Self::Fixed(name) if name != "none" => [Ingredient::Sequence(name.clone())].into(),
+            _ => self
+                .triggers()
+                .iter()
+                .map(|name| Ingredient::Trigger((*name).to_owned()))
+                .collect(),
+        }
+    }
+
+    /// Returns the chance that a test has the system's usual workload, once all are covered. Aimed faults are too rare to
+    /// be spread evenly over the workloads.
     pub fn usual_workload_chance(&self) -> f64 {
         match self {
-            Self::Tour { has_stalls: true }
-            | Self::CrashTest
-            | Self::SlowLinks
-            | Self::PartialPartitions
-            | Self::PileUps
-            | Self::HeavyLoad(_) => 1.0,
-            Self::Walk => 0.85,
+            Self::Tour { has_stalls: true } => 0.9,
             Self::CrashPoints | Self::OneTrigger => 0.4,
             Self::Fixed(list) if list != "none" => 0.4,
             _ => 0.0,
@@ -124,7 +144,13 @@ pub(super) struct SearchSpace {
     /// Those of them that `tribunal run` would inject.
     pub usual_faults: Vec<String>,
     pub maintenance: Vec<String>,
+    /// The numbers of nodes that tests may have besides the usual one.
+    pub sizes: Vec<u16>,
+    /// The workloads with which the quorum can be probed; none if the search leaves that out.
+    pub quorum_workloads: Vec<String>,
     pub strategies: Vec<Strategy>,
+    /// All that the tests can cover.
+    pub ingredients: Ingredients,
     /// The kinds of test that have no strategy, each with the reason.
     pub left_out: Vec<String>,
     /// The assumptions that no test may make.
@@ -144,7 +170,7 @@ pub(super) struct SearchSpace {
     pub weakenable: Vec<String>,
     /// The size of the largest values that a test on slow links can write.
     pub value_bytes_max: u32,
-    /// True if a run without timing flags would make its faults wait for the store.
+    /// True if the user's flags let the faults wait for the store.
     pub adapts_timing: bool,
     /// True if the system is built before each test.
     pub has_build: bool,
@@ -153,8 +179,42 @@ pub(super) struct SearchSpace {
 }
 
 impl SearchSpace {
-    /// Finds the choices by resolving tests, so that it agrees with `tribunal run` on what is possible.
     pub fn probe(given: &RunConfig, shards: u64) -> anyhow::Result<Self> {
+        let mut space = Self::probe_choices(given, shards)?;
+        space.ingredients = space.list_ingredients();
+        Ok(space)
+    }
+
+    fn list_ingredients(&self) -> Ingredients {
+        let mut all = Ingredients::from_iter(self.strategies.iter().flat_map(|one| one.faults.ingredients()));
+        all.extend(self.workloads.iter().cloned().map(Ingredient::Workload));
+        all.extend(self.faults.iter().cloned().map(Ingredient::Fault));
+        all.extend(self.sizes.iter().copied().map(Ingredient::size));
+        all.extend((!self.quorum_workloads.is_empty()).then_some(Ingredient::Quorum));
+        all.extend(self.etcd_flags.concat().into_iter().map(Ingredient::Setting));
+        for (name, values) in &self.table.options {
+            all.extend(
+                values
+                    .iter()
+                    .map(|value| Ingredient::Setting(format!("{name}={value}"))),
+            );
+        }
+
+        let kinds = self.faults.iter().filter_map(|name| name.parse().ok());
+        let mut claims = Vec::from_iter(kinds.filter_map(ToleranceAssumption::from_fault_kind));
+        let has_walk = all.contains(&Ingredient::Fault(walk::NAME.to_owned()));
+        claims.extend((has_walk && self.table.tolerates_data_loss).then_some(ToleranceAssumption::DataLoss));
+        let may_kill = self.faults.iter().any(|name| name == "kill");
+        claims.extend(
+            (may_kill && !self.forbidden.contains(&ToleranceAssumption::PowerFailures))
+                .then_some(ToleranceAssumption::PowerFailures),
+        );
+        all.extend(claims.into_iter().map(Ingredient::Assumes));
+        all
+    }
+
+    /// Finds the choices by resolving tests, so that it agrees with `tribunal run` on what is possible.
+    fn probe_choices(given: &RunConfig, shards: u64) -> anyhow::Result<Self> {
         ensure!(
             given.bandwidth.is_none(),
             "a search chooses the bandwidth; set search.tolerates.slow_links = true, or use `tribunal run --bandwidth`"
@@ -241,9 +301,7 @@ impl SearchSpace {
         }
         let mut kinds = crate::config::nemesis::schedule::nemesis_plan(&widest).applicable();
         kinds.retain(|kind| {
-            let is_tolerated = |assumption| !forbidden.contains(&assumption);
-            extensions.search.claimed_faults.contains(kind)
-                || ToleranceAssumption::from_fault_kind(*kind).is_none_or(is_tolerated)
+            ToleranceAssumption::from_fault_kind(*kind).is_none_or(|needed| !forbidden.contains(&needed))
         });
         if forbidden.contains(&ToleranceAssumption::PowerFailures) {
             kinds.retain(|kind| !needs_volatile_disk(kind));
@@ -254,6 +312,10 @@ impl SearchSpace {
         let changes_members = |kind: &FaultKind| kind.group() == "membership";
         let omits_members = has_node_limit && kinds.iter().any(changes_members);
         kinds.retain(|kind| !(omits_members && changes_members(kind)));
+
+        // These clients connect from Tribunal's own host, which no fault cuts off.
+        let has_own_sockets = usual.system.has_declared_client || usual.system.built_in_client.is_some();
+        let omits_client_cuts = has_own_sockets && !is_narrowed && kinds.remove(&FaultKind::CutClients);
 
         let mut table = extensions.search.clone();
         table.options = varied_options(base, &table);
@@ -276,7 +338,26 @@ impl SearchSpace {
             .kinds
             .intersection(&kinds)
             .map(|kind| kind.name().to_owned());
+        let mut sizes = table.nodes.clone();
+        sizes.extend([1, 5].into_iter().filter(|_| usual.system.takes_etcd_flags()));
+        sizes.retain(|nodes| {
+            let resized = resolve(&|config| {
+                config.nodes = Some(*nodes);
+                config.nemesis = Some("none".to_owned());
+                config.quorum = None;
+            });
+            base.nodes.is_none() && resized.is_ok_and(|test| test.spec.cluster.nodes != usual.cluster.nodes)
+        });
+        let probed = resolve(&|config| config.probes_usual_quorum = base.nemesis.is_none());
+        let mut quorum_workloads = suitable_workloads(None);
+        quorum_workloads.retain(|_| probed.as_ref().is_ok_and(|test| test.spec.config.quorum.is_some()));
+        let has_own_times = base.time_limit.is_some() || base.nemesis_interval.is_some();
+        let is_adaptive = resolve(&|config| config.fault_timing = Some(FaultTiming::Adaptive)).is_ok();
+
         let mut space = Self {
+            sizes,
+            quorum_workloads,
+            ingredients: Ingredients::new(),
             base: base.clone(),
             crash_test: RunConfig {
                 crash_test: true,
@@ -310,7 +391,7 @@ impl SearchSpace {
             shards,
             uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
             knows_leader: usual.system.leadership != Leadership::Unknown,
-            adapts_timing: usual.nemesis.adaptive_timing.is_some(),
+            adapts_timing: is_adaptive && base.fault_timing.is_none() && !has_own_times,
             forbidden,
             table,
         };
@@ -369,11 +450,10 @@ impl SearchSpace {
                 }
             }
         }
-        if !is_narrowed || space.strategies.is_empty() && !widest.has_walk() {
+        if space.strategies.is_empty() && !widest.has_walk() {
             space.add_strategy("no-faults", 1, FaultChoice::Fixed("none".to_owned()));
         }
 
-        // A strategy's position selects its random stream, so new ones come last.
         if let Some(reason) = space.heavy_load_obstacle(&usual, &kinds) {
             space.leave_out("heavy load", reason);
         } else {
@@ -388,6 +468,9 @@ impl SearchSpace {
             );
         }
 
+        if omits_client_cuts {
+            space.leave_out("isolate-clients", "it needs a client program, or etcd's API");
+        }
         if omits_members {
             space.leave_out(
                 "changes of the members",
@@ -469,36 +552,22 @@ impl SearchSpace {
         })
     }
 
-    /// Adds the strategies for these faults. Those that find the most come first, for short budgets.
     fn add_strategies(&mut self, kinds: &BTreeSet<FaultKind>, custom: &[String], has_triggers: bool) {
-        let mut groups: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-        for kind in kinds {
-            groups.entry(kind.group()).or_default().push(kind.name().to_owned());
-        }
-        let (maintenance, custom): (Vec<&String>, Vec<&String>) =
-            custom.iter().partition(|name| self.table.maintenance.contains(name));
-        self.maintenance = groups.remove("maintenance").unwrap_or_default();
-        self.maintenance.extend(maintenance.into_iter().cloned());
-        for (group, weight) in [("kill", 4), ("partition", 4), ("pause", 2)] {
-            if let Some(faults) = groups.remove(group) {
-                self.add_strategy(group, weight, FaultChoice::Subset(faults));
-            }
+        let built_in = kinds.iter().filter(|kind| kind.group() == "maintenance");
+        self.maintenance = built_in.map(|kind| kind.name().to_owned()).collect();
+        self.maintenance.extend(
+            custom
+                .iter()
+                .filter(|name| self.table.maintenance.contains(name))
+                .cloned(),
+        );
+
+        if !self.faults.is_empty() {
+            self.add_strategy(MIXED, 20, FaultChoice::Mixed);
         }
         if has_triggers {
             self.add_strategy("one-trigger", 5, FaultChoice::OneTrigger);
             self.add_strategy("crash-points", 6, FaultChoice::CrashPoints);
-        }
-        if self.faults.len() > 1 {
-            self.add_strategy("mixed", 4, FaultChoice::Mixed);
-        }
-        for name in custom {
-            self.add_strategy(name, 2, FaultChoice::Subset(vec![name.clone()]));
-        }
-        if !self.maintenance.is_empty() {
-            groups.insert("maintenance", self.maintenance.clone());
-        }
-        for (group, faults) in groups {
-            self.add_strategy(group, 1, FaultChoice::Subset(faults));
         }
     }
 
@@ -515,7 +584,8 @@ impl SearchSpace {
                 time_needed(&too_short.test(&Registry::default())).unwrap_or_default()
             }
             FaultChoice::Tour { .. } => TOUR_TIME_MIN,
-            FaultChoice::CrashTest | FaultChoice::SlowLinks | FaultChoice::PartialPartitions => CRASH_TEST_TIME_MIN,
+            FaultChoice::CrashTest => CRASH_TEST_TIME_MIN,
+            FaultChoice::SlowLinks | FaultChoice::PartialPartitions => PROBES_TIME_MIN,
             _ => Duration::ZERO,
         };
         if self.strategies.len() < STRATEGIES_MAX {
@@ -530,18 +600,36 @@ impl SearchSpace {
 
     /// Switches to the strategies of an earlier plan, if it has all of them.
     pub fn adopt_plan_strategies(&mut self, plan: &CampaignPlan) {
-        // Earlier releases had scenarios where no tour is possible.
         let find = |name: &str| self.strategies.iter().find(|strategy| strategy.name == name);
+
+        // Earlier releases had scenarios where no tour is possible, and a strategy for each group of faults.
+        let successor = |name: &str| {
+            let is_group = FaultKind::ALL.iter().any(|kind| kind.group() == name);
+            let is_mixed =
+                is_group || name == "no-faults" || self.faults.iter().any(|fault| sanitize_name(fault) == name);
+            match name {
+                "scenarios" => find("crash-points").cloned(),
+                _ => find(MIXED).filter(|_| is_mixed).map(|mixed| Strategy {
+                    weight: 1,
+                    ..mixed.clone()
+                }),
+            }
+        };
         let kept = plan.cases.iter().map(|case| {
-            let strategy = find(&case.name).or(find("crash-points").filter(|_| case.name == "scenarios"))?;
             Some(Strategy {
                 name: case.name.clone(),
-                ..strategy.clone()
+                ..find(&case.name).cloned().or_else(|| successor(&case.name))?
             })
         });
         if let Some(kept) = kept.collect() {
             self.strategies = kept;
         }
+    }
+
+    pub fn has_mixed_tests(&self) -> bool {
+        self.strategies
+            .iter()
+            .any(|one| matches!(one.faults, FaultChoice::Mixed))
     }
 
     /// Returns the shortest time limit that allows a test of some strategy.

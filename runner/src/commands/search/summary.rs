@@ -6,19 +6,19 @@ use itertools::Itertools as _;
 use tribunal_checker::convergence::EVENTUAL;
 use tribunal_history::campaign::{CampaignSummary, Failure};
 use tribunal_history::report::RunOutcome;
+use tribunal_history::text::listed;
 use tribunal_history::{Outcome, PropertyClass};
 use tribunal_reports::campaign::Notes;
 use tribunal_world_process::disk::ClusterNames;
 
 use super::advice::{acceptance_note, describe_smallest_test};
 use super::causes::{FailureCauses, FailureOccurrence};
-use super::draw::{TestFeature, workload_of};
-use super::feature_names::{feature_kind_and_name, format_features_by_kind};
 use super::grid;
+use super::ingredient::{Ingredient, Ingredients, format_by_kind, workload_of};
 use super::journal::{JournalEntry, SmallestTest};
 use super::load::ReachedLoad;
 use super::observations::{is_undecided, leaves_workload_untested};
-use super::requirements::{CoverageRequirements, ExercisedFeatureCounts};
+use super::requirements::{CoverageRequirements, IngredientCounts};
 use crate::batch::record::RunRecord;
 use crate::batch::results::BatchCoverage;
 use crate::config::nemesis::trigger::TOUR;
@@ -39,12 +39,14 @@ const NAMED_MAX: usize = 5;
 /// The journal of a search, summed up.
 #[derive(Default)]
 pub(crate) struct SearchSummary {
-    possible: BTreeSet<TestFeature>,
-    exercised: ExercisedFeatureCounts,
+    possible: BTreeSet<Ingredient>,
+    exercised: IngredientCounts,
     /// The kinds of test that the search could not draw, each with the reason.
     left_out: Vec<String>,
     largest_load: Option<ReachedLoad>,
     smallest: BTreeMap<String, SmallestTest>,
+    /// The failures that have also occurred without a heavy load.
+    under_usual_load: BTreeSet<String>,
     causes: FailureCauses,
     /// The lost writes that are listed as failures of their own.
     losses: BTreeSet<String>,
@@ -82,6 +84,7 @@ impl SearchSummary {
         let mut names = ClusterNames::default();
         let mut points = Vec::new();
         let mut examples = Vec::new();
+        let mut occurrences: Vec<(String, Ingredients)> = Vec::new();
         for entry in entries {
             match entry {
                 JournalEntry::Space(features) => summary.possible.extend(features),
@@ -90,10 +93,12 @@ impl SearchSummary {
                 JournalEntry::Test(test) => {
                     summary.largest_load = summary.largest_load.max(test.load);
                     summary.causes.add_test(test.occurrence_ids());
+                    let had = &test.features | &test.exercised;
+                    occurrences.extend(test.failures.iter().map(|id| (id.clone(), had.clone())));
                     grid::add_test(&mut summary.grid, &test);
                     if test
                         .exercised
-                        .contains(&TestFeature::Setting(format!("consistency={EVENTUAL}")))
+                        .contains(&Ingredient::Setting(format!("consistency={EVENTUAL}")))
                     {
                         *summary
                             .weak_tests
@@ -106,8 +111,8 @@ impl SearchSummary {
                     for feature in test.exercised {
                         // There are too many drawn triggers to list them.
                         let feature = match feature {
-                            TestFeature::Trigger(_) if !summary.possible.contains(&feature) => {
-                                TestFeature::Trigger("single events".to_owned())
+                            Ingredient::Trigger(_) if !summary.possible.contains(&feature) => {
+                                Ingredient::Trigger("single events".to_owned())
                             }
                             feature => feature,
                         };
@@ -115,13 +120,32 @@ impl SearchSummary {
                     }
                 }
                 JournalEntry::Smallest(test) => examples.push(test),
-                JournalEntry::CrashStates(_) => {}
+                JournalEntry::Inherited(_) | JournalEntry::CrashStates(_) => {}
             }
         }
         for (point, is_tried) in points {
             *summary.crash_points.entry(names.generalize(&point)).or_default() |= is_tried;
         }
+        occurrences.extend(
+            examples
+                .iter()
+                .map(|test| (test.failure.clone(), test.features.clone())),
+        );
         summary.smallest = summary.causes.smallest_tests(examples);
+
+        // One occurrence without a claim shows that the failure does not depend on it.
+        for (id, had) in occurrences {
+            if let Some(smallest) = summary.smallest.get_mut(&summary.causes.listed_id(&id)) {
+                let is_assumption = |one: &Ingredient| matches!(one, Ingredient::Assumes(_) | Ingredient::PosixState);
+                let is_live = !had.contains(&Ingredient::CrashTest);
+                smallest.features.retain(|one| {
+                    !is_assumption(one) || had.contains(one) || *one == Ingredient::PosixState && !is_live
+                });
+                if !had.contains(&Ingredient::HeavyLoad) {
+                    summary.under_usual_load.insert(summary.causes.listed_id(&id));
+                }
+            }
+        }
         grid::add_empty_cells(&mut summary.grid, &summary.possible);
         summary
     }
@@ -180,29 +204,58 @@ impl SearchSummary {
         BuiltInProperty::EnoughTests.property(assessment.fail_if_untested())
     }
 
-    /// Returns a property for each kind of test that finds bugs which no other kind can. A short search may pass without
-    /// them, but its verdict then names them.
-    fn test_kind_properties(&self) -> impl Iterator<Item = Assessed> {
+    /// Returns a property for each kind of test that finds bugs which no other kind can, and one for the remaining
+    /// ingredients. A short search may pass without them, but its verdict then names them.
+    fn test_kind_properties(&self) -> Vec<Assessed> {
         let kinds = [
-            (BuiltInProperty::CrashTests, TestFeature::CrashTest),
-            (BuiltInProperty::Tours, TestFeature::Trigger(TOUR.to_owned())),
-            (BuiltInProperty::HeavyLoad, TestFeature::HeavyLoad),
+            (BuiltInProperty::CrashTests, Ingredient::CrashTest),
+            (BuiltInProperty::Tours, Ingredient::Trigger(TOUR.to_owned())),
+            (BuiltInProperty::HeavyLoad, Ingredient::HeavyLoad),
+            (BuiltInProperty::QuorumProbes, Ingredient::Quorum),
+            (BuiltInProperty::SlowLinks, Ingredient::SlowLinks),
+            (BuiltInProperty::PartialPartitions, Ingredient::PartialPartitions),
         ];
-        let possible = kinds.into_iter().filter(|(_, feature)| self.possible.contains(feature));
-        possible.map(|(built_in, feature)| {
-            built_in.property(Assessment::pass_if_observed(
-                self.exercised.get(&feature).copied().unwrap_or(0),
+        let of_tests = self.sum.properties();
+        let needs_quorum = self.required.as_ref().is_some_and(|required| required.needs_quorum);
+
+        let mut properties = Vec::new();
+        for (built_in, ingredient) in kinds.iter().filter(|(_, one)| self.possible.contains(one)) {
+            let assessment = Assessment::pass_if_observed(
+                self.exercised.get(ingredient).copied().unwrap_or(0),
                 |tests| tests.format_with_noun("test"),
                 "no such test reached a verdict; raise --budget",
-            ))
-        })
+            );
+            let is_required = needs_quorum && *ingredient == Ingredient::Quorum;
+            if !of_tests.iter().any(|one| built_in.matches(one)) {
+                properties.push(built_in.property(if is_required {
+                    assessment.fail_if_untested()
+                } else {
+                    assessment
+                }));
+            }
+        }
+
+        let mut rest = self.possible.clone();
+        rest.retain(|one| {
+            !matches!(one, Ingredient::Workload(_) | Ingredient::Fault(_)) && kinds.iter().all(|(_, kind)| kind != one)
+        });
+        let missed = rest.iter().filter(|one| !self.exercised.contains_key(one));
+        let missed = missed.map(|one| one.kind_and_name().1).collect_vec();
+        let assessment = match missed.is_empty() {
+            true => Assessment::from_observation_count(rest.len(), counted(rest.len(), "ingredient")),
+            false => {
+                Assessment::untested(format!("no test exercised {}", listed(missed))).with_remedy("raise --budget")
+            }
+        };
+        properties.extend((!rest.is_empty()).then(|| BuiltInProperty::Ingredients.property(assessment)));
+        properties
     }
 
     /// Describes the coverage properties that no test has met. Their titles would read as if they held.
     fn coverage_gaps(&self) -> Vec<String> {
         let has_lost_power = self
             .exercised
-            .contains_key(&TestFeature::Assumes(ToleranceAssumption::PowerFailures));
+            .contains_key(&Ingredient::Assumes(ToleranceAssumption::PowerFailures));
         let gaps = self
             .sum
             .properties()
@@ -220,7 +273,7 @@ impl SearchSummary {
             .exercised
             .iter()
             .map(|(feature, tests)| (feature, format!(" ({tests})")));
-        let mut lines = format_features_by_kind(features);
+        let mut lines = format_by_kind(features);
         lines.extend(self.largest_load.map(|load| format!("largest test: {load}")));
 
         if let seen @ 1.. = self.crash_points.len() {
@@ -247,7 +300,7 @@ impl SearchSummary {
             .possible
             .iter()
             .filter(|feature| !self.exercised.contains_key(feature));
-        let mut lines = format_features_by_kind(features.map(|feature| (feature, String::new())));
+        let mut lines = format_by_kind(features.map(|feature| (feature, String::new())));
 
         let untried = self.crash_points.iter().filter(|(_, is_tried)| !**is_tried);
         let untried = untried.map(|(name, _)| format!("`{name:.60}`")).collect_vec();
@@ -275,7 +328,7 @@ impl SearchSummary {
             .iter()
             .filter(|feature| !self.exercised.contains_key(feature));
         missed
-            .map(feature_kind_and_name)
+            .map(Ingredient::kind_and_name)
             .filter(|(other, _)| *other == kind)
             .map(|(_, name)| name)
             .collect()
@@ -362,7 +415,7 @@ impl BatchCoverage for SearchSummary {
                 .retain(|example| example.command != smallest.run.command);
             failure.examples.insert(0, smallest.run.clone());
             failure.sentence.clone_from(&smallest.run.sentence);
-            for note in describe_smallest_test(smallest)
+            for note in describe_smallest_test(smallest, self.under_usual_load.contains(&failure.id))
                 .into_iter()
                 .chain(self.weaker_model_note(smallest))
             {
@@ -424,12 +477,10 @@ mod tests {
         let required = CoverageRequirements::new(&spec.config, &spec, &kinds.into());
         let mut summary = SearchSummary::new(vec![JournalEntry::Required(required)]);
 
+        summary.exercised.insert(Ingredient::Workload("register".to_owned()), 1);
         summary
             .exercised
-            .insert(TestFeature::Workload("register".to_owned()), 1);
-        summary
-            .exercised
-            .extend(faults.split(' ').map(|name| (TestFeature::Fault(name.to_owned()), 1)));
+            .extend(faults.split(' ').map(|name| (Ingredient::Fault(name.to_owned()), 1)));
         for count in firings {
             let mut test = crate::batch::earlier::read_run(&run(1, &[], Outcome::Fail));
             test.properties.push(
@@ -444,30 +495,55 @@ mod tests {
     #[test]
     fn verdict_names_possible_kinds_of_test_that_did_not_run() {
         let kinds = [
-            TestFeature::CrashTest,
-            TestFeature::Trigger(TOUR.to_owned()),
-            TestFeature::HeavyLoad,
+            Ingredient::CrashTest,
+            Ingredient::Trigger(TOUR.to_owned()),
+            Ingredient::HeavyLoad,
+            Ingredient::Quorum,
+            Ingredient::size(5),
         ];
         let gaps = |summary: &SearchSummary| describe_untested(&summary.properties(), "");
         let mut summary = SearchSummary::new(Vec::new());
-        summary.exercised.insert(TestFeature::Workload("set".to_owned()), 1);
+        summary.exercised.insert(Ingredient::Workload("set".to_owned()), 1);
         assert_eq!(gaps(&summary), "");
 
         summary.possible.extend(kinds.clone());
-        let untested = summary.test_kind_properties().collect_vec();
+        let untested = summary.test_kind_properties();
         assert_eq!(
             gaps(&summary),
-            "; not tested: crash states, tours of catch-ups and leader changes, heavy load"
+            "; not tested: the quorum, crash states, tours of catch-ups and leader changes, heavy load, some moves, triggers, \
+             settings or claims"
         );
 
         summary.exercised.extend(kinds.map(|kind| (kind, 1)));
-        let tested = summary.test_kind_properties().collect_vec();
+        let tested = summary.test_kind_properties();
         assert_eq!(gaps(&summary), "");
 
         let cases = |index: usize| [tested[index].clone(), untested[index].clone()];
         BuiltInProperty::CrashTests.assert_expected_outcomes(cases(0));
         BuiltInProperty::Tours.assert_expected_outcomes(cases(1));
         BuiltInProperty::HeavyLoad.assert_expected_outcomes(cases(2));
+        BuiltInProperty::Ingredients.assert_expected_outcomes(cases(4));
+    }
+
+    #[test]
+    fn failure_assumes_only_what_every_occurrence_had() {
+        let power = Ingredient::Assumes(ToleranceAssumption::PowerFailures);
+        let clocks = Ingredient::Assumes(ToleranceAssumption::ClockFaults);
+        let id = "no-crash/bad-index/all";
+        let example = serde_json::json!({
+            "failure": id, "features": [power, clocks], "simplifications": 0, "tries": 0, "repeats": 0,
+            "run": { "case": "mixed", "seed": 1, "sentence": "", "command": "" },
+        });
+        let other = super::super::journal::TestEntry {
+            features: [power.clone()].into(),
+            failures: vec![id.to_owned()],
+            ..Default::default()
+        };
+
+        let example = JournalEntry::Smallest(serde_json::from_value(example).expect("valid"));
+        let assumed = |entries| SearchSummary::new(entries).smallest[id].features.clone();
+        assert_eq!(assumed(vec![example.clone()]), [power.clone(), clocks].into());
+        assert_eq!(assumed(vec![example, JournalEntry::Test(other)]), [power].into());
     }
 
     #[test]
@@ -479,7 +555,7 @@ mod tests {
 
         summary
             .exercised
-            .insert(TestFeature::Assumes(ToleranceAssumption::PowerFailures), 1);
+            .insert(Ingredient::Assumes(ToleranceAssumption::PowerFailures), 1);
         assert_eq!(summary.coverage_gaps(), [""; 0]);
     }
 
