@@ -18,7 +18,7 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 LISTING = ROOT / ".ci/api.txt"
-HEADER = "# The documented API (docs/reference/rust-api.md). To regenerate this file, run `.ci/api.py --update`."
+HEADER = "# The documented API (docs/guide/rust.md). To regenerate this file, run `.ci/api.py --update`."
 
 
 def output(*command: str) -> str:
