@@ -9,6 +9,10 @@
 //!
 //! Not covered: gRPC and TCP themselves, which runs on processes cover. Connecting is a call too, and a client that got
 //! no response first checks that its node is reachable before it continues.
+//!
+//! `swarm` derives the settings of a run from its seed, and `audit` checks the invariants at each event. `restored` and
+//! `slow_links` are separate tests. The runner's `commands/sweep/` distributes seeds to processes, and its
+//! `commands/shrink/` reduces a failure.
 #![doc(hidden)]
 
 pub mod audit;
