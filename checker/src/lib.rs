@@ -78,6 +78,9 @@
 //! specialized engines, which decide much longer histories; see `examples/own_specification.rs`. An engine is a type
 //! that implements `linearizability::Search`.
 
+// `spec` has the specifications, `engines` the searches, `guarantees` and `etcd` the checks, `explanations` the
+// counterexamples, and `synthetic` generated histories. `verdict` defines the inputs and results of all checks, and
+// `initial` starts them from a value. `etcd/requests/mod.rs` explains how the specifications of etcd use `spec/etcd_kv/`.
 #[doc(hidden)]
 pub mod check;
 #[doc(hidden)]

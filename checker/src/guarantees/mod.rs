@@ -1,4 +1,10 @@
 //! The checks that turn a history into a verdict, one for each kind of guarantee.
+//!
+//! A check that needs no search returns an `Anomaly`, with a class, a sentence and a few operations.
+//! `Anomaly::into_finding` adds the picture and the context.
+//!
+//! `maelstrom` has the checks that rest on final reads. Its `log/` implements both `kafka` and `log`, and its
+//! `replicas.rs` all eventually consistent objects.
 
 #[doc(hidden)]
 pub mod convergence;
