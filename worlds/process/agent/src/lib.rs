@@ -18,6 +18,18 @@
 //! The same agent runs on an SSH host. There it also holds a [lease](wire::LEASE), and sends output and packets back.
 //!
 //! Not covered: processes that a program has another service start for it, such as systemd or a container engine.
+//!
+//! Each node's pids begin at a different number, so that temporary files named after a pid rarely collide. Reports show
+//! the pids that `ps` shows outside. Clients, checks and Maelstrom nodes have a keeper but no namespaces.
+//!
+//! | Fault | What the agent does | Proof |
+//! |---|---|---|
+//! | `kill` | Stops every process, then kills them and the disk server, so that none sees another exit. | No process is left. |
+//! | `pause` | Sends SIGSTOP until no new process appears. | Every thread is stopped. |
+//! | `slow-process` | Stops and continues every process ten times per second. | They were stopped at least three times. |
+//! | clock faults | Patches the time functions of every process (`vdso.rs`). | The patch is in place. |
+//!
+//! A disk server that only watches for triggers outlives a kill, and receives the mapped pages of the processes.
 #![doc(hidden)]
 #![expect(
     clippy::disallowed_methods,

@@ -3,6 +3,9 @@
 //! It has two parts. The node's host reports that no process is left, or that every thread is stopped. Then a probe
 //! checks from outside that the node's client port no longer responds. The probe catches a server that is not a
 //! descendant of the node's program, such as one that a container engine or systemd started for it.
+//!
+//! After a kill, the port must accept no connection, and after a pause it must be silent for 100 ms. The probe also
+//! follows the user's own `kill` and `pause` commands, unless the fault has a `check`.
 
 use std::time::Duration;
 

@@ -7,6 +7,10 @@
 //! Tribunal's own connections are checked after they are established, and before their first byte. The user's commands
 //! and client processes open their own, so all nodes are checked before each command and request. A server that appears
 //! during that command or request can still receive it. The first conflict ends the run, and nothing is sent after it.
+//!
+//! The guard also checks before each start, and several times per second. Until it notices a server, that server can
+//! receive traffic from the other nodes. A fault's `stop` command always runs. With `node.detached`, the ports are
+//! checked only before the first start.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, TcpStream};
