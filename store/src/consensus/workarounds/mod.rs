@@ -1,7 +1,20 @@
 //! Workarounds for bugs of the pinned version of openraft, all of which its release 0.10.2 fixes.
 //!
-//! `docs/store/openraft.md` lists the bugs that they prevent, and those that remain. No workaround changes the format
-//! of a message or a file.
+//! `docs/internals/store.md` lists the bugs that remain. No workaround changes the format of a message or a file.
+//!
+//! These bugs are prevented as the italics say, and `cargo test -p tribunal-store --test all workarounds::` provokes each:
+//!
+//! - An old stream sends a later term's commit index, so a follower applies a replaced entry. *The follower ignores
+//!   that index.*
+//! - The log is purged while a closed stream reads it, so an append has a gap. *The follower rejects the append.*
+//! - A declined snapshot is acknowledged before its entries are synced. *A snapshot waits until the log is synced.*
+//! - Applying overtakes an accepted snapshot, and panics. *A snapshot waits until openraft has no queued work.*
+//! - After a snapshot that ends inside the log, later entries are not applied. *The follower commits its own entries
+//!   instead.*
+//! - One rejection cancels a pre-vote that a majority grants. *The candidate clears the flag that causes this.*
+//! - A snapshot shrinks a pending purge, and a debug build panics. *The store schedules all purges itself.*
+//! - Consensus deadlocks if its notification queue fills during a disk stall. *The queue has room for weeks of default
+//!   timers.*
 //!
 //! The store cannot reach the other fixed bugs, as long as each reason in italics holds:
 //!
