@@ -1,6 +1,6 @@
 //! Reads a node's disk from outside: the log that the node would have after losing power at this instant.
 //!
-//! The reader implements the formats of `docs/reference/formats/wal.md` and shares no code with the store that writes
+//! The reader implements the formats of `store/src/wal/format.md` and shares no code with the store that writes
 //! them, so that it does not repeat the store's errors. It is incremental: it continues after the last whole batch, and
 //! starts over only after changes to the disk other than syncs. A batch that is incomplete, damaged, or inconsistent
 //! with earlier ones ends the reading: nothing after it counts as durable.

@@ -4,6 +4,16 @@
 //! version, then frames of length (u32), crc32c (u32) and a postcard-encoded [`Stamped`], all little-endian. The
 //! position in the file is the event's number. A frame cut by a crash ends the file; a frame with a wrong checksum is
 //! an error.
+//!
+//! Only nodes on real processes write files. In a simulation, the auditor receives each event directly. Times come from
+//! `CLOCK_MONOTONIC`, so the events of different nodes on one machine can be ordered.
+//!
+//! - Events are written in batches. A node sends a response only after the events that it depends on are in the file.
+//! - An event that reports data as durable is recorded after the sync.
+//! - A truncation is recorded before it starts.
+//!
+//! The component that performs an action also records it. The exception is `Role`, which comes from openraft's metrics
+//! and can miss brief changes, so no property depends on it.
 
 use std::io::{self, Read};
 

@@ -17,6 +17,8 @@
 //!
 //! Limitation: the log cannot tell that its own end is missing, whether sectors of the last batch or the last segment.
 //! The watermark outside of it can (`crate::folder`). Snapshots are separate files ([`snapshot`]).
+//!
+//! `format.md` in this directory specifies the bytes of all files.
 
 mod batch_effects;
 pub mod frame;

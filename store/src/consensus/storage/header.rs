@@ -1,4 +1,4 @@
-//! The metadata of a snapshot (`docs/reference/formats/wal.md`).
+//! The metadata of a snapshot (`store/src/wal/format.md`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
