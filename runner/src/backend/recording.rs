@@ -1,4 +1,8 @@
 //! Turns the recording of a run into its results, without loading a long history unless the report needs it.
+//!
+//! A history of more than 100,000 events is checked as a stream if linearizability is its only check. It is loaded only
+//! if the run then fails or is inconclusive. A property that can prevent a pass must therefore count what it needs in
+//! `ClientActivity`.
 
 use std::collections::BTreeSet;
 use std::path::Path;

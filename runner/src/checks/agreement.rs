@@ -7,6 +7,9 @@
 //! compacted up to the same one.
 //!
 //! A store without hashes is asked for its keys instead.
+//!
+//! `backend/process/bisect_divergence.rs` finds the request that made the members diverge. `replica_dumps.rs` compares
+//! the replicas of stores without etcd's API.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,5 +1,12 @@
 //! Turns a history and the runner's own observations into properties. Every command does that through
 //! `evaluate`.
+//!
+//! | Subject | Observed in `execution/phases/` by | Checked by |
+//! |---|---|---|
+//! | quorum | `quorum/`, with the disk's `sync_gate.rs` | `quorum/` |
+//! | the set beside the registers of a walk | `walk/`, with a second recorder | `retries.rs` |
+//! | partial partitions | `partial_partitions/` | `partial_partitions.rs` |
+//! | statuses | `catch_up.rs`, and the cluster through the recorder | `status/`, on arrival |
 
 pub(crate) mod activity;
 pub mod agreement;

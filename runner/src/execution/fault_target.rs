@@ -1,4 +1,6 @@
 //! Runs the steps of a schedule through the faults in the registry.
+//!
+//! A built-in kind has one action, whose parameters the schedule has drawn.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

@@ -15,6 +15,10 @@
 //! | `search` | the loop of a worker, which also reduces the states that fail |
 //! | `symptom`, `finding`, `explain`, `picture`, `saved` | a failure, its description and its files |
 //! | `results`, `properties`, `report` | the coverage and the verdict |
+//!
+//! The evaluator gets each recording and each recovery, and at the end the sums of their responses and logs. An exit, a
+//! timeout or diverging replicas end an execution at once, and are its symptom unless the evaluator finds a worse one.
+//! `search/reduce/` decides which symptoms can be excused.
 #![expect(clippy::disallowed_methods, reason = "a crash test runs real processes in real time")]
 
 mod client;

@@ -2,6 +2,10 @@
 //!
 //! `link/` has the proxies, and `network/` chooses between them and the private network. `links.rs` keeps the faults in
 //! effect on either. `host/` is the interface to a place, which this machine, `ssh/` and `compose/` implement.
+//!
+//! On the private network, one thread of the crate `switch` forwards all packets. Tribunal's own etcd clients use
+//! sockets in the node's network namespace, so their requests bypass the switch. Without the private network, each node
+//! advertises the address of a TCP proxy, and `link/dialler.rs` identifies the sender.
 
 pub mod compose;
 pub(crate) mod host;
