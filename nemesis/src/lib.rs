@@ -8,6 +8,24 @@
 //!
 //! Shrinking a schedule to the steps that matter is not done here, but made possible: each step draws from streams of
 //! its own and resolves its own nodes, so that it can be removed without changing the others.
+//!
+//! For real processes, `retarget.rs`, `overlap.rs` and `exclude.rs` adjust the drawn schedule, in this order.
+//! `footprint.rs` decides which faults may overlap.
+//!
+//! # Fairness
+//!
+//! A run is fair if a correct store survives it. A replicated log preserves acknowledged writes as long as a quorum
+//! preserves its synced data, which is the reason for the limits on disk faults (`docs/guide/disk.md`). Three cases
+//! need an argument:
+//!
+//! - **After a failed sync**, the node is restarted. Otherwise its page cache would hold data that is not durable, and
+//!   it could acknowledge that data.
+//! - **`bit-rot`** may hit the end of the log, where a store expects torn writes. A store can tell the two apart,
+//!   because a torn write leaves zeros.
+//! - **`lying-sync`** breaks Raft's assumption of stable storage. While the node is up, its cache keeps everything that
+//!   it acknowledged. Once it is down, it could vote for a leader that lacks the lost entries, so a new member replaces
+//!   it. Every later election then needs a majority without that node, and such a majority has a durable copy of each
+//!   acknowledged entry.
 #![doc(hidden)]
 
 pub mod catalogue;

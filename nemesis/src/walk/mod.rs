@@ -12,6 +12,9 @@
 //!
 //! A schedule has the whole walk as one step. `plan` chooses its moves, `drive/walk/` makes them, and the clients of
 //! the run follow the orders in a [`WalkLink`].
+//!
+//! Sequences, shrinking and the records of simulations therefore need nothing else. The faults within a walk get step
+//! numbers from 500,000,000. They do not count toward coverage, since many are too short to be proved.
 
 mod moves;
 pub mod plan;

@@ -1,4 +1,6 @@
 //! Triggers: faults that start on an event, such as a log line or a file operation, instead of at a time.
+//!
+//! `points.rs` orders the crash points, and `scenario.rs` generates the faults around them.
 
 mod engine;
 mod live_tour;
