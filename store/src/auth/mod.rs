@@ -8,6 +8,10 @@
 //! state that it is applied to, or read from. So a revoked right is gone from that log entry on.
 //!
 //! Source: etcd, `server/auth/store.go` and `range_perm_cache.go`; its documentation, "Role-based access control".
+//!
+//! The permissions are those of etcd 3.7.4. Since each member checks them when it applies the entry, the store need not
+//! reject a request because users changed while it was in flight, as etcd does. Passwords are hashed with bcrypt on a
+//! separate thread, before anything is proposed.
 
 mod change;
 mod range_permissions;

@@ -24,6 +24,15 @@
 //! Start with `node`. A put goes through `requests::write`, `storage::log` and `storage::machine`, and a read through
 //! `requests::read`. `peer` carries calls between members, `cluster` decides who is a member, and `divergence` compares
 //! their data.
+//!
+//! | Subject | Modules, here or elsewhere in this crate |
+//! |---|---|
+//! | a damaged, wiped or outdated data directory | `folder`, `admission` |
+//! | connections between members, and their deadlines | `peer`, `calls`, `shared_calls` |
+//! | users and tokens | `auth`, `users` |
+//! | the quota, and the use of memory and disk | `quota`, `space` |
+//! | the requests that a member serves, and whether it has a leader | `state`, `contact` |
+//! | how a leader without a quorum makes way for another | `silence` |
 
 mod cluster;
 mod contact;

@@ -4,6 +4,12 @@
 //! first entry of a new kind therefore waits until every member has reported that it knows the kind. Members report it
 //! when they meet, which happens after each start. While the state holds the effect of such an entry,
 //! no member is asked again.
+//!
+//! A snapshot is written in the oldest format that can hold its state. Every member treats a logged transaction that it
+//! cannot decode as a failed request.
+//!
+//! The leader checks the permission for a membership change itself. An older member does not forward the caller, so the
+//! leader relies on that member's check.
 
 use tribunal_env::Env;
 
