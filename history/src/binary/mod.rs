@@ -1,4 +1,4 @@
-//! Compact binary histories (`history.bin`, `docs/reference/formats/history.md`).
+//! Compact binary histories (`history.bin`, specified in `format.md` in this directory).
 //!
 //! The events are the same as in JSON Lines ([`crate::jsonl`]), in about a tenth of the bytes. A file is a header and
 //! blocks. Each block has a crc32c checksum and is read independently of the others, so a reader holds one at a time,
