@@ -2,6 +2,16 @@
 //!
 //! Every cell that does not become a part of an operation ends up here, whatever its name. A field that varies is named in
 //! the verdict. If its values behave like a key, a condition, a version, a result or a duration, it also gets a [`Trial`].
+//!
+//! If one of these trials changes the verdict, `check` asks for a mapping:
+//!
+//! - A repeating `id`, or an unknown field that repeats, as a part of the key.
+//! - An unknown field of writes that has earlier values, as the expected value, even if its name is `if_match`.
+//! - A put whose expected value is null, as one that requires a missing key. If every row has the field, as in CSV, the
+//!   condition is not checked.
+//! - The `value` of an increment as its result, with the amount 1 or in another field.
+//! - Durations without a unit that are shorter than a tick of the clock, as seconds.
+//! - A delete's `value` of 0 or 1, or its success if other deletes found nothing, as whether the key had a value.
 
 use crate::import::place::Place;
 use std::collections::{BTreeMap, BTreeSet};

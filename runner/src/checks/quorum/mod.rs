@@ -2,6 +2,9 @@
 //!
 //! A violation rests on order alone: the fault was confirmed, the write was sent, it was acknowledged, the fault ended.
 //! Time decides only whether a probe without an acknowledgment counts as a witness.
+//!
+//! A rejected write is no witness, and neither is one that times out about as fast as others succeed. Three such
+//! attempts leave a gap, unless writes do wait for the syncs of a majority.
 
 mod finding;
 mod probe;

@@ -1,6 +1,20 @@
 //! The rule that no verdict silently depends on a guess.
 //!
 //! Each guess has a flag that replaces it, so another reading of a history is the same check with another request.
+//!
+//! These are guesses in the histories of other tools:
+//!
+//! - an unknown outcome word, or a read's error that may mean a missing key
+//! - Go's `Ok: false` without an error, which may be a failure, a mismatch, a missing key, or a field that was never
+//!   set
+//! - an unknown boolean field that varies or is sometimes missing, which may be the outcome
+//! - outcomes that contradict each other, such as the status `rejected` with the error `timeout`, whose entry is
+//!   `"rejected + timeout"`
+//! - values that are pairs and may begin with a key, for locks and for files without invocations
+//! - a rejected compare-and-set, which may show that the key had another value
+//! - Porcupine's operation 2, if it never has a value
+//!
+//! The user is also asked if each counterexample has an operation whose outcome may be in an ignored field.
 
 use std::collections::BTreeMap;
 use std::iter;
