@@ -7,6 +7,9 @@
 //!
 //! This is a separate test, so that normal seeds keep their fault schedules. The size of its values follows from the
 //! bandwidth, which keeps it cheap.
+//!
+//! Half of the seeds add latency or slow syncs, and a third restart the leader after the writes. A value takes up to
+//! 2.5 seconds to transmit.
 
 use std::fmt;
 use std::time::Duration;

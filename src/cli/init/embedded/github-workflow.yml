@@ -17,7 +17,7 @@ jobs:
       # The volatile disk needs user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - uses: OWNER/tribunal/docs/guide/ci@main
-      - run: tribunal crash-test --system NAME/store.toml --budget 30m --runs-dir results
+      - run: tribunal crash-test --system NAME/store.toml --time-limit 30m --runs-dir results
       - uses: actions/upload-artifact@v4
         if: always()
         with:
