@@ -18,6 +18,9 @@
 //! `created`, `events` and `canceled` is a progress notification; the watch id -1 means all watches of the stream. An
 //! event is `{"put":KV}` or `{"delete":[KEY,REVISION]}`, with `prev` if the node sent it;
 //! [`requests::recorded`](crate::requests::recorded) describes KV.
+//!
+//! A cancellation has `canceled` and `compacted`. A response with events has `fragment` if more events of its revision
+//! follow.
 
 use std::time::Duration;
 
