@@ -2,6 +2,10 @@
 //!
 //! A range has a few known keys, named `r7k0`, `r7k1` and so on. Reading it reads each of them, present or absent, so the
 //! checker of transactions applies as it is. All clients use one range, and leave it while it still has absent keys.
+//!
+//! Transactions insert into a range, sometimes only if it is empty, update the indexed column, and delete a row to
+//! insert it again. After six writes, all clients move to a new range. Up to 24 ranges start in an empty table, which
+//! some bugs need. On PostgreSQL, the reads also vary the kind of scan, and pause inside the statement.
 
 use rand::RngExt as _;
 use rand_chacha::ChaCha8Rng;
