@@ -142,7 +142,7 @@ impl WalkPlan {
             Some(Opening::WaitingCandidate) => self.waiting_candidate(),
             Some(Opening::LongAbsence) => self.long_absence(),
             Some(Opening::Flicker) => vec![Move {
-                flicker: self.rounds.random_range(2.0..4.0),
+                flicker: self.rounds.random_range(3.0..5.0),
                 until: Until::Time,
                 ..Move::new(Connect::All)
             }],

@@ -289,7 +289,10 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             self.operate(plan, operation).await;
             self.set_load(next.load);
         }
-        self.flicker(plan, likely_leader, next.flicker).await;
+        if next.flicker > 0.0 {
+            self.flicker(plan, likely_leader, next.flicker).await;
+            self.set_load(next.load);
+        }
 
         match next.until {
             Until::Time => {}

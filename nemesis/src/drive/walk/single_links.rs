@@ -7,6 +7,7 @@ use super::Walker;
 use super::faults::InnerFault;
 use crate::links::{CUT, Pair};
 use crate::target::{NemesisRecorder, Target};
+use crate::walk::Load;
 use crate::walk::plan::WalkPlan;
 
 /// The time for which requests still arrive while their replies are held. That is usually a heartbeat or two.
@@ -44,10 +45,12 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
     /// Starts short, overlapping faults on the links of `node`, for so many failover times.
     pub(super) async fn flicker(&mut self, plan: &mut WalkPlan, node: NodeId, failovers: f64) {
         let is_allowed = |kind| self.allowed_fault(kind, &[node], &[&self.cut]).is_some();
-        if failovers <= 0.0 || !is_allowed(FaultKind::LinkHold) || !is_allowed(FaultKind::Isolate) {
+        if !is_allowed(FaultKind::LinkHold) || !is_allowed(FaultKind::Isolate) {
             return;
         }
 
+        // Only a write that is in flight when its link fails gets retried.
+        self.set_load(Load::Rush(node));
         let until = self.now() + self.scaled(failovers);
         let mut next_start = self.now();
         let mut active = Vec::<(_, InnerFault)>::new();

@@ -26,7 +26,7 @@ use crate::config::settings::values::{FaultTiming, LoadShape, PerNode};
 const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
 
 /// The first walk finds most bugs, so it gets more time.
-const FIRST_WALK_TIME_LIMIT: Duration = Duration::from_secs(38);
+const FIRST_WALK_TIME_LIMIT: Duration = Duration::from_secs(34);
 
 /// Largest number of faults in a test that covers new ones, the time for each, and the time before and after them.
 const NEW_FAULTS_MAX: usize = 15;
@@ -192,15 +192,27 @@ impl<'a> Draw<'a> {
         self.config.final_restart |= space.survives_restart;
         self.adapt_timing();
 
-        // Nodes restart faster on the real disk.
-        let loses_power = self.loses_power(0.5);
+        // Nodes restart faster on the real disk, which pays only once the walks have covered their ingredients.
+        let has_due = space.ingredients.iter().any(|one| self.is_due(one));
+        let loses_power = self.loses_power(if has_due { 1.0 } else { 0.6 });
         self.set_disk(loses_power);
         self.frequent_snapshots();
 
         // The first walk tests the system as its file describes it.
         if !is_first {
-            self.size(walk::NODES_MIN, 0.25);
             self.settings(0.75);
+
+            // A walk of five nodes has fewer elections, so the first one with other settings keeps the usual size.
+            let is_setting = |one: &&Ingredient| matches!(one, Ingredient::Setting(_));
+            let walk = Ingredient::Fault(walk::NAME.to_owned());
+            let has_varied = space
+                .ingredients
+                .iter()
+                .filter(is_setting)
+                .any(|one| self.aim.coverage.has_pair(one, &walk));
+            if has_varied || !self.chosen.iter().any(|one| is_setting(&one)) {
+                self.size(walk::NODES_MIN, 0.25);
+            }
         }
         self.exclude_avoided_faults();
         if !space.has_mixed_tests() || space.base.quorum.is_some() {

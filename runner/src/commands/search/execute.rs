@@ -42,7 +42,7 @@ const TIME_LIMIT_MIN: Duration = Duration::from_secs(5);
 const TESTS_MIN: u32 = 20;
 
 /// One test may wait for the store for the budget divided by this.
-const DELAY_DIVISOR: u32 = 8;
+const DELAY_DIVISOR: u32 = 10;
 
 /// Time that must be left after a test for the probes of the quorum.
 const QUORUM_TIME: Duration = Duration::from_secs(10);

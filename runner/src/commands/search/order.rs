@@ -24,12 +24,13 @@ const DRAWS_MAX: usize = 200;
 /// Number of draws that try to give a test all that it was chosen for, and nothing that it should avoid.
 const STRICT_DRAWS_MAX: usize = 12;
 
-/// The numbers of tests after which the second walk, and the first test of other kinds, are overdue. Walks find the most
+/// The numbers of tests after which further walks, and the first test of other kinds, are overdue. Walks find the most
 /// in a short time, so they come first.
 const SECOND_WALK_AFTER: u32 = 1;
 const TOUR_AFTER: u32 = 2;
 const CRASH_TEST_AFTER: u32 = 3;
 const HEAVY_LOAD_AFTER: u32 = 5;
+const THIRD_WALK_AFTER: u32 = 7;
 
 /// Largest number of tests that shards divide between them.
 const DIVIDED_MAX: u64 = 1_000;
@@ -265,6 +266,7 @@ impl TestScheduler {
                 (FaultChoice::Walk, 1) => Some(SECOND_WALK_AFTER),
                 (FaultChoice::Tour { has_stalls: false }, 0) => Some(TOUR_AFTER),
                 (FaultChoice::CrashTest, 0) => Some(CRASH_TEST_AFTER),
+                (FaultChoice::Walk, 2) => Some(THIRD_WALK_AFTER),
                 (FaultChoice::HeavyLoad(_), 0) => Some(HEAVY_LOAD_AFTER),
                 _ => None,
             };
