@@ -33,7 +33,7 @@ fn store(edits: &[(&str, &str)]) -> Option<TempDir> {
     Some(dir)
 }
 
-/// A setup error takes the whole start timeout, so that is raised only if the machine needs longer to start the node.
+/// A setup error can take the whole start timeout, so that is raised only if the machine needs longer to start the node.
 fn assert_setup_error(command: &str, edit: (&str, &str), code: i32, words: &str) {
     for timeout in ["2s", "10s", "60s"] {
         let Some(dir) = store(&[edit, ("90s", timeout)]) else {
@@ -92,6 +92,45 @@ fn each_mistake_exits_4_and_names_its_cause() {
             });
         }
     });
+}
+
+#[test]
+fn response_that_never_changes_does_not_take_the_whole_start_timeout() {
+    let run = format!("{RUN} --concurrency 1");
+    let cases = [
+        (run.as_str(), ("PUT", "POST"), 4),
+        ("doctor store.toml", ("count = 1", "count = 2"), 1),
+    ];
+    std::thread::scope(|scope| {
+        for (command, edit, code) in cases {
+            scope.spawn(move || {
+                let Some(dir) = store(&[edit]) else { return };
+                let out = tribunal(dir.path(), code, command);
+                assert!(out.contains("the same response for 10s"), "{out}");
+            });
+        }
+    });
+}
+
+#[test]
+fn faults_end_once_a_majority_has_crashed() {
+    let exits = "sh -c '[ ! -e {data}/started ] && touch {data}/started && exec python3 -S server.py correct {name} {host} {client_port}'";
+    let edits = [
+        ("count = 1", "count = 3"),
+        ("python3 -S server.py correct {name} {host} {client_port}", exits),
+        ("operation = \"20s\"", "operation = \"1s\""),
+        ("rejected = 503", "rejected = 503\nroute = 'leader'"),
+    ];
+    let Some(dir) = store(&edits) else { return };
+
+    // No node starts a second time. Without an early end, the run would take an hour.
+    let run = "run --system store.toml --nemesis kill --nemesis-interval 4s --time-limit 1h --seed 1 --no-sensitivity";
+    let out = tribunal(dir.path(), 1, run);
+    let violated = Vec::from_iter(out.lines().filter(|line| line.trim_start().starts_with("violated")));
+    assert!(
+        matches!(violated[..], [only] if only.contains("No node crashes")),
+        "{out}"
+    );
 }
 
 #[test]

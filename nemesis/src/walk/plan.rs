@@ -562,7 +562,7 @@ mod tests {
             );
 
             let mut plain = plan(seed, 3, &[]);
-            let moves = Vec::from_iter((0..20).flat_map(|_| plain.next_round().moves));
+            let moves = Vec::from_iter((0..30).flat_map(|_| plain.next_round().moves));
             assert!(moves.iter().all(|one| one.operation.is_none() && one.claimed.is_none()));
             assert!(moves.iter().any(|one| one.flicker > 0.0) && moves.iter().any(|one| one.is_staggered));
         }

@@ -54,6 +54,18 @@ impl Recovery<'_> {
         };
         let row = progress_property(progress, bound);
 
+        // The crashes are the violation, and the nodes that are left did not get their time.
+        let has_exited = |node: &NodeId| matches!(stuck_state(*node, events), Some(StuckState::Exited { .. }));
+        let exited = Vec::from_iter(progress.iter().map(|one| one.node).filter(has_exited));
+        if row.verdict == Outcome::Fail
+            && exited.len() > 1
+            && !seen.unexpected_exits.is_empty()
+            && exited.len() * 2 >= progress.len()
+        {
+            let reason = format!("no majority was left, since {} had crashed", listed(exited));
+            return BuiltInProperty::Recovery.property(Assessment::untested(reason));
+        }
+
         if let Some(violation) = self
             .unreadable_keys_violation()
             .filter(|_| row.verdict == Outcome::Pass)

@@ -54,7 +54,7 @@ pub struct SearchArgs {
     /// Run only part I of N, such as 1/3; combine the parts with `tribunal merge`
     #[arg(long, value_parser = parse_shard, value_name = "I/N")]
     shard: Option<Shard>,
-    /// Print the first tests and what they leave out, but run nothing
+    /// Print the first tests, but run nothing
     #[arg(long)]
     list: bool,
     #[command(flatten)]

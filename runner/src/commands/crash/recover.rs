@@ -162,8 +162,11 @@ async fn run_recovery(session: &ClusterSession<'_>, recovery: &RecoveryInput) ->
         session.execution.borrow_mut().quorum_served = Some(served.is_ok());
     }
 
-    // Unless the store promises that any majority serves, it may wait for all of its nodes.
-    if served.is_err() && !order.rest.is_empty() && !session.executor.shared.plan.promises_failover {
+    // Unless the store promises that any majority serves, it may wait for all of its nodes. So may any cluster that has
+    // not formed yet, as Consul does.
+    let has_formed = recovery.before.iter().any(|step| step.is_acknowledged_write());
+    let must_serve = session.executor.shared.plan.promises_failover && has_formed;
+    if served.is_err() && !order.rest.is_empty() && !must_serve {
         nodes.start(&order.rest)?;
         read_and_write(session, &mut clients[0], &all, &keys, &written_key).await?;
     } else {

@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use itertools::Itertools as _;
 
 use super::ingredient::{Ingredient, Ingredients};
-use super::journal::JournalEntry;
+use super::journal::{JournalEntry, TestEntry};
 
-/// Number of tests in which an ingredient may have no effect before the search stops aiming at it.
-const MISSES_MAX: u32 = 2;
+/// The search stops aiming at an ingredient once its misses add up to this. A test that a failure has ended says less
+/// about it than a complete one.
+const MISSES_MAX: u32 = 4;
+const FULL_MISS: u32 = 2;
 
 /// A test in progress counts as if all of its ingredients took effect, so that the tests beside it choose others.
 #[derive(Clone, Default)]
@@ -27,7 +29,7 @@ impl Coverage {
         for entry in baseline {
             match entry {
                 JournalEntry::Inherited(ingredients) => earlier.inherited.extend(ingredients.iter().cloned()),
-                JournalEntry::Test(test) => earlier.finish(&test.features, &test.exercised),
+                JournalEntry::Test(test) => earlier.finish(test),
                 _ => {}
             }
         }
@@ -60,15 +62,17 @@ impl Coverage {
         }
     }
 
-    /// Counts a test that was meant to have the `planned` ingredients.
-    pub fn finish(&mut self, planned: &Ingredients, exercised: &Ingredients) {
-        self.start(exercised);
-        self.miss(planned.difference(exercised));
+    pub fn finish(&mut self, test: &TestEntry) {
+        self.start(&test.exercised);
+        for ingredient in test.features.difference(&test.exercised) {
+            *self.misses.entry(ingredient.clone()).or_default() += if test.failures.is_empty() { FULL_MISS } else { 1 };
+        }
     }
 
+    /// Counts ingredients that a test was drawn for, but cannot have.
     pub fn miss<'a>(&mut self, ingredients: impl Iterator<Item = &'a Ingredient>) {
         for ingredient in ingredients {
-            *self.misses.entry(ingredient.clone()).or_default() += 1;
+            *self.misses.entry(ingredient.clone()).or_default() += FULL_MISS;
         }
     }
 
@@ -118,7 +122,6 @@ fn pairs_of(ingredients: &Ingredients) -> impl Iterator<Item = (Ingredient, Ingr
 
 #[cfg(test)]
 pub(super) mod tests {
-    use super::super::journal::TestEntry;
     use super::*;
 
     pub fn faults(names: &str) -> Ingredients {
@@ -139,7 +142,11 @@ pub(super) mod tests {
             assert!(!coverage.is_due(&fault("pause")), "its test is in progress");
 
             coverage.withdraw(&planned);
-            coverage.finish(&planned, &faults("kill"));
+            coverage.finish(&TestEntry {
+                features: planned.clone(),
+                exercised: faults("kill"),
+                ..TestEntry::default()
+            });
             assert!(!coverage.is_due(&fault("kill")) && !coverage.has(&fault("pause")));
             assert_eq!(coverage.is_due(&fault("pause")), is_due_again);
         }

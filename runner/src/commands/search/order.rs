@@ -123,7 +123,7 @@ impl TestScheduler {
         if let Some(planned) = self.running.remove(&(test.case, test.seed)) {
             self.coverage.withdraw(&planned);
         }
-        self.coverage.finish(&test.features, &test.exercised);
+        self.coverage.finish(test);
         for ingredient in &test.exercised {
             *self.exercised.entry(ingredient.clone()).or_default() += 1;
         }
@@ -248,14 +248,8 @@ impl TestScheduler {
             let strategy = &space.strategies[*case];
             let turns = self.turns[*case];
 
-            // A walk with all of its moves has to be long, which a second try does not change.
-            let counts = |one: &&Ingredient| turns == 0 || !matches!(one, Ingredient::Move(_));
             let count = |is_wanted: fn(&Coverage, &Ingredient) -> bool| {
-                chosen
-                    .iter()
-                    .filter(counts)
-                    .filter(|one| is_wanted(aim.coverage, one))
-                    .count()
+                chosen.iter().filter(|one| is_wanted(aim.coverage, one)).count()
             };
             let has_baseline = !aim.coverage.inherited().is_empty();
             let new = if has_baseline { count(Coverage::is_new) } else { 0 };
