@@ -471,6 +471,10 @@ impl SearchSpace {
         if omits_client_cuts {
             space.leave_out("isolate-clients", "it needs a client program, or etcd's API");
         }
+        if space.uses_etcd_api && base.workload.is_none() && !space.workloads.iter().any(|name| name == "register") {
+            let remedy = r#"they need `functions.register = ["read", "write", "cas"]` under [client]"#;
+            space.leave_out("the walk's own clients, and probes of the quorum", remedy);
+        }
         if omits_members {
             space.leave_out(
                 "changes of the members",
