@@ -102,10 +102,10 @@ pub(crate) fn describe_untested<'a>(properties: impl IntoIterator<Item = &'a Ass
         (BuiltInProperty::CrashTests, "crash states"),
         (BuiltInProperty::Tours, "tours of catch-ups and leader changes"),
         (BuiltInProperty::HeavyLoad, "heavy load"),
-        (BuiltInProperty::Ingredients, "some moves, triggers, settings or claims"),
         (BuiltInProperty::SlowLinks, "slow links"),
         (BuiltInProperty::PartialPartitions, "partial partitions"),
         (BuiltInProperty::Declarations, "some faults that the file declares"),
+        (BuiltInProperty::Ingredients, "some other ingredients"),
     ];
     let all = CoverageGap::value_variants()
         .iter()

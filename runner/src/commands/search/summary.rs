@@ -510,8 +510,7 @@ mod tests {
         let untested = summary.test_kind_properties();
         assert_eq!(
             gaps(&summary),
-            "; not tested: the quorum, crash states, tours of catch-ups and leader changes, heavy load, some moves, triggers, \
-             settings or claims"
+            "; not tested: the quorum, crash states, tours of catch-ups and leader changes, heavy load, some other ingredients"
         );
 
         summary.exercised.extend(kinds.map(|kind| (kind, 1)));
