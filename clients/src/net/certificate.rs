@@ -3,30 +3,30 @@
 //! PostgreSQL's manual has users create all three kinds: a self-signed authority that is also the server's certificate,
 //! a certificate of version 1, and one that names its host only in its subject. Every signature and validity period is
 //! checked. A chain with a constraint that is not implemented here is rejected.
+//!
+//! No library on our parser accepts the same certificates. `x509-validator` 0.3 lets any certificate of version 1 issue
+//! others, ignores the key usage, and matches hosts differently from libpq. `pkix-path` and `certval` need a second parser.
 
 use std::net::IpAddr;
 
 use ring::digest;
 use rustls::CertificateError;
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, UnixTime};
-use x509_cert::certificate::{CertificateInner, Raw, TbsCertificateInner, Version};
-use x509_cert::der::oid::AssociatedOid;
-use x509_cert::der::{Decode, Encode as _, EncodeValue};
-use x509_cert::ext::pkix::name::GeneralName;
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage, NameConstraints, SubjectAltName};
-use x509_cert::spki::ObjectIdentifier;
+use x509_parser::asn1_rs::{Oid, ToDer as _};
+use x509_parser::certificate::X509Certificate;
+use x509_parser::extensions::GeneralName;
+use x509_parser::oid_registry as oid;
+use x509_parser::x509::{AlgorithmIdentifier, X509Version};
 
 /// Maximum number of intermediate authorities, as in rustls.
 const INTERMEDIATES_MAX: usize = 6;
 
-const SERVER_AUTHENTICATION: ObjectIdentifier = ObjectIdentifier::new_unwrap("1.3.6.1.5.5.7.3.1");
-
 /// The extensions that are checked here, and that may therefore be critical.
-const UNDERSTOOD: [ObjectIdentifier; 4] = [
-    BasicConstraints::OID,
-    KeyUsage::OID,
-    ExtendedKeyUsage::OID,
-    SubjectAltName::OID,
+const UNDERSTOOD: [Oid<'static>; 4] = [
+    oid::OID_X509_EXT_BASIC_CONSTRAINTS,
+    oid::OID_X509_EXT_KEY_USAGE,
+    oid::OID_X509_EXT_EXTENDED_KEY_USAGE,
+    oid::OID_X509_EXT_SUBJECT_ALT_NAME,
 ];
 
 type Algorithm = &'static dyn SignatureVerificationAlgorithm;
@@ -34,34 +34,28 @@ type Algorithm = &'static dyn SignatureVerificationAlgorithm;
 /// A certificate of any version.
 pub(super) struct Certificate<'a> {
     der: &'a [u8],
-    parsed: CertificateInner<Raw>,
+    parsed: X509Certificate<'a>,
 }
 
 impl<'a> Certificate<'a> {
     pub fn parse(der: &'a [u8]) -> Result<Self, CertificateError> {
-        let parsed = CertificateInner::from_der(der).map_err(|_| CertificateError::BadEncoding)?;
-        Ok(Self { der, parsed })
-    }
-
-    fn tbs_certificate(&self) -> &TbsCertificateInner<Raw> {
-        self.parsed.tbs_certificate()
-    }
-
-    fn extension<'s, T: Decode<'s> + AssociatedOid>(&'s self) -> Result<Option<T>, CertificateError> {
-        let found = self.tbs_certificate().get_extension();
-        Ok(found
-            .map_err(|_| CertificateError::BadEncoding)?
-            .map(|(_, value)| value))
+        match x509_parser::parse_x509_certificate(der) {
+            Ok(([], parsed)) => Ok(Self { der, parsed }),
+            _ => Err(CertificateError::BadEncoding),
+        }
     }
 
     /// Returns true if rustls would reject it as a server's certificate, whoever has signed it.
     pub fn is_rejected_by_web_rules(&self) -> bool {
-        let is_authority = matches!(self.extension(), Ok(Some(BasicConstraints { ca: true, .. })));
-        self.tbs_certificate().version() != Version::V3 || is_authority
+        self.parsed.version() != X509Version::V3 || self.parsed.is_ca()
     }
 
     pub fn is_own_issuer(&self) -> bool {
-        self.tbs_certificate().subject() == self.tbs_certificate().issuer()
+        self.is_named_as_issuer_of(self)
+    }
+
+    fn is_named_as_issuer_of(&self, subject: &Certificate<'_>) -> bool {
+        self.parsed.subject().as_raw() == subject.parsed.issuer().as_raw()
     }
 
     /// Checks that it is a self-signed one of the `roots`, or that a chain of `intermediates` leads to one.
@@ -98,69 +92,67 @@ impl<'a> Certificate<'a> {
 
     /// Checks what every certificate of a server's chain must satisfy.
     fn check_usable(&self, now: UnixTime) -> Result<(), CertificateError> {
-        let validity = self.tbs_certificate().validity();
-        if now.as_secs() < validity.not_before.to_unix_duration().as_secs() {
+        let now = i64::try_from(now.as_secs()).unwrap_or(i64::MAX);
+        if now < self.parsed.validity().not_before.timestamp() {
             return Err(CertificateError::NotValidYet);
         }
-        if now.as_secs() > validity.not_after.to_unix_duration().as_secs() {
+        if now > self.parsed.validity().not_after.timestamp() {
             return Err(CertificateError::Expired);
         }
 
-        let mut extensions = self.tbs_certificate().extensions().into_iter().flatten();
-        if extensions
-            .any(|one| one.extn_id == NameConstraints::OID || one.critical && !UNDERSTOOD.contains(&one.extn_id))
+        if self
+            .parsed
+            .iter_extensions()
+            .any(|one| one.oid == oid::OID_X509_EXT_NAME_CONSTRAINTS || one.critical && !UNDERSTOOD.contains(&one.oid))
         {
             return Err(CertificateError::UnhandledCriticalExtension);
         }
-        match self.extension()? {
-            Some(ExtendedKeyUsage(purposes)) if !purposes.contains(&SERVER_AUTHENTICATION) => {
-                Err(CertificateError::InvalidPurpose)
-            }
-            _ => Ok(()),
+        match self.parsed.extended_key_usage() {
+            Ok(Some(purposes)) if !purposes.value.server_auth => Err(CertificateError::InvalidPurpose),
+            Ok(_) => Ok(()),
+            Err(_) => Err(CertificateError::BadEncoding),
         }
     }
 
     /// Returns true if it is an authority that may have `depth` intermediate ones below it.
     fn may_issue(&self, depth: usize, is_root: bool) -> bool {
-        let usage = self.extension::<KeyUsage>();
-        let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.key_cert_sign()));
-        match self.extension::<BasicConstraints>() {
+        let usage = self.parsed.key_usage();
+        let may_sign = usage.is_ok_and(|usage| usage.is_none_or(|usage| usage.value.key_cert_sign()));
+        match self.parsed.basic_constraints() {
             Ok(Some(constraints)) => {
-                let has_room = constraints.path_len_constraint.is_none_or(|max| depth <= max.into());
-                may_sign && constraints.ca && has_room
+                let depth_max = constraints.value.path_len_constraint;
+                may_sign && constraints.value.ca && depth_max.is_none_or(|max| depth <= max as usize)
             }
             // Version 1 has no extensions, so only the user's trust can make it an authority.
-            Ok(None) => is_root && self.tbs_certificate().version() == Version::V1,
+            Ok(None) => is_root && self.parsed.version() == X509Version::V1,
             Err(_) => false,
         }
     }
 
     fn has_issued(&self, subject: &Certificate<'_>, algorithms: &[Algorithm]) -> bool {
-        let Ok(message) = subject.tbs_certificate().to_der() else {
-            return false;
-        };
-        let used = encoded_value(subject.parsed.signature_algorithm());
+        let used = encoded_value(&subject.parsed.signature_algorithm);
         let algorithms = algorithms.iter().copied();
         let algorithms = algorithms.filter(|algorithm| Some(&*algorithm.signature_alg_id()) == used.as_deref());
 
-        self.tbs_certificate().subject() == subject.tbs_certificate().issuer()
-            && self.has_signed(algorithms, &message, subject.parsed.signature().raw_bytes())
+        let message = subject.parsed.tbs_certificate.as_ref();
+        self.is_named_as_issuer_of(subject)
+            && self.has_signed(algorithms, message, &subject.parsed.signature_value.data)
     }
 
     /// Returns true if its key made a signature with one of the algorithms.
     pub fn has_signed(&self, algorithms: impl Iterator<Item = Algorithm>, message: &[u8], signature: &[u8]) -> bool {
-        let key = self.tbs_certificate().subject_public_key_info();
+        let key = self.parsed.public_key();
         let kind = encoded_value(&key.algorithm);
         let mut algorithms = algorithms.filter(|algorithm| Some(&*algorithm.public_key_alg_id()) == kind.as_deref());
         algorithms.any(|algorithm| {
-            let verified = algorithm.verify_signature(key.subject_public_key.raw_bytes(), message, signature);
+            let verified = algorithm.verify_signature(&key.subject_public_key.data, message, signature);
             verified.is_ok()
         })
     }
 
     /// Returns true if it names a host. As in libpq, the subject counts only without an alternative name of that kind.
     pub fn matches_host(&self, host: &ServerName<'_>) -> bool {
-        let Ok(alternatives) = self.extension::<SubjectAltName>() else {
+        let Ok(alternatives) = self.parsed.subject_alternative_name() else {
             return false;
         };
         let host = host.to_str();
@@ -176,22 +168,22 @@ impl<'a> Certificate<'a> {
         };
 
         let mut uses_subject = true;
-        for alternative in alternatives.iter().flat_map(|all| &all.0) {
+        for alternative in alternatives.iter().flat_map(|all| &all.value.general_names) {
             match alternative {
-                GeneralName::DnsName(name) if matches(name.as_str()) => return true,
-                GeneralName::IpAddress(own) if address.as_deref() == Some(own.as_bytes()) => return true,
-                GeneralName::DnsName(_) => uses_subject &= address.is_some(),
-                GeneralName::IpAddress(_) => uses_subject &= address.is_none(),
+                GeneralName::DNSName(name) if matches(name) => return true,
+                GeneralName::IPAddress(own) if address.as_deref() == Some(*own) => return true,
+                GeneralName::DNSName(_) => uses_subject &= address.is_some(),
+                GeneralName::IPAddress(_) => uses_subject &= address.is_none(),
                 _ => {}
             }
         }
-        let common_name = self.tbs_certificate().subject().common_name().ok().flatten();
-        uses_subject && common_name.is_some_and(|name| matches(&name.value()))
+        let common_name = self.parsed.subject().iter_common_name().next();
+        uses_subject && common_name.is_some_and(|name| name.as_str().is_ok_and(matches))
     }
 
     /// Returns its hash for the channel binding `tls-server-end-point`, which uses the hash function of its signature.
     pub fn channel_binding_hash(&self) -> Option<Vec<u8>> {
-        let function = match self.parsed.signature_algorithm().oid.to_string().as_str() {
+        let function = match self.parsed.signature_algorithm.algorithm.to_id_string().as_str() {
             // RSA with MD5, SHA-1 and SHA-256, and ECDSA with the last two.
             "1.2.840.113549.1.1.4" | "1.2.840.113549.1.1.5" | "1.2.840.113549.1.1.11" => &digest::SHA256,
             "1.2.840.10045.4.1" | "1.2.840.10045.4.3.2" => &digest::SHA256,
@@ -204,10 +196,10 @@ impl<'a> Certificate<'a> {
 }
 
 /// Returns the encoding without its tag and length, in which rustls identifies algorithms.
-fn encoded_value(value: &impl EncodeValue) -> Option<Vec<u8>> {
-    let mut bytes = vec![0; value.value_len().ok()?.try_into().ok()?];
-    value
-        .encode_value(&mut x509_cert::der::SliceWriter::new(&mut bytes))
-        .ok()?;
+fn encoded_value(identifier: &AlgorithmIdentifier<'_>) -> Option<Vec<u8>> {
+    let mut bytes = identifier.algorithm.to_der_vec().ok()?;
+    if let Some(parameters) = &identifier.parameters {
+        bytes.extend(parameters.to_der_vec().ok()?);
+    }
     Some(bytes)
 }

@@ -2,7 +2,7 @@
 
 use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
-
+use md5::{Digest as _, Md5};
 use quick_xml::escape::escape;
 
 use super::http::{BucketClient, Request, RequestError};
@@ -108,7 +108,7 @@ impl BucketClient {
         }
         let body = format!("<Delete><Quiet>true</Quiet>{}</Delete>", objects.concat());
         let request = Request::for_bucket("POST").query("delete", "");
-        let request = request.header("content-md5", BASE64_STANDARD.encode(md5::compute(&body).0));
+        let request = request.header("content-md5", BASE64_STANDARD.encode(Md5::digest(&body)));
         // The status is 200 even if no version was deleted.
         let result = self.send(request.body(body)).await?.body;
         match xml::first_element_text(&result, "Code") {

@@ -10,7 +10,12 @@ use super::server::{PASSWORD, PORT, Product, Server, wait_until};
 
 /// Creates the certificates of PostgreSQL's manual in the server's directory. Only `other` and `self` have no authority.
 const CERTIFICATES: &str = r#"
-    key() { openssl ecparam -name prime256v1 -genkey -noout -out $1.key; }
+    key() {
+        case $1 in
+            middle | named) openssl genrsa -out $1.key 2048 ;;
+            *) openssl ecparam -name prime256v1 -genkey -noout -out $1.key ;;
+        esac
+    }
     own() { key $1; openssl req -new -x509 -key $1.key -subj "/CN=$2" -out $1.crt; }
     signed() {
         key $1

@@ -302,7 +302,7 @@ impl Supervisor {
         for root in roots {
             let root = root.ok_or_else(|| io::Error::other("a node does not run on this machine"))?;
             let others = root.descendants().into_iter();
-            sum += root.processor_time()? + others.filter_map(|one| one.processor_time().ok()).sum();
+            sum += root.processor_time()? + others.filter_map(|one| one.processor_time().ok()).sum::<Duration>();
         }
         Ok(sum)
     }
