@@ -58,6 +58,18 @@ fn usage_errors_exit_64_and_name_the_remedy() {
         (&["run", "--defect", "stale-vote-counted"], "explore check --defect"),
         (&["explore", "check", "--defect", "lease-read"], "simulate --defect"),
         (
+            &["explore", "check", "--layer=core", "--defect=stale-vote-counted"],
+            "--layer messages",
+        ),
+        (
+            &["explore", "walk", "--layer=core", "--defect=read-without-quorum"],
+            "--layer reads",
+        ),
+        (&["explore", "replay", "--defect=events-by-key"], "-w watch"),
+        (&["run", "-w", "register", "--defect=lock-held-twice"], "-w lock"),
+        (&["quorum", "--defect=progress-ahead"], "-w watch"),
+        (&["demo", "--defect=diverged-state-kept"], "--old-copies"),
+        (
             &["explore", "replay", "--defect", "vote-not-persisted"],
             "vote-not-synced",
         ),
@@ -302,7 +314,11 @@ fn run_directory_can_be_rechecked_and_rerun() {
     let output = tribunal(&arguments);
     let judged = report(&output);
     assert_eq!(code(&output), i32::from(judged.verdict.exit_code));
-    assert!(text(&output.stderr).starts_with("seed 5\n"), "{}", text(&output.stderr));
+    let start = text(&output.stderr).lines().take(4).collect::<Vec<_>>().join("\n");
+    assert!(start.starts_with("seed 5\ntesting "), "{start}");
+    for part in ["the workload register\nfaults: ", "\nthis takes about "] {
+        assert!(start.contains(part), "{start}");
+    }
     assert_eq!(verdict(&judged, "linearizable"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "harness"), Outcome::Pass, "{judged:?}");
     assert_eq!(verdict(&judged, "no-crash"), Outcome::Pass, "{judged:?}");

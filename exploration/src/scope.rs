@@ -119,6 +119,20 @@ impl Scope {
         }
     }
 
+    /// Returns false if the planted defect acts in a part of the protocol that this scope leaves out.
+    #[doc(hidden)]
+    pub fn reaches_defect(&self) -> bool {
+        self.defect.is_none_or(|defect| {
+            let has_part = match defect.layer() {
+                ModelLayer::Members => self.settings.has_changes,
+                ModelLayer::Snapshots => self.settings.has_snapshots,
+                ModelLayer::Messages => self.has_delays,
+                _ => true,
+            };
+            has_part && self.exercises(defect.harm())
+        })
+    }
+
     /// Returns the states in which the cluster can start.
     pub(crate) fn initial_states(&self) -> Vec<ModelState> {
         self.founders()

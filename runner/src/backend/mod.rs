@@ -4,6 +4,7 @@
 
 pub(crate) mod files;
 pub(crate) mod fingerprint;
+mod introduction;
 mod maelstrom;
 mod preflight;
 pub(crate) mod process;

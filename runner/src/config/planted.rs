@@ -9,6 +9,25 @@ pub(crate) fn workload_for_defects(names: &[String]) -> Option<&'static str> {
     names.iter().find_map(|name| name.parse::<Defect>().ok()?.workload())
 }
 
+/// Rejects a bug that acts only on requests that `workload` does not send, or that only a simulation can provoke.
+#[cfg(feature = "bundled")]
+pub(crate) fn require_reachable(names: &[String], workload: &str, is_simulated: bool) -> anyhow::Result<()> {
+    let program = crate::support::program::program();
+    for defect in names.iter().filter_map(|name| name.parse::<Defect>().ok()) {
+        // The other workloads may watch, lock or compact, above all those of users.
+        if let Some(needed) = defect.workload().filter(|_| workload == "register") {
+            anyhow::bail!(
+                "{defect} has no effect on reads and writes; use `{program} run --defect {defect} -w {needed}`"
+            );
+        }
+        anyhow::ensure!(
+            is_simulated || defect != Defect::OtherPastKept,
+            "{defect} needs older copies of data directories; use `{program} simulate --defect {defect} --old-copies`"
+        );
+    }
+    Ok(())
+}
+
 /// Returns true if one of these bugs shows only under partial partitions.
 #[cfg(feature = "bundled")]
 pub(crate) fn needs_partial_partitions(names: &[String]) -> bool {
@@ -63,6 +82,11 @@ pub(crate) fn detection_commands(name: &str) -> Option<String> {
 #[cfg(not(feature = "bundled"))]
 pub(crate) fn workload_for_defects(_: &[String]) -> Option<&'static str> {
     None
+}
+
+#[cfg(not(feature = "bundled"))]
+pub(crate) fn require_reachable(_: &[String], _: &str, _: bool) -> anyhow::Result<()> {
+    Ok(())
 }
 
 #[cfg(not(feature = "bundled"))]

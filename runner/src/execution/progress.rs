@@ -48,6 +48,12 @@ pub trait Progress: Send + Sync {
     /// Called when the run enters a stage.
     fn stage(&self, _stage: Stage) {}
 
+    /// Called when the run begins a long phase that is no stage. `name` has at most 11 characters.
+    #[doc(hidden)]
+    fn phase(&self, _name: &'static str, description: &str) {
+        self.notice(description);
+    }
+
     /// Called several times a second with the counts so far.
     fn counts(&self, _elapsed: Duration, _counts: &Counts) {}
 

@@ -1,8 +1,8 @@
 //! Shows the progress of one run or of many: a bar on a terminal, plain lines elsewhere.
 
 use std::io::IsTerminal as _;
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Mutex, OnceLock};
 use std::time::Duration;
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
@@ -41,9 +41,17 @@ impl Throttle {
     }
 }
 
+/// The display of one run while the end of its phase is known, and otherwise. The terminal cuts off what does not fit.
+const TIMED: &str = "{prefix:<11.bold} {bar:10.green} {wide_msg}";
+const OPEN_ENDED: &str = "{prefix:<11.bold} {spinner:<10.green} {wide_msg}";
+
+fn style(template: &str) -> ProgressStyle {
+    ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar())
+}
+
 /// Creates a bar, if standard error is a terminal. It is cleared when it is dropped.
 fn new_progress_bar(length: Option<u64>, template: &str) -> Option<ProgressBar> {
-    let style = ProgressStyle::with_template(template).unwrap_or_else(|_| ProgressStyle::default_bar());
+    let style = style(template);
     let bar = || ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr_with_hz(8)).with_style(style);
     (std::io::stderr().is_terminal() && !output::is_quiet()).then(bar)
 }
@@ -122,25 +130,52 @@ impl BatchProgressDisplay {
     }
 }
 
+/// Shows the progress of a task without a known end in one line that changes. A log gets that line only once a minute.
+pub struct StatusLine {
+    bar: Option<ProgressBar>,
+    logged_minutes: u64,
+}
+
+impl StatusLine {
+    pub fn new(name: String) -> Self {
+        let bar = new_progress_bar(None, "{prefix:.bold} {spinner:.green} {elapsed} {wide_msg}");
+        Self {
+            bar: bar.map(|bar| bar.with_prefix(name)),
+            logged_minutes: 0,
+        }
+    }
+
+    pub fn show(&mut self, elapsed: Duration, line: String) {
+        let minutes = elapsed.as_secs() / 60;
+        if let Some(bar) = &self.bar {
+            bar.set_message(line);
+        } else if std::mem::replace(&mut self.logged_minutes, minutes) < minutes {
+            status!("  {line}");
+        }
+    }
+}
+
 /// Shows the progress of one run on standard error.
 pub struct ProgressDisplay {
     bar: Option<ProgressBar>,
     lines: Throttle,
     stage: Mutex<Option<Stage>>,
     time_limit: Duration,
+    /// The time at which the workload began, by the clock of the run.
+    began: OnceLock<Duration>,
     violations: AtomicUsize,
 }
 
 impl ProgressDisplay {
     /// Creates a display for a run whose phase under faults has this length.
     pub fn new(time_limit: Duration) -> Self {
-        // Text that does not fit into the terminal's width is cut off at the end.
-        let template = "{prefix:<11.bold} {bar:10.green} {wide_msg}";
+        let bar = new_progress_bar(Some(time_limit.as_millis() as u64), OPEN_ENDED);
         Self {
-            bar: new_progress_bar(Some(time_limit.as_millis() as u64), template),
+            bar: bar.inspect(|bar| bar.enable_steady_tick(Duration::from_millis(250))),
             lines: Throttle::default(),
             stage: Mutex::default(),
             time_limit,
+            began: OnceLock::new(),
             violations: AtomicUsize::new(0),
         }
     }
@@ -150,6 +185,15 @@ impl ProgressDisplay {
         if let Some(bar) = &self.bar {
             bar.finish_and_clear();
         }
+    }
+
+    /// Shows how much of the time limit is `used`, and returns the rest. A phase that outlasts it gets a spinner, since
+    /// a full bar would look like a hang.
+    fn show_time(&self, bar: &ProgressBar, used: Option<Duration>) -> Option<Duration> {
+        let used = used.filter(|used| *used < self.time_limit);
+        bar.set_style(style(if used.is_some() { TIMED } else { OPEN_ENDED }));
+        bar.set_position(used?.as_millis() as u64);
+        Some(self.time_limit - used?)
     }
 
     /// Prints a line to a log, unless the last one was printed just before.
@@ -166,9 +210,17 @@ impl Progress for ProgressDisplay {
             return;
         }
         match &self.bar {
-            Some(bar) => bar.set_prefix(stage.to_string()),
+            Some(bar) => {
+                self.show_time(bar, None);
+                bar.set_prefix(stage.to_string());
+            }
             None => status!("{}", describe_stage(stage)),
         }
+    }
+
+    fn phase(&self, name: &'static str, description: &str) {
+        self.bar.iter().for_each(|bar| bar.set_prefix(name));
+        self.notice(description);
     }
 
     fn violated(&self, violation: &Violation) {
@@ -189,7 +241,7 @@ impl Progress for ProgressDisplay {
             return self.print_log_line(elapsed, &line);
         };
         bar.set_prefix("crash test");
-        bar.set_position(elapsed.as_millis() as u64);
+        self.show_time(bar, Some(elapsed));
         bar.set_message(line);
     }
 
@@ -213,12 +265,10 @@ impl Progress for ProgressDisplay {
         let Some(bar) = &self.bar else {
             return self.print_log_line(elapsed, &line);
         };
-        let left = self.time_limit.saturating_sub(elapsed).as_secs();
-        let left = match *lock(&self.stage) {
-            Some(Stage::Safety) if left > 0 => format!(", {left} s left"),
-            _ => String::new(),
-        };
-        bar.set_position(elapsed.as_millis() as u64);
+        let is_running = *lock(&self.stage) == Some(Stage::Safety);
+        let used = is_running.then(|| elapsed.saturating_sub(*self.began.get_or_init(|| elapsed)));
+        let left = self.show_time(bar, used);
+        let left = left.map_or_else(String::new, |left| format!(", {} s left", left.as_secs()));
         bar.set_message(printed(&format!("{} s{left} · {line}", elapsed.as_secs())));
     }
 }
@@ -252,6 +302,31 @@ fn format_counts(counts: &Counts) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn bar_is_timed_only_while_the_workload_is_within_its_limit() {
+        let bar = ProgressBar::hidden();
+        let display = ProgressDisplay {
+            bar: Some(bar.clone()),
+            ..ProgressDisplay::new(Duration::from_secs(10))
+        };
+        let message_at = |seconds| {
+            display.counts(Duration::from_secs(seconds), &Counts::default());
+            bar.message()
+        };
+
+        // A slow start does not count.
+        display.stage(Stage::Safety);
+        assert!(message_at(30).contains("left"));
+        assert!(message_at(34).contains("left"));
+        assert_eq!(bar.position(), 4_000);
+        assert!(!message_at(40).contains("left"));
+
+        display.stage(Stage::Liveness);
+        display.phase("quorum", "probing the quorum");
+        assert!(!message_at(41).contains("left"));
+        assert_eq!((bar.prefix().as_str(), bar.position()), ("quorum", 4_000));
+    }
 
     #[test]
     fn progress_line_shows_fault_within_80_columns() {

@@ -9,7 +9,8 @@ use clap::Args;
 use itertools::Itertools as _;
 use tribunal_exploration::{ModelLayer, Progress, STATE_BYTES, Scope};
 
-use super::{Bounds, report_exploration};
+use super::{Bounds, report_exploration, require_visible_defect};
+use crate::cli::console::progress::StatusLine;
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::{interrupt, limits};
 use crate::cli::values::{positive_duration, size};
@@ -26,10 +27,10 @@ pub struct CheckArgs {
     #[command(flatten)]
     bounds: Bounds,
     /// Number of threads [default: one per core]
-    #[arg(long, visible_alias = "jobs", value_name = "N")]
-    threads: Option<NonZeroUsize>,
+    #[arg(long, alias = "threads", value_name = "N")]
+    jobs: Option<NonZeroUsize>,
     /// Time limit for each layer; the report then covers the states visited so far
-    #[arg(alias = "duration", visible_alias = "budget", long, value_parser = positive_duration, value_name = "TIME")]
+    #[arg(aliases = ["duration", "budget"], long, value_parser = positive_duration, value_name = "TIME")]
     time_limit: Option<Duration>,
     /// Memory limit for each layer [default: three quarters of the free memory]
     #[arg(long, value_parser = size, value_name = "SIZE")]
@@ -38,17 +39,10 @@ pub struct CheckArgs {
     pub(super) report: ReportArgs,
 }
 
-/// Interval between two lines of progress.
-const REPORT_EVERY: Duration = Duration::from_secs(5);
-
 /// Runs `tribunal explore check`.
 pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     let plan = plan(&args.layer, &args.bounds)?;
-    if let Some(defect) = args.bounds.defect
-        && !plan.iter().any(|(layer, _)| *layer == defect.layer())
-    {
-        status!("{defect} may have no effect without --layer {}", defect.layer());
-    }
+    require_visible_defect(&plan.iter().map(|(_, scope)| scope).collect_vec())?;
 
     let memory = match args.memory {
         Some(bytes) => bytes,
@@ -62,15 +56,17 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
     );
     let interrupted = interrupt::install_flag()?;
     let mut exploration = Exploration::with_defect(args.bounds.defect);
-    for (layer, scope) in plan {
+    let layers = plan.len();
+    for (number, (layer, scope)) in (1..).zip(plan) {
         let name = layer.name();
-        status!("{name}: {scope}");
-        let mut reported_at = Duration::ZERO;
-        let progress = exploration.check(name, scope, args.threads.unwrap_or(cores), &mut |progress| {
-            if progress.took >= reported_at + REPORT_EVERY || progress.took < reported_at {
-                reported_at = progress.took;
-                status!("{name}: {}", progress_text(progress));
-            }
+        let title = match layers {
+            1 => format!("layer {name}"),
+            _ => format!("layer {number} of {layers}, {name}"),
+        };
+        status!("{title}: {scope}");
+        let mut line = StatusLine::new(title);
+        let progress = exploration.check(name, scope, args.jobs.unwrap_or(cores), &mut |progress| {
+            line.show(progress.took, progress_text(progress));
             if interrupted.load(Ordering::SeqCst) {
                 Some(StopReason::Interrupted)
             } else if args.time_limit.is_some_and(|limit| progress.took >= limit) {
@@ -79,7 +75,8 @@ pub fn run(args: &CheckArgs) -> anyhow::Result<u8> {
                 (progress.distinct * STATE_BYTES >= memory).then_some(StopReason::Memory)
             }
         })?;
-        status!("{name}: {}", progress_text(&progress));
+        drop(line);
+        status!("  {}", progress_text(&progress));
         if exploration.is_interrupted() || !exploration.violations_with_scopes().is_empty() {
             break;
         }

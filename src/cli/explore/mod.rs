@@ -104,6 +104,15 @@ impl Bounds {
     }
 }
 
+/// Rejects a planted defect if none of the scopes has the part of the protocol in which it acts.
+fn require_visible_defect(scopes: &[&Scope]) -> anyhow::Result<()> {
+    let defect = scopes.first().and_then(|scope| scope.defect());
+    match defect.filter(|_| !scopes.iter().any(|scope| scope.reaches_defect())) {
+        Some(defect) => anyhow::bail!("{defect} has no effect in this layer; use --layer {}", defect.layer()),
+        None => Ok(()),
+    }
+}
+
 /// Runs `tribunal explore`.
 pub fn run(args: ExploreArgs) -> CommandResult {
     let begin = |report: &ReportArgs| {

@@ -34,8 +34,8 @@ pub struct ReplayArgs {
     #[arg(long, alias = "ways", value_name = "COUNT")]
     traces: Option<usize>,
     /// Number of threads [default: one per core]
-    #[arg(long, visible_alias = "jobs", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    threads: Option<u16>,
+    #[arg(long, alias = "threads", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,
 }
@@ -61,7 +61,7 @@ pub fn run(args: &ReplayArgs) -> anyhow::Result<u8> {
     );
     ensure!(args.traces != Some(0), "--traces must be at least 1");
     replay.traces = args.traces.unwrap_or(all).min(all);
-    replay.threads = args.threads.map_or(replay.threads, usize::from);
+    replay.threads = args.jobs.map_or(replay.threads, usize::from);
     let interrupted = interrupt::install_flag()?;
     let began = Instant::now();
     let lines = Throttle::default();

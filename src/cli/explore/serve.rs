@@ -7,7 +7,7 @@ use anyhow::Context as _;
 use clap::Args;
 use tribunal_exploration::{ModelLayer, Search};
 
-use super::Bounds;
+use super::{Bounds, require_visible_defect};
 use crate::cli::exit::{CommandResult, usage_error};
 
 /// Flags of `tribunal explore serve`.
@@ -26,6 +26,7 @@ pub struct ServeArgs {
 /// Runs `tribunal explore serve` until it is interrupted.
 pub fn run(args: &ServeArgs) -> CommandResult {
     let scope = args.bounds.scope(args.layer).map_err(usage_error)?;
+    require_visible_defect(&[&scope]).map_err(usage_error)?;
     // Fail before the address is printed. The server binds it again.
     let address = SocketAddr::from((Ipv4Addr::LOCALHOST, args.port));
     TcpListener::bind(address).with_context(|| format!("cannot listen on {address}; choose another --port"))?;

@@ -27,8 +27,8 @@ pub struct ValidateArgs {
     #[command(flatten)]
     settings: SimulationFlags,
     /// Number of concurrent simulations [default: one per core]
-    #[arg(long, visible_alias = "jobs", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
-    threads: Option<u16>,
+    #[arg(long, alias = "threads", value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
+    jobs: Option<u16>,
     #[command(flatten)]
     pub(super) report: ReportArgs,
 }
@@ -49,7 +49,7 @@ pub fn run(args: &ValidateArgs) -> anyhow::Result<u8> {
     let arguments = if let Some(Seeds { first, last }) = args.seeds {
         // The seeds report invalid flags themselves.
         ignored::warn(&crate::cli::simulate::validate_flags(&args.settings).unwrap_or_default());
-        let threads = args.threads.map_or_else(cores, usize::from);
+        let threads = args.jobs.map_or_else(cores, usize::from);
         validation.seeds(&args.settings, first..=last, threads)?;
         [vec![format!("--seeds {first}..{last}")], args.settings.words()]
             .concat()

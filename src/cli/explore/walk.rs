@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::Args;
 use tribunal_exploration::{ModelLayer, Settings};
 
-use super::{Bounds, report_exploration};
+use super::{Bounds, report_exploration, require_visible_defect};
 use crate::cli::console::report_args::{ReportArgs, duration_argument};
 use crate::cli::process::interrupt;
 use crate::cli::run::draw_seed;
@@ -25,7 +25,7 @@ pub struct WalkArgs {
     #[arg(long, default_value_t = 200, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..=1_000_000))]
     steps: u64,
     /// Stop after this time
-    #[arg(alias = "duration", visible_alias = "budget", long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
+    #[arg(aliases = ["duration", "budget"], long, default_value = "30s", value_parser = positive_duration, value_name = "TIME")]
     time_limit: Duration,
     /// Seed for the traces [default: random]
     #[arg(long)]
@@ -37,6 +37,7 @@ pub struct WalkArgs {
 /// Runs `tribunal explore walk`.
 pub fn run(args: &WalkArgs) -> anyhow::Result<u8> {
     let mut scope = args.bounds.scope(args.layer)?;
+    require_visible_defect(&[&scope])?;
     // Smaller bounds can be explored completely, so random traces use the largest ones by default.
     scope.settings = Settings {
         terms: args.bounds.terms.unwrap_or(tribunal_exploration::TERMS_MAX),

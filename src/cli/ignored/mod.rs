@@ -159,7 +159,7 @@ const SIMULATE: &[CommandRule] = &[IgnoreRule {
 }];
 
 const EXPLORE_VALIDATE: &[CommandRule] = &[IgnoreRule {
-    settings: "threads",
+    settings: "jobs",
     when: |flags| !flags.has_flag("seeds"),
     reason: "only the simulations of --seeds run in parallel",
 }];

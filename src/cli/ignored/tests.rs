@@ -45,7 +45,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ("replay", "trace reseed budget expect-fail"),
     (
         "explore check",
-        "layer nodes terms entries no-pre-vote defect threads time-limit memory expect-fail fail-on open json",
+        "layer nodes terms entries no-pre-vote defect jobs time-limit memory expect-fail fail-on open json",
     ),
     (
         "explore walk",
@@ -53,7 +53,7 @@ const ALWAYS_APPLIED: &[(&str, &str)] = &[
     ),
     (
         "explore replay",
-        "nodes terms entries traces threads defect expect-fail fail-on open json",
+        "nodes terms entries traces jobs defect expect-fail fail-on open json",
     ),
     ("explore validate", "seeds expect-fail fail-on open json"),
     ("explore serve", "layer nodes terms entries no-pre-vote defect port"),
@@ -106,7 +106,7 @@ const CASES: &str = "
     --heartbeat-interval=1s | cluster --system=redis | cluster --system=etcd
     --election-timeout=1s | cluster --system=redis | cluster --system=redis --nemesis=kill
     --nodes=5 | simulate --old-copies | simulate
-    --threads=2 | explore validate run | explore validate --seeds=1..2
+    --jobs=2 | explore validate run | explore validate --seeds=1..2
     --auto-compaction-mode=revision | node | node --auto-compaction-retention=5
     --logger=zap | node --log-format=console | node
     --auth-token-ttl=5 | node --auth-token=jwt | node

@@ -8,9 +8,14 @@ use crate::cli::console::results;
 use crate::cli::exit::{CommandResult, usage_error};
 use crate::cli::{ignored, run};
 
-/// Flags of `tribunal crash-test`. They are the most useful ones of `tribunal run --crash-test`.
+/// The flags that only `--help` shows, because few crash tests need them.
+const RARE: &str = "keys value_bytes read_share delete_share op_timeout liveness_bound consistency heartbeat_interval \
+    election_timeout snapshot_count snapshot_catchup_entries defect";
+
+/// Flags of `tribunal crash-test`.
 #[derive(Clone, Debug, Args)]
-#[command(mut_arg("system", |arg| arg.required(true)), mut_arg("time_limit", |arg| arg.visible_alias("budget")))]
+#[command(mut_arg("system", |arg| arg.required(true)), mut_arg("time_limit", |arg| arg.alias("budget")))]
+#[command(mut_args(|arg| if RARE.split(' ').any(|name| arg.get_id() == name) { arg.hide_short_help(true) } else { arg }))]
 pub struct CrashTestArgs {
     #[command(flatten)]
     settings: CrashTestFlags,

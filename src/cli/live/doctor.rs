@@ -28,7 +28,7 @@ pub struct DoctorArgs {
     #[arg(value_name = "FILE")]
     file: Option<PathBuf>,
     /// The same as FILE
-    #[arg(long, value_name = "FILE", conflicts_with = "file")]
+    #[arg(long, hide = true, value_name = "FILE", conflicts_with = "file")]
     system: Option<PathBuf>,
     /// How long to wait for each response of the client [default: 1s, or that of the system file]
     #[arg(long, value_parser = crate::cli::values::positive_duration, value_name = "TIME")]

@@ -10,7 +10,7 @@ use tribunal_world_maelstrom::{example, journal};
 
 use crate::cli::console::{output, results};
 use crate::cli::exit::{CommandResult, FatalError, usage_error};
-use crate::cli::run::run_with_progress;
+use crate::cli::run::announce_and_run;
 
 /// Flags of `tribunal maelstrom`.
 #[derive(Clone, Debug, Args)]
@@ -63,8 +63,7 @@ pub fn run(args: &MaelstromArgs) -> CommandResult {
         if args.test_count > 1 {
             status!("test {round} of {}", args.test_count);
         }
-        status!("seed {}", test.seed());
-        let (report, dir) = run_with_progress(test, &ExitPolicy::default(), None)?;
+        let (report, dir) = announce_and_run(test, &ExitPolicy::default(), None)?;
         if !args.json && !output::is_quiet() {
             answer!("messages: {}", dir.join(journal::DRAWING).display());
         }

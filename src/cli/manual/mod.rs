@@ -1,4 +1,4 @@
-//! Tests that pass the manual's command lines and TOML examples to the real parsers. `.ci/full` also runs the first
+//! Tests that pass the manual's command lines and TOML examples to the real parsers. `tests/scripts/full` also runs the first
 //! example of each guide.
 
 mod commands;

@@ -44,7 +44,6 @@ pub(super) fn render_page() -> String {
     page += &render_flag_list(root.get_arguments().filter(|arg| arg.is_global_set()).map(flag_row));
     page += "\nMany commands also share these flags:\n";
     page += &render_flag_list(reference.flags_documented_at(None).map(flag_row));
-    page += &format!("\nThese aliases also work: {}.\n", describe_aliases(&commands));
     page += "\n## Environment variables\n";
     let variables = help::ENVIRONMENT.map(|(names, meaning)| [format_code_list(names.split(", ")), meaning.to_owned()]);
     page += &markdown_table(["Variable", "Effect"], variables);
@@ -54,32 +53,6 @@ pub(super) fn render_page() -> String {
             .map(|(path, command)| reference.render_section(path, command)),
     );
     page
-}
-
-/// Lists the aliases. One that works for only some commands with its flag names those commands.
-fn describe_aliases(commands: &[(String, &Command)]) -> String {
-    let mut commands_with_flag: BTreeMap<String, usize> = BTreeMap::new();
-    let mut commands_with_alias: BTreeMap<(&str, String), Vec<&str>> = BTreeMap::new();
-    for (path, command) in commands {
-        for arg in documented_arguments(command) {
-            *commands_with_flag.entry(argument_name(arg)).or_default() += 1;
-            for alias in arg.get_all_aliases().unwrap_or_default() {
-                commands_with_alias
-                    .entry((alias, argument_name(arg)))
-                    .or_default()
-                    .push(path);
-            }
-        }
-    }
-
-    let mut aliases = commands_with_alias.into_iter().map(|((alias, flag), paths)| {
-        if paths.len() == commands_with_flag[&flag] {
-            format!("`--{alias}` for `{flag}`")
-        } else {
-            format!("`--{alias}` for `{flag}` (in {})", format_code_list(paths))
-        }
-    });
-    aliases.join(", ")
 }
 
 struct CommandReference<'a> {

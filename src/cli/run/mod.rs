@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use tribunal_history::Report;
 use tribunal_history::report::RunOutcome;
+use tribunal_reports::printed;
 use tribunal_runner::batch::{StopRule, in_turn};
 use tribunal_runner::outcome::{ExitPolicy, FailOn, PropertySum};
 use tribunal_runner::{Registry, RunConfig, RunError, Test, TestRunner, simulated};
@@ -24,13 +25,17 @@ pub(super) use super::process::interrupt::wait_for_interrupt;
 const VERDICT: &str = "Verdict";
 const RESULTS: &str = "Results";
 
+/// The flags that `tribunal crash-test` and `tribunal rerun` have replaced in the help.
+const REPLACED: [&str; 4] = ["crash_test", "filesystem", "torn_sectors", "crash_state"];
+
 /// Flags of `tribunal run`.
 #[derive(Clone, Debug, Args)]
+#[command(mut_args(|arg| if REPLACED.contains(&arg.get_id().as_str()) { arg.hide(true) } else { arg }))]
 pub struct RunCommand {
     #[command(flatten)]
     settings: RunConfig,
     /// Use the settings and seed of this run directory; other flags, such as --system, replace its settings
-    #[arg(help_heading = RESULTS, hide_short_help = true, long, value_name = "DIR", conflicts_with_all = ["world", "nodes", "workload", "seed", "defect", "nemesis", "time_limit", "concurrency", "rate", "keys", "value_bytes"])]
+    #[arg(hide = true, long, value_name = "DIR", conflicts_with_all = ["world", "nodes", "workload", "seed", "defect", "nemesis", "time_limit", "concurrency", "rate", "keys", "value_bytes"])]
     from: Option<PathBuf>,
     /// Run the test this many times, and count the failures; --open shows the first one
     #[arg(help_heading = RESULTS, long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000), value_name = "COUNT")]
@@ -133,9 +138,12 @@ pub fn run(args: RunCommand) -> CommandResult {
     Ok(policy.code(outcome))
 }
 
-/// Like [`run_with_progress`], but first prints the seed, so that even a run that hangs can be repeated.
+/// Like [`run_with_progress`], but first introduces the test. Its seed lets you repeat even a run that hangs.
 pub fn announce_and_run(test: Test, policy: &ExitPolicy, trace: Option<&Path>) -> anyhow::Result<(Report, PathBuf)> {
     status!("seed {}", test.seed());
+    for line in test.introduction() {
+        status!("{}", printed(&line));
+    }
     run_with_progress(test, policy, trace)
 }
 

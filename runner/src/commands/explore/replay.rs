@@ -36,6 +36,9 @@ impl Replay {
     /// # Errors
     /// Returns an error if the bounds are out of range.
     pub fn new(settings: Settings, defect: Option<Defect>) -> anyhow::Result<Self> {
+        let names = Vec::from_iter(defect.map(|defect| defect.name().to_owned()));
+        crate::config::planted::require_reachable(&names, "register", false)?;
+
         let cover = cover(&settings)?;
         Ok(Self {
             traces: cover.ways.len(),

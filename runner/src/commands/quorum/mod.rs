@@ -107,6 +107,9 @@ impl Quorum {
     /// Checks the settings without starting anything.
     #[doc(hidden)]
     pub fn validate(&self) -> anyhow::Result<()> {
+        if let System::Builtin(store) = &self.system {
+            crate::config::planted::require_reachable(&store.defects, "register", false)?;
+        }
         let mut parts = self.sizes.clone().flat_map(|nodes| self.parts(nodes));
         parts.try_for_each(|part| self.test(&part, &self.runs_dir).map(drop))
     }

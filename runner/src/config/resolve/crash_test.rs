@@ -11,7 +11,19 @@ use crate::config::capabilities::SystemTraits;
 use crate::config::settings::values::{Limit, PerNode};
 
 /// The flags of a run that `tribunal crash-test` also has.
-const OWN_FLAGS: [&str; 12] = [
+const OWN_FLAGS: [&str; 24] = [
+    "defect",
+    "keys",
+    "value-bytes",
+    "read-share",
+    "delete-share",
+    "op-timeout",
+    "liveness-bound",
+    "consistency",
+    "heartbeat-interval",
+    "election-timeout",
+    "snapshot-count",
+    "snapshot-catchup-entries",
     "nodes",
     "concurrency",
     "exclude",

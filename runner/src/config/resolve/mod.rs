@@ -109,6 +109,7 @@ pub(crate) fn resolve(
         .or_else(|| crate::config::planted::workload_for_defects(&config.defect));
     let workload = registry.workloads().get(name.unwrap_or(DEFAULT_WORKLOAD))?;
     let profile = workload.profile();
+    crate::config::planted::require_reachable(&config.defect, workload.name(), capabilities.system.has_virtual_time)?;
 
     let cluster = ClusterSpec {
         nodes: config.nodes.unwrap_or(defaults.nodes),

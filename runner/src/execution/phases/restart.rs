@@ -35,6 +35,7 @@ impl<W: World> PhaseRunner<'_, W> {
             return false;
         }
 
+        self.progress.phase("restart", "killing and restarting all nodes");
         let names_leader = self.cluster.is_some() && self.has_leader().await;
         if let Err(error) = self.kill_and_restart().await {
             seen.harness_errors.push(format!("{FINAL_RESTART} failed: {error}"));

@@ -76,7 +76,7 @@ impl<W: World> PhaseRunner<'_, W> {
             return Vec::new();
         }
 
-        self.progress.notice("injecting partial partitions");
+        self.progress.phase("partitions", "injecting partial partitions");
         let mut clients = Vec::new();
         for (number, node) in (self.spec.first_partial_partition_client()..).zip(self.world.nodes()) {
             let mut state = self.new_client_state(node, number);

@@ -39,7 +39,7 @@ impl<W: World> PhaseRunner<'_, W> {
             return None;
         }
 
-        self.progress.notice("probing the quorum");
+        self.progress.phase("quorum", "probing the quorum");
         let mut prober = Prober {
             run: self,
             voters: cluster.voters(),
