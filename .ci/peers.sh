@@ -1,6 +1,6 @@
 # Sourced by .ci/run: installs the programs that tests need, and finds out which prerequisites are still missing.
 #
-# TRIBUNAL_REQUIRE_PEERS=1 makes every test and step fail if its prerequisite is missing. To skip them instead, waive the
+# TRIBUNAL_REQUIRE_PEERS=1 makes every test fail if its prerequisite is missing. To skip them instead, waive the
 # prerequisite by name: TRIBUNAL_WAIVE="fuse histories". A waiver has no effect if the prerequisite is available.
 
 export TRIBUNAL_REQUIRE_PEERS=1
@@ -63,7 +63,7 @@ has() {
     zookeeper) [ -e /usr/share/java/zookeeper.jar ] ;;
     root) [ "$(id -u)" = 0 ] ;;
     sshd) [ -x /usr/sbin/sshd ] && [ "$(id -u)" = 0 ] ;;
-    *-sandbox) .ci/sandbox "${1%-sandbox}" true ;;
+    *-sandbox) tests/scripts/sandbox "${1%-sandbox}" true ;;
     histories) [ -d "${TRIBUNAL_HISTORIES:-}/knossos" ] ;;
     port-2379) ! (exec 3<>/dev/tcp/127.0.0.1/2379) ;;
     *) command -v "$1" ;;

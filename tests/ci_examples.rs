@@ -1,5 +1,5 @@
 //! The examples for CI services stay within the limits of those
-//! services; `.ci/steps/75-ci-examples` checks their schemas.
+//! services; `tests/scripts/first/75-ci-examples` checks their schemas.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::path::Path;

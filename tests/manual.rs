@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-/// The report that `.ci/steps/02-book` adds to the book. It is not in the repository.
+/// The report that `tests/scripts/first/02-book` adds to the book. It is not in the repository.
 const SAMPLE_REPORT: &str = "docs/sample-report.html";
 
 fn root() -> &'static Path {
@@ -104,7 +104,7 @@ fn first_readme_command_starts_run() {
     assert_eq!(command, Some("cargo run -- run"));
 }
 
-/// `.ci/steps/02-book` runs the readme's command on this file, so the readme must show exactly that file.
+/// `tests/scripts/first/02-book` runs the readme's command on this file, so the readme must show exactly that file.
 #[test]
 fn the_readme_shows_the_tested_system_file() {
     let file = fs::read_to_string(root().join("docs/guide/redis.toml")).expect("the system file");

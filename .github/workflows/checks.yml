@@ -1,10 +1,10 @@
-# Runs one part of `.ci/run`, for the workflows CI and Nightly.
+# Runs parts of `.ci/run`, for the workflows CI and Nightly. Parts that use the same build belong in one job.
 name: Checks
 on:
   workflow_call:
     inputs:
-      part:
-        description: A part from `.ci/run --list`
+      parts:
+        description: Parts from `.ci/run --list`
         required: true
         type: string
       full:
@@ -17,30 +17,33 @@ permissions:
 jobs:
   run:
     runs-on: ubuntu-24.04
-    timeout-minutes: ${{ inputs.full && 180 || 60 }}
+    timeout-minutes: ${{ inputs.full && 350 || 90 }}
     env:
       # Knossos' histories are not part of this repository.
       TRIBUNAL_WAIVE: histories
       TRIBUNAL_THOROUGH: ${{ inputs.full && '1' || '0' }}
-      PART: ${{ inputs.part }}
+      PARTS: ${{ inputs.parts }}
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      # The job `binary` has built it, so this only restores it.
+      - uses: ./docs/guide/ci
+        if: contains(inputs.parts, 'slow')
       - uses: Swatinem/rust-cache@v2
         with:
-          key: ${{ inputs.part }}
+          key: ${{ inputs.parts }}
           cache-on-failure: true
       - uses: actions/setup-go@v5
         with:
           go-version: stable
-          cache-dependency-path: .ci/clients/go/go.sum
+          cache-dependency-path: tests/scripts/clients/go/go.sum
       - uses: mamba-org/setup-micromamba@v2
         with:
           init-shell: none
       - uses: actions/cache@v4
         with:
           path: ~/.cache/tribunal-peers
-          key: peers-${{ inputs.part }}-${{ hashFiles('.ci/peers.sh') }}
+          key: peers-${{ inputs.parts }}-${{ hashFiles('.ci/peers.sh') }}
       - name: Prepare Ubuntu
         run: |
           # Some tests run as an ordinary user, whom AppArmor would deny user namespaces.
@@ -50,7 +53,15 @@ jobs:
           # The image has Podman, so .ci/peers.sh would not install its network helpers.
           sudo apt-get update -q && sudo apt-get install -y -q --no-install-recommends netavark aardvark-dns
       # Root can install packages, and run the SSH and container tests.
-      - run: sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" .ci/run ${{ inputs.full && '--full' || '' }} "$PART"
+      - name: Run the checks
+        run: |
+          status=0
+          for part in $PARTS; do
+            binary=
+            [ "$part" != slow ] || binary=$(command -v tribunal)
+            sudo --preserve-env env "PATH=$PATH" "HOME=$HOME" "TRIBUNAL=$binary" .ci/run "$part" || status=1
+          done
+          exit "$status"
       - name: Return the cached files to the runner's user
         if: always()
         run: |
@@ -60,10 +71,10 @@ jobs:
       - uses: actions/upload-artifact@v4
         if: failure()
         with:
-          name: logs-${{ inputs.part }}
+          name: logs-${{ inputs.parts }}
           path: target/ci/*.log
       - uses: actions/upload-artifact@v4
-        if: inputs.part == 'e2e'
+        if: contains(inputs.parts, 'e2e')
         with:
           name: book
           path: target/book

@@ -14,10 +14,10 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        part: [static, tests, e2e]
+        parts: [static, tests e2e]
     uses: ./.github/workflows/checks.yml
     with:
-      part: ${{ matrix.part }}
+      parts: ${{ matrix.parts }}
 
   campaign:
     runs-on: ubuntu-24.04

@@ -1,4 +1,4 @@
-# `.ci/run --full`, with a machine for each part, a check against the RustSec advisories, and the nightly campaign.
+# `.ci/run --full`, a check against the RustSec advisories, and the nightly campaign.
 name: Nightly
 on:
   schedule:
@@ -8,14 +8,24 @@ permissions:
   contents: read
 
 jobs:
+  # The action caches the optimized build, from which the other jobs restore it.
+  binary:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: ./docs/guide/ci
+
   checks:
+    needs: binary
     strategy:
       fail-fast: false
       matrix:
-        part: [static, tests, e2e, exhaustive, slow]
+        parts: [static, exhaustive, tests e2e slow]
     uses: ./.github/workflows/checks.yml
     with:
-      part: ${{ matrix.part }}
+      parts: ${{ matrix.parts }}
       full: true
 
   # A new advisory can appear without any change here, so this does not gate changes.
@@ -28,6 +38,7 @@ jobs:
       - run: cargo deny --locked --workspace check advisories
 
   campaign:
+    needs: binary
     runs-on: ubuntu-24.04
     timeout-minutes: 350
     steps:

@@ -1,4 +1,4 @@
-// Uses the page of a run as a person would. `.ci/steps/07-report-page` runs these tests.
+// Uses the page of a run as a person would. `tests/scripts/first/07-report-page` runs these tests.
 
 import assert from "node:assert/strict";
 import { spawn } from "node:child_process";

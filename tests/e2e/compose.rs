@@ -1,5 +1,5 @@
 //! Nodes that are the services of a Compose file. Each test runs a scenario of `compose/scenarios.sh` beside an engine
-//! of its own, in namespaces without a route out (`.ci/sandbox`).
+//! of its own, in namespaces without a route out (`tests/scripts/sandbox`).
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::path::Path;
@@ -9,7 +9,7 @@ use crate::support::{program, skip};
 
 fn scenario(engine: &str, name: &str) {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-    let mut sandbox = Command::new(root.join(".ci/sandbox"));
+    let mut sandbox = Command::new(root.join("tests/scripts/sandbox"));
     sandbox.arg(engine).arg(root.join("tests/e2e/compose/scenarios.sh"));
     let output = sandbox.args([engine, name]).env("TRIBUNAL", program()).output();
     let output = output.expect("bash runs");

@@ -1,4 +1,4 @@
-//! The walk between majorities, and the failover that a system file promises. `.ci/full/62-search` has the rarer bugs.
+//! The walk between majorities, and the failover that a system file promises. `tests/scripts/full/62-search` has the rarer bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::collections::{BTreeMap, BTreeSet};

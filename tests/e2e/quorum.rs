@@ -1,4 +1,4 @@
-//! The probes of the quorum, on three nodes. `.ci/full/86-evidence-and-quorum` has other sizes, and `--recall`.
+//! The probes of the quorum, on three nodes. `tests/scripts/full/86-evidence-and-quorum` has other sizes, and `--recall`.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::fs;

@@ -1,5 +1,5 @@
 //! Stalls, pile-ups, the live tour and the final restart: each finds its bug in the reference store, and none accuses the
-//! correct store. `.ci/full/62-search` finds the same bugs without flags.
+//! correct store. `tests/scripts/full/62-search` finds the same bugs without flags.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::path::Path;

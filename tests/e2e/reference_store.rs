@@ -1,4 +1,4 @@
-//! The reference store passes when it is correct, and fails with a bug. `.ci/full/62-search` tries every bug.
+//! The reference store passes when it is correct, and fails with a bug. `tests/scripts/full/62-search` tries every bug.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 use std::fs;

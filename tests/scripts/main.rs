@@ -1,4 +1,4 @@
-//! Presents each script in `.ci/steps` and `.ci/full` as a test, so that cargo-nextest can schedule it.
+//! Presents each script in `tests/scripts/first` and `tests/scripts/full` as a test, so that cargo-nextest can schedule it.
 //!
 //! The scripts of the full tier are ignored tests. A script with the line `# lane: compute` starts no cluster in real
 //! time, and its name says so for `.config/nextest.toml`.
@@ -11,7 +11,7 @@ use libtest_mimic::{Arguments, Failed, Trial};
 
 fn main() -> io::Result<ExitCode> {
     let mut trials = Vec::new();
-    for (directory, is_full_tier) in [(".ci/steps", false), (".ci/full", true)] {
+    for (directory, is_full_tier) in [("tests/scripts/first", false), ("tests/scripts/full", true)] {
         for entry in fs::read_dir(directory)? {
             let entry = entry?;
             let path = entry.path();

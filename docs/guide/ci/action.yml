@@ -27,21 +27,23 @@ runs:
       uses: actions/cache/restore@v4
       with:
         path: ${{ runner.temp }}/tribunal
-        key: tribunal-binary-${{ runner.arch }}-${{ steps.source.outputs.digest }}
-    # A version tag selects that release, and any other reference the latest one. A local copy is built as it is.
+        key: tribunal-of-source-${{ runner.arch }}-${{ steps.source.outputs.digest }}
+    # The runner has checked out the reference with this action, so the digest above identifies the version. Only a
+    # version tag has an archive. Any other reference, and a local copy, is built from that source.
     - if: steps.cache.outputs.cache-hit != 'true'
       shell: bash
       env:
         REPOSITORY: ${{ github.action_repository || github.repository }}
         REFERENCE: ${{ github.action_ref }}
       run: |
+        source=$GITHUB_ACTION_PATH/../../..
         case $REFERENCE in
-          "") exec cargo install --locked --path "$GITHUB_ACTION_PATH/../../.." --root "$RUNNER_TEMP/tribunal" ;;
-          v[0-9]*) release=download/$REFERENCE ;;
-          *) release=latest/download ;;
+          v[0-9]*.*.*)
+            release=$GITHUB_SERVER_URL/$REPOSITORY/releases/download/$REFERENCE
+            sh "$GITHUB_ACTION_PATH/install.sh" "$release" "$source" "$RUNNER_TEMP/tribunal"
+            ;;
+          *) cargo install --locked --path "$source" --root "$RUNNER_TEMP/tribunal" ;;
         esac
-        sh "$GITHUB_ACTION_PATH/install.sh" "$GITHUB_SERVER_URL/$REPOSITORY/releases/$release" \
-          "$GITHUB_ACTION_PATH/../../.." "$RUNNER_TEMP/tribunal"
     # Saved at once, because a job that finds a bug fails.
     - if: steps.cache.outputs.cache-hit != 'true'
       uses: actions/cache/save@v4

@@ -2,7 +2,7 @@
 //!
 //! Each cell of this table must be runnable, or be rejected with its real cause. No cluster is started: the commands get
 //! a directory for their runs that cannot be created, and a command that fails there has accepted everything else.
-//! `.ci/full/25-systems` starts the systems.
+//! `tests/scripts/full/25-systems` starts the systems.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 mod systems;

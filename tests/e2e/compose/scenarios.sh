@@ -1,9 +1,9 @@
 #!/usr/bin/env bash
-# Usage, inside .ci/sandbox: scenarios.sh ENGINE SCENARIO. TRIBUNAL names the binary.
+# Usage, inside tests/scripts/sandbox: scenarios.sh ENGINE SCENARIO. TRIBUNAL names the binary.
 tests=$(cd "$(dirname "$0")/.." && pwd)
-source "$tests/../../.ci/lib.sh"
+source "$tests/../scripts/lib.sh"
 engine=$1
-[ "$(hostname)" = sandbox ] || fail "run this inside .ci/sandbox"
+[ "$(hostname)" = sandbox ] || fail "run this inside tests/scripts/sandbox"
 cd "$scratch" || exit 1
 export XDG_CACHE_HOME=$scratch/cache BUG=none
 

@@ -1,4 +1,4 @@
-//! `tribunal search` on the reference store. `.ci/full/62-search` searches for each of its bugs.
+//! `tribunal search` on the reference store. `tests/scripts/full/62-search` searches for each of its bugs.
 #![expect(clippy::tests_outside_test_module, reason = "this file is a test")]
 
 mod ingredients;
