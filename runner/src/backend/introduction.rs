@@ -89,11 +89,11 @@ fn duration(spec: &RunSpec) -> String {
     format!("this takes about {}{condition}", rounded(usual))
 }
 
-/// Rounds a time up, as coarsely as an estimate deserves.
+/// Rounds a time as coarsely as an estimate deserves.
 fn rounded(time: Duration) -> String {
     match time.as_secs() {
         seconds @ ..100 => format!("{} s", seconds.max(1).next_multiple_of(5)),
-        seconds @ ..7_200 => format!("{} minutes", seconds.div_ceil(60)),
-        seconds => format!("{} hours", seconds.div_ceil(3_600)),
+        seconds @ ..7_200 => format!("{} minutes", (seconds + 30) / 60),
+        seconds => format!("{} hours", seconds.saturating_add(1_800) / 3_600),
     }
 }
