@@ -10,7 +10,6 @@ use tribunal_history::FaultKind;
 use tribunal_nemesis::walk;
 use tribunal_world_process::DiskMode;
 
-use super::aimed_trigger;
 use super::coverage::Coverage;
 use super::ingredient::{Ingredient, Ingredients};
 use super::load::HeavyLoad;
@@ -311,16 +310,6 @@ impl<'a> Draw<'a> {
                 }
                 faults
             }
-            FaultChoice::OneTrigger => {
-                let round = self.config.seed.unwrap_or_default() / space.shards;
-                let aimed = aimed_trigger::draw(&space.faults, space.knows_leader, round, self.rng);
-                self.config.trigger = vec![aimed.trigger];
-                let interval = if aimed.provoked_by.is_some() { 1_500 } else { 400 };
-                self.config
-                    .nemesis_interval
-                    .get_or_insert(Duration::from_millis(interval));
-                aimed.provoked_by.into_iter().collect()
-            }
             FaultChoice::Fixed(list) => vec![list.clone()],
             _ => {
                 self.config
@@ -385,7 +374,7 @@ impl<'a> Draw<'a> {
                 rate = pick(rng, &[Some(100.0), None, Some(400.0)]);
                 read_share = Some(0.2);
             }
-            _ if !matches!(choice, FaultChoice::CrashPoints | FaultChoice::OneTrigger) => {}
+            _ if !matches!(choice, FaultChoice::CrashPoints) => {}
             // A node that was away has a large backlog.
             0..3 => (per_node, rate, read_share) = (Some(many), Some(fast), Some(0.2)),
             // A lost write is read before another write replaces it.

@@ -9,14 +9,13 @@
 //! | Modules | Job |
 //! |---|---|
 //! | `space`, `ingredient`, `requirements` | what the system allows, and what a pass needs |
-//! | `draw`, `aimed_trigger`, `load`, `test` | make a test |
+//! | `draw`, `load`, `test` | make a test |
 //! | `order`, `coverage`, `known_failures` | choose the next test, and step around known failures |
 //! | `execute`, `perform`, `cutoff`, `observations` | run the tests within the budget |
 //! | `fingerprint`, `causes`, `reduce` | tell failures apart, and make their tests smaller |
 //! | `journal`, `summary`, `grid`, `advice` | what a campaign's files and pages have no field for |
 
 mod advice;
-mod aimed_trigger;
 mod causes;
 mod coverage;
 mod cutoff;
@@ -91,7 +90,7 @@ impl Search {
             }
         };
         ensure!(block <= BLOCKS_MAX, "--seed can be at most {BLOCKS_MAX} in a search");
-        let mut space = SearchSpace::probe(config, shard.of)?;
+        let mut space = SearchSpace::probe(config)?;
         let has_crash_tests = space
             .strategies
             .iter()

@@ -71,8 +71,6 @@ pub(super) enum FaultChoice {
     HeavyLoad(HeavyLoad),
     /// The walk between majorities.
     Walk,
-    /// One drawn trigger, which fires many times.
-    OneTrigger,
     /// This value of `--nemesis`: a sequence, or `none`.
     Fixed(String),
 }
@@ -103,7 +101,7 @@ impl FaultChoice {
     pub fn usual_workload_chance(&self) -> f64 {
         match self {
             Self::Tour { has_stalls: true } => 0.9,
-            Self::CrashPoints | Self::OneTrigger => 0.4,
+            Self::CrashPoints => 0.4,
             Self::Fixed(list) if list != "none" => 0.4,
             _ => 0.0,
         }
@@ -174,13 +172,11 @@ pub(super) struct SearchSpace {
     pub adapts_timing: bool,
     /// True if the system is built before each test.
     pub has_build: bool,
-    /// Number of shards. Each has every so many seeds.
-    pub shards: u64,
 }
 
 impl SearchSpace {
-    pub fn probe(given: &RunConfig, shards: u64) -> anyhow::Result<Self> {
-        let mut space = Self::probe_choices(given, shards)?;
+    pub fn probe(given: &RunConfig) -> anyhow::Result<Self> {
+        let mut space = Self::probe_choices(given)?;
         space.ingredients = space.list_ingredients();
         Ok(space)
     }
@@ -214,7 +210,7 @@ impl SearchSpace {
     }
 
     /// Finds the choices by resolving tests, so that it agrees with `tribunal run` on what is possible.
-    fn probe_choices(given: &RunConfig, shards: u64) -> anyhow::Result<Self> {
+    fn probe_choices(given: &RunConfig) -> anyhow::Result<Self> {
         ensure!(
             given.bandwidth.is_none(),
             "a search chooses the bandwidth; set search.tolerates.slow_links = true, or use `tribunal run --bandwidth`"
@@ -388,7 +384,6 @@ impl SearchSpace {
             takes_catchup_entries,
             etcd_flags: etcd_flag_choices(base, takes_catchup_entries),
             has_build: usual.system.has_build,
-            shards,
             uses_etcd_api: usual.clients.factory.protocol() == Protocol::Etcd,
             knows_leader: usual.system.leadership != Leadership::Unknown,
             adapts_timing: is_adaptive && base.fault_timing.is_none() && !has_own_times,
@@ -570,8 +565,7 @@ impl SearchSpace {
             self.add_strategy(MIXED, 20, FaultChoice::Mixed);
         }
         if has_triggers {
-            self.add_strategy("one-trigger", 5, FaultChoice::OneTrigger);
-            self.add_strategy("crash-points", 6, FaultChoice::CrashPoints);
+            self.add_strategy("crash-points", 11, FaultChoice::CrashPoints);
         }
     }
 
@@ -606,13 +600,14 @@ impl SearchSpace {
     pub fn adopt_plan_strategies(&mut self, plan: &CampaignPlan) {
         let find = |name: &str| self.strategies.iter().find(|strategy| strategy.name == name);
 
-        // Earlier releases had scenarios where no tour is possible, and a strategy for each group of faults.
+        // Earlier releases had scenarios where no tour is possible, a strategy that repeated one trigger, and one for
+        // each group of faults.
         let successor = |name: &str| {
             let is_group = FaultKind::ALL.iter().any(|kind| kind.group() == name);
             let is_mixed =
                 is_group || name == "no-faults" || self.faults.iter().any(|fault| sanitize_name(fault) == name);
             match name {
-                "scenarios" => find("crash-points").cloned(),
+                "scenarios" | "one-trigger" => find("crash-points").cloned(),
                 _ => find(MIXED).filter(|_| is_mixed).map(|mixed| Strategy {
                     weight: 1,
                     ..mixed.clone()
@@ -666,4 +661,39 @@ fn single_run_config(base: &RunConfig) -> RunConfig {
 fn time_needed(test: &anyhow::Result<Test>) -> Option<Duration> {
     let error: &SequenceTooLong = test.as_ref().err()?.downcast_ref()?;
     Some(error.needed)
+}
+
+#[cfg(test)]
+mod tests {
+    use tribunal_history::campaign::{CampaignCase, Shard};
+
+    use super::*;
+
+    #[test]
+    fn a_resumed_search_keeps_the_names_of_removed_strategies() {
+        let mut space = SearchSpace::probe(&RunConfig::default()).expect("the bundled store");
+        space.strategies.clear();
+        space.add_strategy(MIXED, 1, FaultChoice::Mixed);
+        space.add_strategy("crash-points", 1, FaultChoice::CrashPoints);
+
+        let names = ["one-trigger", "partition", "no-faults"];
+        let cases = names.map(|name| CampaignCase {
+            name: name.to_owned(),
+            flags: Vec::new(),
+            seeds: 1,
+        });
+        space.adopt_plan_strategies(&CampaignPlan {
+            name: "search".to_owned(),
+            block: 1,
+            shard: Shard { number: 1, of: 1 },
+            started: String::new(),
+            tribunal_version: String::new(),
+            cases: cases.into(),
+            accepted: Vec::new(),
+        });
+
+        assert_eq!(space.strategies.iter().map(|one| &one.name).collect_vec(), names);
+        assert!(matches!(space.strategies[0].faults, FaultChoice::CrashPoints));
+        assert!(matches!(space.strategies[1].faults, FaultChoice::Mixed));
+    }
 }
