@@ -78,9 +78,8 @@ enum CliCommand {
     CrashTest(Box<crash_test::CrashTestArgs>),
     /// Look for bugs with short random tests until the time is up
     ///
-    /// Flags of `tribunal run` fix what they set,
-    /// and --workload and --nemesis list what to draw from. Each distinct failure is reported once, with its smallest
-    /// test.
+    /// Tests draw from the lists in --workload and --nemesis. Other flags of `tribunal run` apply to every test. Each
+    /// distinct failure is reported once, with its smallest test.
     Search(Box<campaign::search::SearchArgs>),
     /// Run many tests from one file and report the new failures
     Campaign(Box<campaign::CampaignArgs>),

@@ -39,6 +39,8 @@ const COVERING: usize = 8;
     mut_arg("fail_fast", |arg| arg.help("End the search at the first violation that is not accepted")),
     mut_arg("filesystem", |arg| arg.requires(Resettable::Reset).help("Level of the crash tests: `ext4` or `posix` [default: ext4]")),
     mut_arg("torn_sectors", |arg| arg.requires(Resettable::Reset)),
+    mut_arg("crash_test", |arg| arg.hide(true)),
+    mut_arg("crash_state", |arg| arg.hide(true)),
     mut_arg("bandwidth", |arg| arg.hide(true)),
     mut_arg("partial_partitions", |arg| arg.hide(true)),
     mut_arg("name", |arg| arg.hide(true)),
