@@ -562,9 +562,13 @@ mod tests {
             );
 
             let mut plain = plan(seed, 3, &[]);
-            let moves = Vec::from_iter((0..30).flat_map(|_| plain.next_round().moves));
+            let mut moves = Vec::from_iter((0..=OPENINGS.len()).flat_map(|_| plain.next_round().moves));
+            assert!(moves.iter().any(|one| one.flicker > 0.0), "{seed}");
+
+            // A staggered cut is no opening, but a random move of about one round in six.
+            moves.extend((0..60).flat_map(|_| plain.next_round().moves));
+            assert!(moves.iter().any(|one| one.is_staggered), "{seed}");
             assert!(moves.iter().all(|one| one.operation.is_none() && one.claimed.is_none()));
-            assert!(moves.iter().any(|one| one.flicker > 0.0) && moves.iter().any(|one| one.is_staggered));
         }
     }
 
