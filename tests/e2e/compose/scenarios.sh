@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage, inside tests/scripts/sandbox: scenarios.sh ENGINE SCENARIO. TRIBUNAL names the binary.
 tests=$(cd "$(dirname "$0")/.." && pwd)
-source "$tests/../scripts/lib.sh"
+source "$tests/../scripts/lib.sh" || exit
 engine=$1
 [ "$(hostname)" = sandbox ] || fail "run this inside tests/scripts/sandbox"
 cd "$scratch" || exit 1

@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Usage, as root: scenarios.sh SCENARIO. TRIBUNAL names the binary.
 tests=$(cd "$(dirname "$0")/.." && pwd)
-source "$tests/../scripts/lib.sh"
+source "$tests/../scripts/lib.sh" || exit
 cd "$scratch" || exit 1
 export XDG_CACHE_HOME=$scratch/cache
 mkdir project
