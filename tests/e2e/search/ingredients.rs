@@ -147,6 +147,8 @@ fn first_tests_cover_every_template() {
 #[test]
 #[ignore = "full tier: more than a thousand lists"]
 fn first_tests_cover_everything_with_many_seeds() {
+    let dir = tempfile::tempdir().expect("a directory");
+    assert_covers(dir.path(), "builtin", MANY_SEEDS * 4);
     assert_covers_shipped_files(MANY_SEEDS);
     assert_covers_templates(MANY_SEEDS);
 }

@@ -28,7 +28,7 @@ const BROAD_TIME_LIMIT: Duration = Duration::from_secs(24);
 const FIRST_WALK_TIME_LIMIT: Duration = Duration::from_secs(34);
 
 /// Largest number of faults in a test that covers new ones, the time for each, and the time before and after them.
-const NEW_FAULTS_MAX: usize = 15;
+const NEW_FAULTS_MAX: usize = 16;
 const TIME_PER_FAULT: Duration = Duration::from_secs(2);
 const TIME_WITHOUT_FAULTS: Duration = Duration::from_secs(4);
 
@@ -319,7 +319,9 @@ impl<'a> Draw<'a> {
             }
         };
         if !matches!(choice, FaultChoice::Fixed(_) | FaultChoice::Tour { .. }) {
-            faults.extend(self.maintenance(&[0, 0, 0, 1, 2, 3]));
+            // Few tests can have a single node, so optional faults must not rule that out while it is due.
+            let wants_one_node = space.sizes.contains(&1) && self.is_due(&Ingredient::size(1));
+            faults.extend(self.maintenance(if wants_one_node { &[0] } else { &[0, 0, 0, 1, 2, 3] }));
         }
         if self.config.trigger != space.base.trigger {
             // Triggers rest while a run is short of operations, and faults matter more here than one test's coverage.
@@ -464,7 +466,12 @@ impl<'a> Draw<'a> {
     }
 
     fn workload(&mut self, usual_chance: f64) {
-        self.workload_among(usual_chance, |_| true);
+        // The test that probes the quorum can cover only a few workloads, so the others leave those to it.
+        let space = self.space;
+        let is_probed = |name: &String| space.quorum_workloads.contains(name);
+        let has_other = (space.workloads.iter()).any(|name| !is_probed(name) && self.is_due_workload(name));
+        let leaves_probed = has_other && self.is_due(&Ingredient::Quorum);
+        self.workload_among(usual_chance, |name| !(leaves_probed && is_probed(name)));
     }
 
     /// A `usual_chance` of 1 always chooses the usual workload. Below that, the workloads that are due come first.
