@@ -117,7 +117,7 @@ impl ProbeRecord {
     /// Describes the probe in one line.
     pub fn describe(&self) -> String {
         format!(
-            "{} able, {}: {}",
+            "{} unaffected, {}: {}",
             self.able_nodes(),
             self.disabled_nodes(),
             self.outcome()

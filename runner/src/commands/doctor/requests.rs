@@ -24,7 +24,11 @@ pub(super) fn check_requested_coverage(file: &Arc<SystemFile>, on_step: &dyn Fn(
     crate::verdict::untested::allow_coverage_gaps(&[], &mut properties);
     let mut count = 0;
     for property in properties.iter().filter(|property| property.verdict() == Outcome::Fail) {
-        on_step(Status::Unavailable, &crate::output::property(property).detail);
+        let detail = crate::output::property(property).detail;
+        on_step(
+            Status::Unavailable,
+            &format!("{detail}; these are flags of `tribunal run`"),
+        );
         count += 1;
     }
     Ok(count)

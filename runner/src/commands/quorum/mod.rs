@@ -150,7 +150,16 @@ impl Quorum {
 
         let is_about_quorum = |finding: &Finding| results.answers.iter().any(|answer| answer.id() == finding.property);
         results.findings.sort_by_key(|finding| !is_about_quorum(finding));
-        let properties = [&results.answers[..], &results.others].concat();
+        let mut properties = [&results.answers[..], &results.others].concat();
+
+        // This closes the gap that the other runs of a campaign leave.
+        let has_gap = properties.iter().any(|one| BuiltInProperty::QuorumProbes.matches(one));
+        if !self.recall && !has_gap && results.answers.iter().all(|one| one.verdict() == Outcome::Pass) {
+            let sizes = results.answers.len();
+            let probed = Assessment::from_observation_count(sizes, format!("in {}", plural(sizes as u64, "cluster")));
+            properties.push(BuiltInProperty::QuorumProbes.property(probed));
+        }
+
         let was_interrupted = interrupted.load(Ordering::SeqCst);
         Ok(ReportWithoutHistory {
             name: NAME,
