@@ -143,7 +143,7 @@ fn store_unavailable_with_bare_quorum_still_passes() {
     let Some(dir) = store("timeouts.recovery = '8s'") else {
         return;
     };
-    replace_in(&dir, "raft.py", "(len(peers) + 1) // 2 + 1", "len(peers) + 1");
+    replace_in(&dir, "raft.py", "len(self.members) // 2 + 1", "len(self.members)");
     let output = pass(&dir, "store.toml");
     assert!(output.contains("recovery by a bare quorum"), "{output}");
 }

@@ -16,7 +16,7 @@ use tribunal_runner::Test;
 
 use crate::support;
 
-/// Each store, with words from the finding of its bug.
+/// Each store, with words from the finding of its bug. `|` separates alternatives.
 const STORES: [(&str, &str); 17] = [
     ("dsync-header", "No sync of db"),
     ("ignored-sync-error", "A sync of log failed"),
@@ -28,7 +28,8 @@ const STORES: [(&str, &str); 17] = [
     ("truncate-small", "snapshot"),
     ("log-deleted-early", "lost"),
     ("recovery-not-repeatable", "restart"),
-    ("mmap-without-sync", "write to db"),
+    // Which comes first depends on when the kernel writes the mapped pages back.
+    ("mmap-without-sync", "write to db|stores to mapped memory"),
     (
         "commit-in-log",
         "reached the disk. No sync of log separates them. This can happen on ext4",
@@ -77,7 +78,8 @@ fn tribunal(directory: &TempDir, line: &str) -> (i32, String) {
 fn assert_found(directory: &TempDir, system: &str, words: &str) {
     let line = format!("crash-test --system {system} --seed 1 --fail-fast --time-limit 2m");
     let (code, output) = tribunal(directory, &line);
-    assert!(code == 1 && output.contains(words), "{system}: {output}");
+    let is_explained = words.split('|').any(|one| output.contains(one));
+    assert!(code == 1 && is_explained, "{system}: {output}");
 }
 
 /// Gives the test more time for as long as it has covered too little. Without a time limit, it goes on until it has
