@@ -253,7 +253,8 @@ fn find_error(lines: &[&str]) -> Option<CrashCause> {
     for (index, line) in usual {
         let kind = log::kind(line);
         candidates.retain(|(at, before): &(usize, BTreeSet<String>)| *at >= earliest_recent || !before.contains(&kind));
-        if index >= first && is_problem(line) && (index >= earliest_recent || !is_routine(line) || is_fatal(line)) {
+        let is_harmless = is_routine(line) || is_warning(line);
+        if index >= first && is_problem(line) && (index >= earliest_recent || !is_harmless || is_fatal(line)) {
             candidates.push((index, kinds.clone()));
         }
         kinds.insert(kind);
@@ -342,6 +343,7 @@ mod tests {
             ),
             (format!("served\n[ERROR] slow peer\n{}", "served\n".repeat(5)), None),
             (format!("error: connection refused\n{statistics}"), None),
+            (format!("7:M 05 Jan 2027 # WARNING a save may fail\n{statistics}"), None),
             (
                 format!("up\nerror: short file\n{statistics}"),
                 Some("error: short file"),

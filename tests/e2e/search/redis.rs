@@ -58,6 +58,7 @@ fn crash_test_failure_names_its_assumption() {
     let out = tribunal(dir.path(), 1, "search --system redis.toml --seed 48446 --fail-fast");
     for wanted in [
         "found by a crash test",
+        "Bad file format",
         "`tolerates.power_failures = false` in the `[search]` table",
     ] {
         assert!(out.contains(wanted), "{wanted}\n{out}");
