@@ -137,10 +137,16 @@ impl SearchSummary {
         for (id, had) in occurrences {
             if let Some(smallest) = summary.smallest.get_mut(&summary.causes.listed_id(&id)) {
                 let is_assumption = |one: &Ingredient| matches!(one, Ingredient::Assumes(_) | Ingredient::PosixState);
-                let is_live = !had.contains(&Ingredient::CrashTest);
-                smallest.features.retain(|one| {
-                    !is_assumption(one) || had.contains(one) || *one == Ingredient::PosixState && !is_live
-                });
+
+                // The features of a crash test do not tell what its failing state has lost.
+                let of_states = [
+                    Ingredient::PosixState,
+                    Ingredient::Assumes(ToleranceAssumption::PowerFailures),
+                ];
+                let is_unknown = |one: &Ingredient| had.contains(&Ingredient::CrashTest) && of_states.contains(one);
+                smallest
+                    .features
+                    .retain(|one| !is_assumption(one) || had.contains(one) || is_unknown(one));
                 if !had.contains(&Ingredient::HeavyLoad) {
                     summary.under_usual_load.insert(summary.causes.listed_id(&id));
                 }
@@ -533,16 +539,20 @@ mod tests {
             "failure": id, "features": [power, clocks], "simplifications": 0, "tries": 0, "repeats": 0,
             "run": { "case": "mixed", "seed": 1, "sentence": "", "command": "" },
         });
-        let other = super::super::journal::TestEntry {
-            features: [power.clone()].into(),
-            failures: vec![id.to_owned()],
-            ..Default::default()
+        let other = |feature| {
+            JournalEntry::Test(super::super::journal::TestEntry {
+                features: [feature].into(),
+                failures: vec![id.to_owned()],
+                ..Default::default()
+            })
         };
 
         let example = JournalEntry::Smallest(serde_json::from_value(example).expect("valid"));
         let assumed = |entries| SearchSummary::new(entries).smallest[id].features.clone();
         assert_eq!(assumed(vec![example.clone()]), [power.clone(), clocks].into());
-        assert_eq!(assumed(vec![example, JournalEntry::Test(other)]), [power].into());
+        for feature in [power.clone(), Ingredient::CrashTest] {
+            assert_eq!(assumed(vec![example.clone(), other(feature)]), [power.clone()].into());
+        }
     }
 
     #[test]
