@@ -27,6 +27,17 @@ const ANNOUNCEMENT: &str = "a abort aborted aborting an because code core critic
     exiting failed failure fatal now of panic previous process server shutting status stopping terminating the to unrecoverable \
     with";
 
+/// Lowercase texts that are too common to mark a problem anywhere but in the last line before an exit.
+const LAST_LINE_MARKS: [&str; 7] = [
+    "missing",
+    "bad ",
+    "unexpected",
+    "truncated",
+    "malformed",
+    "damaged",
+    "inconsistent",
+];
+
 /// Lowercase texts that mark an error which a program has handled.
 const RECOVERY_MARKS: [&str; 3] = ["panic serving", "recovered", "recovering from"];
 
@@ -254,7 +265,8 @@ fn find_error(lines: &[&str]) -> Option<CrashCause> {
         let kind = log::kind(line);
         candidates.retain(|(at, before): &(usize, BTreeSet<String>)| *at >= earliest_recent || !before.contains(&kind));
         let is_harmless = is_routine(line) || is_warning(line);
-        if index >= first && is_problem(line) && (index >= earliest_recent || !is_harmless || is_fatal(line)) {
+        let is_error = is_problem(line) || index + 1 == lines.len() && has_mark(line, &LAST_LINE_MARKS);
+        if index >= first && is_error && (index >= earliest_recent || !is_harmless || is_fatal(line)) {
             candidates.push((index, kinds.clone()));
         }
         kinds.insert(kind);
@@ -365,6 +377,8 @@ mod tests {
                 Some("ERROR short file"),
             ),
             ("up\nAborted\n".to_owned(), Some("Aborted")),
+            ("up\nentries are missing\n".to_owned(), Some("entries are missing")),
+            ("entries are missing\nfetched them\n".to_owned(), None),
             (String::new(), None),
         ] {
             assert_eq!(
