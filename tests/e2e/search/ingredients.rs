@@ -145,11 +145,21 @@ fn first_tests_cover_every_template() {
 }
 
 #[test]
-#[ignore = "full tier: more than a thousand lists"]
-fn first_tests_cover_everything_with_many_seeds() {
+#[ignore = "full tier: hundreds of lists"]
+fn many_seeds_cover_the_bundled_store() {
     let dir = tempfile::tempdir().expect("a directory");
     assert_covers(dir.path(), "builtin", MANY_SEEDS * 4);
+}
+
+#[test]
+#[ignore = "full tier: hundreds of lists"]
+fn many_seeds_cover_every_shipped_system_file() {
     assert_covers_shipped_files(MANY_SEEDS);
+}
+
+#[test]
+#[ignore = "full tier: hundreds of lists"]
+fn many_seeds_cover_every_template() {
     assert_covers_templates(MANY_SEEDS);
 }
 
