@@ -145,7 +145,7 @@ fn announce_unavailable(spec: &RunSpec, harness: &Harness, progress: &dyn Progre
     for unavailable in &spec.unavailable {
         harness.log(|| tracing::warn!("{unavailable}"));
         if !matches!(unavailable.request, OptionalFeature::Fault(_)) {
-            progress.notice(&unavailable.to_string());
+            progress.unavailable(&unavailable.to_string());
         }
     }
 }

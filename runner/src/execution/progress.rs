@@ -63,6 +63,12 @@ pub trait Progress: Send + Sync {
     /// Called with a line that the user should see at once.
     fn notice(&self, _line: &str) {}
 
+    /// Called at the start with each optional feature that the run does without, and the reason.
+    #[doc(hidden)]
+    fn unavailable(&self, line: &str) {
+        self.notice(line);
+    }
+
     /// Called several times a second during a crash test, with the numbers of crash states that were tried and that failed.
     fn crash_states(&self, _elapsed: Duration, _tried: u64, _failed: u64) {}
 

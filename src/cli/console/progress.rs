@@ -1,5 +1,6 @@
 //! Shows the progress of one run or of many: a bar on a terminal, plain lines elsewhere.
 
+use std::collections::BTreeSet;
 use std::io::IsTerminal as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Mutex, OnceLock};
@@ -233,6 +234,14 @@ impl Progress for ProgressDisplay {
 
     fn notice(&self, line: &str) {
         output::print_above_bar(self.bar.as_ref(), line);
+    }
+
+    fn unavailable(&self, line: &str) {
+        // A command such as `shrink` starts many runs, which all lack the same features.
+        static SHOWN: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+        if lock(&SHOWN).insert(line.to_owned()) {
+            self.notice(line);
+        }
     }
 
     fn crash_states(&self, elapsed: Duration, tried: u64, failed: u64) {

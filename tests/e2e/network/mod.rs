@@ -162,11 +162,12 @@ fn without_tun_auto_mode_falls_back_and_private_mode_suggests_fix() {
     }
     let directory = tempfile::tempdir().expect("a directory");
     let run = |network| {
-        let mut command = without_tun(r#"exec "$1" run -n 1 --nemesis none --time-limit 1s --min-ok 1 --network "$2""#);
+        let script = r#"exec "$1" run -n 1 --nemesis none --time-limit 1s --min-ok 1 --repeat 2 --network "$2""#;
+        let mut command = without_tun(script);
         output(command.args([program(), network]).current_dir(&directory))
     };
     let (code, text) = run("auto");
-    assert!(code == 0 && text.contains("using proxies"), "{text}");
+    assert!(code == 0 && text.matches("using proxies").count() == 1, "{text}");
     assert_eq!(recorded_network(directory.path()), "proxy");
     let (code, text) = run("private");
     let has_remedy = text.contains("modprobe tun") || text.contains("--device /dev/net/tun");

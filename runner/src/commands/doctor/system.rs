@@ -139,7 +139,7 @@ pub fn check_system(
             .flatten();
         if let Some(error) = private_network_error.as_ref().filter(|_| network == NetworkMode::Auto) {
             on_step(
-                Status::Ok,
+                Status::Skipped,
                 &format!("using proxies instead of the private network: {error}"),
             );
         }
