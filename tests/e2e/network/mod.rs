@@ -167,7 +167,7 @@ fn without_tun_auto_mode_falls_back_and_private_mode_suggests_fix() {
         output(command.args([program(), network]).current_dir(&directory))
     };
     let (code, text) = run("auto");
-    assert!(code == 0 && text.matches("using proxies").count() == 1, "{text}");
+    assert!(code == 0 && text.matches("\nusing proxies").count() == 1, "{text}");
     assert_eq!(recorded_network(directory.path()), "proxy");
     let (code, text) = run("private");
     let has_remedy = text.contains("modprobe tun") || text.contains("--device /dev/net/tun");
