@@ -203,6 +203,17 @@ fn private_network_is_recommended_only_where_it_works() {
 }
 
 #[test]
+fn doctor_does_not_mark_the_fallback_to_proxies_as_ok() {
+    let Some(store) = Store::new("stays-joined", 1, "network = 'auto'", "").filter(|_| has_private_network()) else {
+        return;
+    };
+    let mut command = without_tun(r#"exec "$1" doctor store.toml --op-timeout 3s"#);
+    let (_, text) = output(command.arg(program()), store.0.path());
+    let fallback = text.lines().find(|line| line.contains("using proxies")).expect(&text);
+    assert!(fallback.trim_start().starts_with("using proxies"), "{text}");
+}
+
+#[test]
 fn doctor_calls_a_stale_read_after_a_restart_a_violation() {
     let Some(store) = Store::new("stale-restart", 1, "", "") else {
         return;
