@@ -77,10 +77,17 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             .allowed_fault(FaultKind::Upgrade, &[node], &[])
             .filter(|_| !self.is_stopped())
         {
-            self.set_load(Load::Mixed);
+            // A follower that misses many writes gets a snapshot, which would replace its migrated data unseen.
+            self.find_leader().await;
+            let is_follower = self.leader.is_some_and(|leader| leader != node);
+            self.set_load(if is_follower { Load::Quiet } else { Load::Mixed });
             let upgrade = self.start(fault, vec![node]).await;
             self.stop(upgrade).await;
+            self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
+
+            self.set_load(Load::Mixed);
             self.await_new_member(node).await;
+            self.audit(plan, false).await;
         }
         true
     }
