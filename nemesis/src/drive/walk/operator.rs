@@ -77,10 +77,8 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
             .allowed_fault(FaultKind::Upgrade, &[node], &[])
             .filter(|_| !self.is_stopped())
         {
-            // A follower that misses many writes gets a snapshot, which would replace its migrated data unseen.
-            self.find_leader().await;
-            let is_follower = self.leader.is_some_and(|leader| leader != node);
-            self.set_load(if is_follower { Load::Quiet } else { Load::Mixed });
+            // A node that misses many writes gets a snapshot, which would replace its migrated data unseen.
+            self.set_load(Load::Quiet);
             let upgrade = self.start(fault, vec![node]).await;
             self.stop(upgrade).await;
             self.wait(START_WITHIN, |link| !link.store.is_starting()).await;
