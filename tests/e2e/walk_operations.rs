@@ -82,6 +82,23 @@ fn default_run_finds_a_faulty_migration() {
 }
 
 #[test]
+fn pause_for_a_slow_migration_is_no_outage() {
+    let Some(dir) = store() else { return };
+    let storage = dir.path().join("storage.py");
+    let last_step = "    records.replace(VERSION_FILE, version)\n";
+    let slow = format!("    import sys, time\n    time.sleep(15 if 'n1' in sys.argv else 0)\n{last_step}");
+    let code = fs::read_to_string(&storage).expect("the store's code");
+    assert!(code.contains(last_step));
+    fs::write(storage, code.replace(last_step, &slow)).expect("written");
+
+    let flags =
+        "--system store.toml --nemesis majority-walk --time-limit 3s --liveness-bound 1m --upgrade-to version=2";
+    let report = run(dir.path(), &format!("{flags} --max-outage 12s"));
+    assert_eq!(verdict_of(&report, "max-outage"), Some(Outcome::Pass));
+    assert_eq!(nodes_hit_by(&report, FaultKind::Upgrade).len(), 3);
+}
+
+#[test]
 fn walk_finds_an_add_that_is_applied_twice() {
     let Some(dir) = store() else { return };
     let flags = "--system store.toml:bug=forward-repeated --nemesis majority-walk --time-limit 4m --liveness-bound 1m --fail-fast";

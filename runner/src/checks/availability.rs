@@ -101,15 +101,27 @@ impl WriteTimeline {
     }
 
     /// Returns the measurement of the longest outage, unless no write was ever acknowledged. Partial partitions follow
-    /// the workload, so their outages are not part of it.
-    pub fn longest_outage(&self, faults: &[FaultSummary], has_partial_partitions: bool) -> Option<Assessed> {
+    /// the workload, so their outages are not part of it. Nor is an upgrade for which the clients have paused.
+    pub fn longest_outage(
+        &self,
+        faults: &[FaultSummary],
+        has_partial_partitions: bool,
+        pauses_for_upgrades: bool,
+    ) -> Option<Assessed> {
         self.first_write_ns?;
-        let mut detail = match self.outages.iter().max_by_key(|outage| span_duration(&outage.span_ns)) {
+        let is_pause = |fault: &&FaultSummary| pauses_for_upgrades && fault.kind == FaultKind::Upgrade;
+        let pauses = Vec::from_iter(faults.iter().filter(is_pause).map(fault_span_ns));
+        let is_counted = |outage: &&Outage| pauses.iter().all(|pause| overlap(pause, &outage.span_ns).is_empty());
+        let counted = self.outages.iter().filter(is_counted);
+        let mut detail = match counted.max_by_key(|outage| span_duration(&outage.span_ns)) {
             Some(outage) => describe_outage(&outage.span_ns, faults),
             None => format!("none of {} ms or more", OUTAGE_MIN.as_millis()),
         };
         if has_partial_partitions {
             detail += " (not counting the partial partitions)";
+        }
+        if !pauses.is_empty() {
+            detail += " (clients paused for the upgrades; to measure those, set --max-outage)";
         }
         Some(measurement_property("longest-outage", "Longest outage", detail))
     }
@@ -433,7 +445,11 @@ mod tests {
     #[test]
     fn longest_outage_says_that_it_omits_partial_partitions() {
         let activity = ClientActivity::from_events(&history(7..10, &[]), &FunctionRoles::default());
-        let detail = activity.outages.longest_outage(&[], true).expect("it wrote").detail();
+        let detail = activity
+            .outages
+            .longest_outage(&[], true, false)
+            .expect("it wrote")
+            .detail();
         assert!(detail.ends_with("(not counting the partial partitions)"), "{detail}");
     }
 
@@ -444,7 +460,7 @@ mod tests {
             let faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
             ClientActivity::from_events(&events, &FunctionRoles::default())
                 .outages
-                .longest_outage(&faults, false)
+                .longest_outage(&faults, false, false)
                 .map(|property| property.detail())
         };
         for (outage, expected) in [
@@ -465,6 +481,23 @@ mod tests {
             assert_eq!(longest(outage).as_deref(), Some(expected));
         }
         assert_eq!(longest(0..20), None);
+    }
+
+    #[test]
+    fn pause_for_an_upgrade_is_no_outage() {
+        let events = history(7..10, &[(6..9, 1)]);
+        let mut faults = tribunal_reports::fault_summaries(&events, 30 * SECOND);
+        faults[0].kind = FaultKind::Upgrade;
+        let outages = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+        let longest = |pauses| {
+            outages
+                .longest_outage(&faults, false, pauses)
+                .expect("it wrote")
+                .detail()
+        };
+
+        assert!(longest(false).starts_with("no write was acknowledged for 4.0 s"));
+        assert!(longest(true).starts_with("none of 100 ms or more (clients paused"));
     }
 
     #[test]

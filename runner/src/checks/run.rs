@@ -140,7 +140,8 @@ impl<'a> LiveRun<'a> {
         let FinishedRun { spec, seen, load, .. } = self.run;
         let has_partial_partitions = !self.run.measured.partial_partitions.is_empty();
         let outages = &self.checked.activity.outages;
-        properties.extend(outages.longest_outage(self.faults, has_partial_partitions));
+        let pauses_for_upgrades = spec.has_walk() && spec.config.max_outage.is_none();
+        properties.extend(outages.longest_outage(self.faults, has_partial_partitions, pauses_for_upgrades));
         if spec.system.has_configured_client {
             properties.push(observations::client_protocol_property(seen));
         }

@@ -157,14 +157,14 @@ impl<W: World> PhaseRunner<'_, W> {
         while !is_over.load(Ordering::SeqCst) || clients.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
                 clients.obey(order).await;
-                let is_paused = match clients.load {
-                    Some(Load::Rush(_)) => self.spec.walk_request_limits().total() > 0,
-                    load => matches!(load, Some(Load::Quiet | Load::Reads)),
-                };
-                is_quiet.store(is_paused, Ordering::Relaxed);
+                is_quiet.store(clients.pauses_ordinary_clients(), Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
                 link.result().has_stuck_follower = self.recorder.with_statuses(|log| log.stuck.is_some());
                 link.complete_order();
+            }
+            if clients.has_paused_too_long() {
+                clients.load = Some(Load::Mixed);
+                is_quiet.store(false, Ordering::Relaxed);
             }
             clients.send_due_requests();
             clients.tick().await;
@@ -221,13 +221,7 @@ impl<W: World> WalkClients<'_, W> {
                 cut_off,
                 failover,
             } => {
-                // A pause of the writes must not take up much of the time that an outage may last.
-                let may_pause = self
-                    .run
-                    .spec
-                    .config
-                    .max_outage
-                    .is_none_or(|limit| limit > failover * 10);
+                let may_pause = self.pause_max().is_none_or(|limit| limit > failover);
                 self.load = Some(if may_pause || load == Load::Probes {
                     load
                 } else {
@@ -257,6 +251,24 @@ impl<W: World> WalkClients<'_, W> {
             Order::Compare => self.compare_replicas().await,
             Order::AwaitFollowers => self.await_followers().await,
             _ => self.load = None,
+        }
+    }
+
+    /// A pause of the writes must not take up much of the time that an outage may last.
+    fn pause_max(&self) -> Option<Duration> {
+        Some(self.run.spec.config.max_outage? / 10)
+    }
+
+    /// Most pauses last about one failover time, but that of an upgrade lasts as long as the migration.
+    fn has_paused_too_long(&self) -> bool {
+        let is_over = |limit| self.now() - self.load_since > limit;
+        matches!(self.load, Some(Load::Quiet | Load::Reads)) && self.pause_max().is_some_and(is_over)
+    }
+
+    fn pauses_ordinary_clients(&self) -> bool {
+        match self.load {
+            Some(Load::Rush(_)) => self.run.spec.walk_request_limits().total() > 0,
+            load => matches!(load, Some(Load::Quiet | Load::Reads)),
         }
     }
 
