@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use tribunal_history::FaultKind;
 use tribunal_history::text::listed;
 
 use super::Test;
@@ -40,7 +41,8 @@ fn faults(spec: &RunSpec) -> String {
     }
 
     let nemesis = &spec.nemesis;
-    let kinds = nemesis.kinds.iter().map(|kind| kind.name());
+    let kinds = nemesis.kinds.iter().filter(|kind| **kind != FaultKind::Upgrade);
+    let kinds = kinds.map(|kind| kind.name());
     let mut names = Vec::from_iter(
         nemesis
             .custom_names()
@@ -53,6 +55,13 @@ fn faults(spec: &RunSpec) -> String {
         let others = names.split_off(FAULTS_NAMED_MAX).len();
         names.push(format!("{others} others"));
     }
+
+    names.extend(
+        spec.config
+            .upgrade_to
+            .iter()
+            .map(|version| format!("an upgrade to {version}")),
+    );
 
     let triggers = nemesis.triggers.triggers.len();
     let further = [

@@ -82,7 +82,7 @@ impl<'a> ClusterCourse<'a> {
             nodes,
         };
         course.add_faults(records.faults);
-        changes.for_each(|change| course.add_process_change(change, records.power_losses));
+        changes.for_each(|change| course.add_process_change(change, records));
         records.samples.iter().for_each(|sample| course.add_sample(sample));
         if !records.samples.iter().any(|sample| sample.status.leads(sample.node)) {
             course.add_leaders_without_status();
@@ -183,25 +183,36 @@ impl<'a> ClusterCourse<'a> {
         }
     }
 
-    fn add_process_change(&mut self, change: &NodeEvent, power_losses: &[PowerLoss]) {
+    fn add_process_change(&mut self, change: &NodeEvent, records: Records<'_>) {
         let node = change.node;
+        let is_during = |kind| {
+            records.faults.iter().any(|fault| {
+                let span_ns = fault.start_ns..=fault.stop_ns.unwrap_or(u64::MAX);
+                fault.kind == kind && fault.nodes.contains(&node) && span_ns.contains(&change.time_ns)
+            })
+        };
+        let is_upgrade = change.state == NodeState::Killed && is_during(FaultKind::Upgrade);
         let (state, verb) = match change.state {
             NodeState::Ready => return,
             NodeState::Started if change.incarnation.0 == 0 => (ProcessState::Up, "started"),
             NodeState::Started => (ProcessState::Up, "restarted"),
             NodeState::Paused => (ProcessState::Paused, "was paused"),
             NodeState::Resumed => (ProcessState::Up, "resumed"),
+            NodeState::Killed if is_upgrade => (ProcessState::Down, "was stopped for an upgrade"),
+            NodeState::Killed if is_during(FaultKind::Restart) => (ProcessState::Down, "was stopped"),
             NodeState::Killed => (ProcessState::Down, "was killed"),
             NodeState::Exited => (ProcessState::Down, "exited"),
         };
         self.processes.entry(node).or_default().push((change.time_ns, state));
 
         let mut step = Step::on(node, change.time_ns, StepKind::Process, format!("{node} {verb}"));
-        let mut losses = power_losses.iter();
+        let mut losses = records.power_losses.iter();
         let loss = losses.find(|loss| (loss.node, loss.incarnation) == (node, change.incarnation));
         if let Some(loss) = loss.filter(|loss| state == ProcessState::Down && !loss.changes.clauses.is_empty()) {
             let clauses = loss.changes.clauses.iter().take(LOSSES_MAX).join("; ");
             step.text += &format!(", and lost unsynced data ({clauses})");
+            self.oddities.push(step.clone());
+        } else if is_upgrade {
             self.oddities.push(step.clone());
         }
         self.steps.push(step);

@@ -1,6 +1,7 @@
 use tribunal_history::report::{FaultSummary, RunSummary};
 use tribunal_history::{
-    Completion, Direction, Event, Fault, Invocation, LeaderEvent, ProcessId, Select, Seq, Term, Value,
+    Completion, Direction, Event, Fault, Incarnation, Invocation, LeaderEvent, NodeEvent, NodeState, ProcessId, Select,
+    Seq, Term, Value,
 };
 use tribunal_world_process::system::file::StatusChecks;
 
@@ -152,4 +153,37 @@ fn divergence_after_the_write_is_part_of_its_story() {
         .iter()
         .map(|node| (node.status.leads(node.node), node.reaches.len()));
     assert_eq!(leaders.collect_vec(), [(true, 0), (true, 1), (false, 1)]);
+}
+
+#[test]
+fn clean_stop_is_not_called_a_kill() {
+    let events = [1_500, 3_000].map(|ms| {
+        Event::Node(NodeEvent {
+            seq: Seq(0),
+            time_ns: ms * MS,
+            node: NodeId(1),
+            incarnation: Incarnation(0),
+            state: NodeState::Killed,
+            detail: String::new(),
+        })
+    });
+    let upgrade = FaultSummary {
+        kind: FaultKind::Upgrade,
+        fault: Fault::Upgrade { select: Select::All },
+        ..isolation(1, 1, 1_000, 2_000)
+    };
+    let records = Records {
+        events: &events,
+        faults: &[upgrade],
+        leaders: &[],
+        samples: &[],
+        power_losses: &[],
+    };
+    let course = ClusterCourse::new(records, 3);
+    let texts = |steps: &[Step]| steps.iter().map(|step| step.text.clone()).collect_vec();
+    assert_eq!(
+        texts(&course.steps[1..]),
+        ["n1 was stopped for an upgrade", "n1 was killed"]
+    );
+    assert_eq!(texts(&course.oddities), ["n1 was stopped for an upgrade"]);
 }
