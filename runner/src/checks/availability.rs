@@ -8,9 +8,11 @@ use std::ops::Range;
 use std::time::Duration;
 
 use itertools::Itertools as _;
+use tribunal_history::fault::FaultRole;
 use tribunal_history::report::FaultSummary;
 use tribunal_history::time::moment;
 use tribunal_history::{Completion, Event, FaultKind, NemesisAction, NodeId, NodeState, Phase, ProcessId, Value};
+use tribunal_nemesis::walk::is_walk;
 use tribunal_workload::{FunctionRoles, Role};
 
 use crate::checks::coverage::fault_name;
@@ -87,7 +89,22 @@ impl WriteTimeline {
         }
     }
 
-    /// An outage grows only with the events of clients, so the time after they have stopped is not part of it.
+    /// Returns the outages up to the time at which the clients stopped sending. After that, one request that waits for
+    /// its timeout would look like an outage.
+    pub fn until(&self, clients_stopped: Option<Duration>) -> Self {
+        let observed_ns = 0..clients_stopped.map_or(u64::MAX, nanos);
+        let outages = self.outages.iter().map(|outage| Outage {
+            span_ns: overlap(&outage.span_ns, &observed_ns),
+            is_noticed: outage.is_noticed,
+        });
+        Self {
+            first_write_ns: self.first_write_ns,
+            outages: outages.filter(Outage::is_recorded).collect(),
+            ..Self::default()
+        }
+    }
+
+    /// An outage grows only with the events of clients.
     fn extend_outage(&mut self, now: u64, is_noticed: bool) {
         if let Some(outage) = &mut self.current {
             outage.span_ns.end = now;
@@ -96,8 +113,7 @@ impl WriteTimeline {
     }
 
     fn end_outage(&mut self) {
-        let is_recorded = |outage: &Outage| outage.is_noticed && span_duration(&outage.span_ns) >= OUTAGE_MIN;
-        self.outages.extend(self.current.take().filter(is_recorded));
+        self.outages.extend(self.current.take().filter(Outage::is_recorded));
     }
 
     /// Returns the measurement of the longest outage, unless no write was ever acknowledged. Partial partitions follow
@@ -133,6 +149,10 @@ impl Outage {
             span_ns: time_ns..time_ns,
             is_noticed: false,
         }
+    }
+
+    fn is_recorded(&self) -> bool {
+        self.is_noticed && span_duration(&self.span_ns) >= OUTAGE_MIN
     }
 }
 
@@ -203,8 +223,12 @@ impl AvailabilityCheck<'_> {
             fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
         };
         let tests = self.faults.iter().filter(is_test).count();
+        let is_of_walk = |fault: &FaultSummary| is_walk(&fault.fault) || fault.role() == FaultRole::WalkMove;
         let reason = match self.members {
             0..3 => "a cluster needs three nodes to have a minority; raise --nodes".to_owned(),
+            _ if self.faults.iter().all(is_of_walk) && !self.faults.is_empty() => {
+                format!("no move of the walk lasted longer than {limit}; add `pause` to --nemesis")
+            }
             _ => format!("no fault on a minority lasted longer than {limit}; raise --time-limit or --nemesis-interval"),
         };
 
@@ -481,6 +505,17 @@ mod tests {
             assert_eq!(longest(outage).as_deref(), Some(expected));
         }
         assert_eq!(longest(0..20), None);
+    }
+
+    #[test]
+    fn outage_ends_when_the_clients_stop() {
+        let events = history(7..15, &[]);
+        let outages = ClientActivity::from_events(&events, &FunctionRoles::default()).outages;
+        for (stopped, expected) in [(20, "for 9.0 s"), (8, "for 2.0 s"), (6, "none of"), (3, "none of")] {
+            let outages = outages.until(Some(Duration::from_secs(stopped)));
+            let detail = outages.longest_outage(&[], false, false).expect("it wrote").detail();
+            assert!(detail.contains(expected), "{stopped}: {detail}");
+        }
     }
 
     #[test]

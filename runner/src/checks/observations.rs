@@ -106,6 +106,8 @@ pub(crate) struct Measurements {
     /// Present if a failover is promised, or if some nodes served none of the routed clients after the heal.
     pub followers: Option<FollowerProbeResult>,
     pub follower_reads: FollowerReads,
+    /// The time from which the clients of the workload sent no new requests.
+    pub clients_stopped: Option<Duration>,
     pub quorum: Option<QuorumProbes>,
     pub partial_partitions: Vec<PartitionRound>,
     /// An example of the writes that a majority did not recall.

@@ -139,7 +139,7 @@ impl<'a> LiveRun<'a> {
     pub(super) fn add_measurements(&self, properties: &mut Vec<Assessed>) {
         let FinishedRun { spec, seen, load, .. } = self.run;
         let has_partial_partitions = !self.run.measured.partial_partitions.is_empty();
-        let outages = &self.checked.activity.outages;
+        let outages = self.checked.activity.outages.until(self.run.measured.clients_stopped);
         let pauses_for_upgrades = spec.has_walk() && spec.config.max_outage.is_none();
         properties.extend(outages.longest_outage(self.faults, has_partial_partitions, pauses_for_upgrades));
         if spec.system.has_configured_client {
@@ -185,7 +185,7 @@ impl<'a> LiveRun<'a> {
         properties.extend(super::skipped_claims::properties(spec));
         properties.extend(super::skipped_claims::unused_property(spec, faults));
 
-        let outages = &checked.activity.outages;
+        let outages = &checked.activity.outages.until(self.run.measured.clients_stopped);
         let availability_check = |limit| AvailabilityCheck {
             limit,
             members: spec.members_min().into(),

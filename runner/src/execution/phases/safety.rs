@@ -1,0 +1,211 @@
+//! The phase in which clients work while the nemesis injects faults.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+use tribunal_env::{AsyncRuntime as _, Clock as _, Env};
+use tribunal_history::{Phase, Schedule};
+use tribunal_nemesis::drive::{NemesisResult, drive_with_walks};
+use tribunal_nemesis::walk::{WalkLink, WalkResult};
+use tribunal_workload::Recorder as _;
+use tribunal_world::World;
+
+use super::{ClientState, POLL_INTERVAL, PhaseRunner, UsedKeys, join_tasks};
+use crate::checks::follower_reads::FollowerReads;
+use crate::checks::observations::Observations;
+use crate::config::capabilities::ReplicaComparison;
+use crate::execution::Stage;
+use crate::execution::bursts::LoadControl;
+use crate::execution::timing::RunObserver;
+
+/// What the later phases and the checks need to know of this one.
+pub(super) struct SafetyPhase {
+    pub keys: UsedKeys,
+    pub walk: WalkResult,
+    pub follower_reads: FollowerReads,
+    /// The time from which the clients only waited for their open requests.
+    pub clients_stopped: Duration,
+}
+
+impl<W: World> PhaseRunner<'_, W> {
+    /// Clients work while the nemesis follows its schedule; then every fault is undone.
+    pub(super) async fn run_safety_phase(
+        &self,
+        mut clients: Vec<ClientState<W::Env, W::Client>>,
+        schedule: &Schedule,
+        seen: &mut Observations,
+    ) -> SafetyPhase {
+        self.progress.stage(Stage::Safety);
+        self.begin_phase(Phase::Safety);
+        if let Some(first) = clients.first_mut() {
+            self.run_workload_setup(first, seen).await;
+        }
+
+        // If the faults wait for the store, the end is not known yet, so the clients work until they are told to stop.
+        let is_open_ended = self.spec.nemesis.adaptive_timing.is_some() || self.gives_orders();
+        let is_over = is_open_ended.then(Arc::<AtomicBool>::default);
+        let limit = if is_open_ended {
+            Duration::MAX
+        } else {
+            self.spec.time_limit
+        };
+        let is_quiet = Arc::<AtomicBool>::default();
+
+        let began = self.recorder.elapsed();
+        let mut tasks = Vec::new();
+        for (number, mut state) in (0..).zip(clients) {
+            state.stop = Arc::clone(is_over.as_ref().unwrap_or(self.ends_workload));
+            let is_quiet = Arc::clone(&is_quiet);
+            let load = self.load.clone();
+            tasks.push(self.world.spawn(number, async move {
+                let (worker, generator) = state.worker_and_generator();
+                let must_wait = |load: &Arc<LoadControl>| load.is_paused() || !load.has_spare_rate();
+                let is_paused = || is_quiet.load(Ordering::Relaxed) || load.as_ref().is_some_and(must_wait);
+                tribunal_workload::drive::work_with_pauses(worker, generator, limit, is_paused).await
+            }));
+        }
+
+        // The replica comparison and the extra clients run alongside the workload until this flag is set.
+        let workload_done = Arc::new(AtomicBool::new(false));
+        let compares_continuously = self.spec.system.replica_comparison == ReplicaComparison::Continuous;
+        let comparison = compares_continuously.then(|| self.monitor_replicas(&workload_done));
+        let readers = self.start_follower_readers(&workload_done);
+
+        let mut target = self.world.target();
+        let env = self.world.env();
+        let observer = RunObserver {
+            recorder: self.recorder,
+            progress: self.progress,
+        };
+        let link = WalkLink::new(&observer, self.walk_rules(&target));
+        let faults_and_workload = async {
+            let nemesis_result = match &is_over {
+                Some(is_over) => self.run_adaptive_nemesis(&mut target, schedule, &link, is_over).await,
+                None => {
+                    tribunal_nemesis::drive(env, &mut target, self.recorder, schedule, limit, self.ends_workload).await
+                }
+            };
+
+            let clients_stopped = if is_open_ended {
+                self.recorder.elapsed()
+            } else {
+                began.saturating_add(limit)
+            };
+            let mut keys = BTreeSet::new();
+            for report in join_tasks(tasks, seen).await {
+                keys.extend(report.keys);
+            }
+            workload_done.store(true, Ordering::SeqCst);
+            (nemesis_result, keys, clients_stopped)
+        };
+        let ((nemesis_result, mut keys, clients_stopped), pile_up_keys, walk) = futures_util::future::join3(
+            faults_and_workload,
+            self.run_pile_up_clients(&workload_done),
+            self.run_walk_clients(&link, &is_quiet, &workload_done),
+        )
+        .await;
+        keys.extend(pile_up_keys.into_iter().chain(walk.sampled_keys));
+        let keys = UsedKeys {
+            main: keys,
+            rest_of_walk: walk.other_keys,
+            set: walk.set,
+        };
+        seen.holdings = walk.divergence;
+        seen.harness_errors.extend(walk.lost_task.map(|lost| lost.to_string()));
+        if let Some(comparison) = comparison {
+            seen.agreement = join_tasks(vec![comparison], seen).await.pop();
+        }
+
+        let mut follower_reads = FollowerReads::default();
+        for reads in join_tasks(readers, seen).await {
+            follower_reads.add(reads);
+        }
+
+        // The nemesis healed the cluster before it returned. This phase only marks that in the history.
+        self.progress.stage(Stage::Heal);
+        self.begin_phase(Phase::Heal);
+        if let Err(error) = nemesis_result.healed {
+            seen.harness_errors
+                .push(format!("a fault could not be undone: {error}"));
+        }
+        SafetyPhase {
+            keys,
+            walk: link.result().clone(),
+            follower_reads,
+            clients_stopped,
+        }
+    }
+
+    /// Follows the schedule at the pace of the store, and sets `is_over` at the extended time limit.
+    async fn run_adaptive_nemesis(
+        &self,
+        target: &mut W::Target,
+        schedule: &Schedule,
+        link: &WalkLink<'_>,
+        is_over: &AtomicBool,
+    ) -> NemesisResult {
+        let env = self.world.env();
+        let recorder = self.recorder;
+        let progress = self.progress;
+        let began = env.clock().monotonic();
+        let limit = self.spec.time_limit;
+
+        // The total delay is known only when the nemesis returns. Until then, the clients have no deadline.
+        let end = OnceLock::new();
+
+        let drive = async {
+            let observer = RunObserver { recorder, progress };
+            let mut timing = self
+                .spec
+                .nemesis
+                .adaptive_timing
+                .map(|bounds| bounds.to_adaptive_timing(&observer));
+            let nemesis_result = drive_with_walks(
+                env,
+                target,
+                recorder,
+                (schedule, timing.as_mut()),
+                self.gives_orders().then_some(link),
+                limit,
+                self.ends_workload,
+            )
+            .await;
+            end.get_or_init(|| match link.has_found_violation() {
+                true => began,
+                false => began + limit + timing.map(|timing| timing.delay()).unwrap_or_default(),
+            });
+            nemesis_result
+        };
+
+        let stop_clients = async {
+            while !self.has_workload_ended() && end.get().is_none_or(|end| env.clock().monotonic() < *end) {
+                <W::Env as Env>::Runtime::sleep(POLL_INTERVAL).await;
+            }
+            is_over.store(true, Ordering::SeqCst);
+        };
+
+        futures_util::future::join(drive, stop_clients).await.0
+    }
+
+    /// Performs the workload's setup operations. If one does not succeed, the run ends with a harness error.
+    async fn run_workload_setup(&self, state: &mut ClientState<W::Env, W::Client>, seen: &mut Observations) {
+        if state.generator.setup().is_empty() {
+            return;
+        }
+
+        let (mut worker, generator) = state.worker_and_generator();
+        // An indeterminate operation retires its process, so the setup has one of its own.
+        worker.process = worker.recorder.new_process();
+
+        let bound = self.spec.checks.liveness_bound;
+        if let Err(function) = tribunal_workload::drive::set_up(worker, generator, bound).await
+            && !self.stop.swap(true, Ordering::SeqCst)
+        {
+            self.ends_workload.store(true, Ordering::SeqCst);
+            let error = format!("the setup operation `{function}` did not succeed within {bound:?}");
+            seen.harness_errors.push(error);
+        }
+    }
+}
