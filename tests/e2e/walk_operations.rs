@@ -7,7 +7,8 @@ use std::path::Path;
 use std::process::Command;
 
 use tempfile::TempDir;
-use tribunal_history::{FaultKind, NodeId, Outcome, Record as _, Report};
+use tribunal_history::operation::pair;
+use tribunal_history::{Ending, FaultKind, NodeId, Operation, Outcome, Record as _, Report, jsonl};
 
 use crate::reference_store::{copy_store, edit_system_file, python, tribunal};
 use crate::support::skip;
@@ -42,6 +43,36 @@ fn verdict_of(report: &Report, id: &str) -> Option<Outcome> {
     report.properties.iter().find(|one| one.id == id).map(|one| one.verdict)
 }
 
+/// Each key that the walk has written before an upgrade must be read on that node, before the next move.
+fn assert_upgraded_nodes_were_read(dir: &Path, report: &Report) {
+    let events = jsonl::read(&dir.join("runs/run/latest/history.jsonl.gz")).expect("a history");
+    let operations = pair(&events).expect("operations");
+    let keys = |is_wanted: &dyn Fn(&&Operation) -> bool| -> BTreeSet<&str> {
+        let keys = operations
+            .iter()
+            .filter(is_wanted)
+            .filter_map(|one| one.input.get("key")?.as_text());
+        keys.filter(|key| key.starts_with("k200")).collect()
+    };
+    for upgrade in report.faults.iter().filter(|fault| fault.kind == FaultKind::Upgrade) {
+        let starts = report.faults.iter().map(|fault| fault.start_ns);
+        let next_ns = starts.filter(|ns| *ns > upgrade.start_ns).min().unwrap_or(u64::MAX);
+        let written = keys(&|one| {
+            one.function == "write" && one.ending == Ending::Ok && one.completed_ns < Some(upgrade.start_ns)
+        });
+        let read = keys(&|one| {
+            one.function == "read"
+                && upgrade.nodes == [one.node]
+                && (upgrade.start_ns..next_ns).contains(&one.invoked_ns)
+        });
+        assert!(
+            !written.is_empty() && written.is_subset(&read),
+            "{:?}",
+            written.difference(&read)
+        );
+    }
+}
+
 fn nodes_hit_by(report: &Report, kind: FaultKind) -> BTreeSet<NodeId> {
     let faults = report
         .faults
@@ -65,6 +96,7 @@ fn walk_upgrades_every_node_of_a_correct_store_beside_a_set() {
         .iter()
         .filter(|one| one.detail.contains("had no turn"));
     assert_eq!(gaps.count(), 0, "{}", report.verdict.headline);
+    assert_upgraded_nodes_were_read(dir.path(), &report);
     tribunal(dir.path(), 64, "run --system store.toml --upgrade-to version=1");
     for node in 1..=3 {
         let log = fs::read_to_string(dir.path().join(format!("runs/run/latest/nodes/n{node}/log"))).expect("a log");

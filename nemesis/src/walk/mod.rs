@@ -158,6 +158,7 @@ pub struct WalkLink<'a> {
     pub(crate) rules: WalkRules,
     orders: Mutex<VecDeque<Order>>,
     result: Mutex<WalkResult>,
+    upgraded: Mutex<Option<NodeId>>,
 }
 
 impl<'a> WalkLink<'a> {
@@ -168,6 +169,7 @@ impl<'a> WalkLink<'a> {
             rules,
             orders: Mutex::default(),
             result: Mutex::default(),
+            upgraded: Mutex::default(),
         }
     }
 
@@ -189,6 +191,16 @@ impl<'a> WalkLink<'a> {
     /// Returns true if the walk has ended at an outage, a divergence or a stuck follower.
     pub fn has_found_violation(&self) -> bool {
         self.result().has_violation()
+    }
+
+    /// Returns the node that was upgraded since the last call. The next audit should read all keys on it.
+    #[doc(hidden)]
+    pub fn take_upgraded_node(&self) -> Option<NodeId> {
+        self.upgraded().take()
+    }
+
+    pub(crate) fn upgraded(&self) -> MutexGuard<'_, Option<NodeId>> {
+        self.upgraded.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(crate) fn orders(&self) -> MutexGuard<'_, VecDeque<Order>> {

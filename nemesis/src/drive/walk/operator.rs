@@ -85,6 +85,7 @@ impl<E: Env, T: Target, R: NemesisRecorder> Walker<'_, '_, '_, E, T, R> {
 
             self.set_load(Load::Mixed);
             self.await_new_member(node).await;
+            *self.link.upgraded() = Some(node);
             self.audit(plan, false).await;
         }
         true

@@ -36,6 +36,9 @@ use tribunal_nemesis::walk::plan::Move;
 /// Interval between two checks for orders during a walk.
 const TICK: Duration = Duration::from_millis(2);
 
+/// The longest time for reading all keys on an upgraded node.
+const FULL_AUDIT_WITHIN: Duration = Duration::from_secs(10);
+
 /// The rate of the walk's requests, as a share of the run's, and the same in a rush.
 const RATE_SHARE: f64 = 0.6;
 const RUSH_SHARE: f64 = 2.0;
@@ -156,16 +159,13 @@ impl<W: World> PhaseRunner<'_, W> {
         };
         while !is_over.load(Ordering::SeqCst) || clients.has_open_requests() && !self.is_stopped() {
             while let Some(order) = link.current_order() {
-                clients.obey(order).await;
+                clients.obey(order, link).await;
                 is_quiet.store(clients.pauses_ordinary_clients(), Ordering::Relaxed);
                 link.result().has_diverged = clients.divergence.is_some();
                 link.result().has_stuck_follower = self.recorder.with_statuses(|log| log.stuck.is_some());
                 link.complete_order();
             }
-            if clients.has_paused_too_long() {
-                clients.load = Some(Load::Mixed);
-                is_quiet.store(false, Ordering::Relaxed);
-            }
+            is_quiet.store(clients.pauses_ordinary_clients(), Ordering::Relaxed);
             clients.send_due_requests();
             clients.tick().await;
         }
@@ -214,7 +214,7 @@ struct Throughput {
 }
 
 impl<W: World> WalkClients<'_, W> {
-    async fn obey(&mut self, order: Order) {
+    async fn obey(&mut self, order: Order, link: &WalkLink<'_>) {
         match order {
             Order::Load {
                 load,
@@ -247,7 +247,12 @@ impl<W: World> WalkClients<'_, W> {
                 }
                 self.keys.audit_again(Some(node));
             }
-            Order::Audit(leader) => self.audit(leader).await,
+            Order::Audit(leader) => {
+                if let Some(node) = link.take_upgraded_node() {
+                    self.read_all_keys(node).await;
+                }
+                self.audit(leader).await;
+            }
             Order::Compare => self.compare_replicas().await,
             Order::AwaitFollowers => self.await_followers().await,
             _ => self.load = None,
@@ -259,16 +264,20 @@ impl<W: World> WalkClients<'_, W> {
         Some(self.run.spec.config.max_outage? / 10)
     }
 
-    /// Most pauses last about one failover time, but that of an upgrade lasts as long as the migration.
-    fn has_paused_too_long(&self) -> bool {
-        let is_over = |limit| self.now() - self.load_since > limit;
-        matches!(self.load, Some(Load::Quiet | Load::Reads)) && self.pause_max().is_some_and(is_over)
+    /// Most pauses last about one failover time, but that of an upgrade lasts as long as the migration. A write now and
+    /// then shows that the store serves, and rarely causes a snapshot.
+    fn is_write_due(&self) -> bool {
+        let since = self.pause_max().and_then(|limit| self.now().checked_sub(limit));
+        let recorder = self.run.recorder;
+        since.is_some_and(|since| {
+            since > self.load_since && !recorder.has_acknowledged_write_since(recorder.start_time() + since, &[])
+        })
     }
 
     fn pauses_ordinary_clients(&self) -> bool {
         match self.load {
             Some(Load::Rush(_)) => self.run.spec.walk_request_limits().total() > 0,
-            load => matches!(load, Some(Load::Quiet | Load::Reads)),
+            load => matches!(load, Some(Load::Quiet | Load::Reads)) && !self.is_write_due(),
         }
     }
 
@@ -398,6 +407,26 @@ impl<W: World> WalkClients<'_, W> {
             if self.pool.open_reads(node) == 0 {
                 return;
             }
+            self.tick().await;
+        }
+    }
+
+    /// A migration can damage any key, however old, and a store may answer from the data of the node that is asked.
+    async fn read_all_keys(&mut self, node: NodeId) {
+        let mut keys = self.keys.written();
+        let timeout = self.run.spec.config.op_timeout();
+        let until = self.now() + FULL_AUDIT_WITHIN;
+        while self.now() < until && self.pool.may_read(node) && !self.run.has_workload_ended() {
+            while let Some(&key) = keys.last()
+                && self.pool.send(Request::new(node, RequestKind::Read, key), timeout)
+            {
+                keys.pop();
+            }
+            if keys.is_empty() && self.pool.open_reads(node) == 0 {
+                return;
+            }
+            // Without writes, this time could count as an outage.
+            self.send_due_requests();
             self.tick().await;
         }
     }
