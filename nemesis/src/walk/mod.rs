@@ -87,7 +87,7 @@ pub enum Order {
     Burst(NodeId, u32),
     /// Wait until a node that has restarted accepts connections.
     AwaitRestart(NodeId),
-    /// Read the keys that were not yet read under this leader.
+    /// Read the keys that were not yet read under this leader, and all keys on a node that was just upgraded.
     Audit(Option<NodeId>),
     /// Compare the replicas. All nodes are connected, and there is no load.
     Compare,

@@ -218,9 +218,22 @@ impl AvailabilityCheck<'_> {
         let worst = explained.max_by_key(|(explanation, span_ns)| (explanation.is_none(), span_duration(span_ns)));
 
         // A store that recovers only when the fault ends would pass any shorter fault.
+        let outlasts = |span_ns: &Range<u64>| {
+            periods
+                .iter()
+                .any(|period| span_duration(&overlap(span_ns, period)) > self.limit)
+        };
         let is_test = |fault: &&FaultSummary| {
-            let lasts = |period| span_duration(&overlap(&fault_span_ns(fault), period)) > self.limit;
-            fault.effective && fault.kind.group() != "maintenance" && periods.iter().any(lasts)
+            let span_ns = fault_span_ns(fault);
+            // A walk also spans its audits, in which no node is faulty. Its moves count on their own.
+            let lasts = match is_walk(&fault.fault) {
+                true => self
+                    .downtimes()
+                    .iter()
+                    .any(|down_ns| outlasts(&overlap(down_ns, &span_ns))),
+                false => outlasts(&span_ns),
+            };
+            fault.effective && fault.kind.group() != "maintenance" && lasts
         };
         let tests = self.faults.iter().filter(is_test).count();
         let is_of_walk = |fault: &FaultSummary| is_walk(&fault.fault) || fault.role() == FaultRole::WalkMove;
@@ -307,6 +320,23 @@ impl AvailabilityCheck<'_> {
         stall.or_else(|| self.load.describe_cpu_starvation(span_ns))
     }
 
+    /// Returns the periods from the end of a node's process until the node was ready again.
+    fn downtimes(&self) -> Vec<Range<u64>> {
+        let mut down_since = BTreeMap::new();
+        let mut downtimes = Vec::new();
+        for event in self.events {
+            let Event::Node(event) = event else { continue };
+            match event.state {
+                NodeState::Killed | NodeState::Exited => {
+                    down_since.entry(event.node).or_insert(event.time_ns);
+                }
+                NodeState::Ready => downtimes.extend(down_since.remove(&event.node).map(|ns| ns..event.time_ns)),
+                NodeState::Started | NodeState::Paused | NodeState::Resumed => {}
+            }
+        }
+        downtimes
+    }
+
     /// Returns the periods in which only a minority is faulty. Each new fault begins a new period, because it may hit
     /// the leader that was just elected. A node that was killed is faulty until it is ready again.
     fn minority_fault_periods(&self) -> Vec<Range<u64>> {
@@ -358,7 +388,7 @@ impl AvailabilityCheck<'_> {
 
 #[cfg(test)]
 mod tests {
-    use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Select, Seq};
+    use tribunal_history::{Fault, Invocation, NemesisEvent, Outcome, PhaseEvent, Schedule, Select, Seq};
 
     use super::*;
     use crate::checks::activity::ClientActivity;
@@ -505,6 +535,22 @@ mod tests {
             assert_eq!(longest(outage).as_deref(), Some(expected));
         }
         assert_eq!(longest(0..20), None);
+    }
+
+    #[test]
+    fn walk_without_a_long_fault_does_not_test_the_limit() {
+        let mut schedule = Schedule::default();
+        tribunal_nemesis::walk::add_to(&mut schedule, Duration::ZERO..Duration::from_secs(20));
+        let mut events = history(0..0, &[(2..18, 0)]);
+        for event in &mut events {
+            if let Event::Nemesis(event) = event {
+                event.fault = schedule.steps[0].fault.clone();
+                event.kind = event.fault.kind();
+            }
+        }
+        let [served, exercised] = properties(&events, &MachineLoad::default());
+        assert_eq!(served.verdict(), Outcome::Vacuous);
+        assert!(exercised.detail().contains("add `pause` to --nemesis"), "{exercised:?}");
     }
 
     #[test]
