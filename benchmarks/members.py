@@ -17,9 +17,7 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any, TypeVar
-
-T = TypeVar("T")
+from typing import Any
 
 TRIBUNAL = Path(os.environ.get("TRIBUNAL") or Path(__file__).parents[1] / "target/release/tribunal").resolve()
 NETWORK_ERRORS = (OSError, http.client.HTTPException)
@@ -77,7 +75,7 @@ def require(condition: object, failure: str) -> None:
         sys.exit(f"FAILED: {failure}")
 
 
-def wait_for(what: str, attempt: Callable[[], T | None], seconds: float = 120) -> T:
+def wait_for[T](what: str, attempt: Callable[[], T | None], seconds: float = 120) -> T:
     """Repeats an attempt until it returns something true, despite network errors."""
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:

@@ -96,7 +96,7 @@ class Client:
         for future in pending:
             future.result()
 
-    def status(self) -> "Status":
+    def status(self) -> Status:
         fields = decode(self.call(STATUS))
         header = decode(fields[1])
         return Status(header[2] == fields.get(4), header[3], fields.get(6, 0), fields.get(3, 0))

@@ -37,7 +37,7 @@ def replica(body: Body) -> list[Any]:
         return known
 
 
-def send(node: str, body: Body, replies: "queue.Queue[Any]", done: threading.Event) -> None:
+def send(node: str, body: Body, replies: queue.Queue[Any], done: threading.Event) -> None:
     if done.is_set():
         return
     try:
