@@ -24,8 +24,8 @@ jobs:
       TRIBUNAL_THOROUGH: ${{ inputs.full && '1' || '0' }}
       PARTS: ${{ inputs.parts }}
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt && rustup default 1.100
       # The job `binary` has built it, so this only restores it.
       - uses: ./docs/guide/ci
         if: contains(inputs.parts, 'slow')
@@ -33,17 +33,30 @@ jobs:
         with:
           key: ${{ inputs.parts }}
           cache-on-failure: true
-      - uses: actions/setup-go@v5
+      - uses: actions/setup-go@v7
         with:
-          go-version: stable
+          go-version: "1.27"
           cache-dependency-path: tests/scripts/clients/go/go.sum
-      - uses: mamba-org/setup-micromamba@v2
+      - id: python
+        uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
+      - uses: actions/setup-node@v7
+        with:
+          node-version: 26
+      - uses: actions/setup-java@v6
+        if: contains(inputs.parts, 'slow')
+        with:
+          distribution: temurin
+          java-version: 25
+      - uses: mamba-org/setup-micromamba@v3
         with:
           init-shell: none
-      - uses: actions/cache@v4
+      # The virtual environments in it link to one release of Python.
+      - uses: actions/cache@v6
         with:
           path: ~/.cache/tribunal-peers
-          key: peers-${{ inputs.parts }}-${{ hashFiles('.ci/peers.sh') }}
+          key: peers-${{ inputs.parts }}-${{ steps.python.outputs.python-version }}-${{ hashFiles('.ci/peers.sh') }}
       - name: Prepare Ubuntu
         run: |
           # Some tests run as an ordinary user, whom AppArmor would deny user namespaces.
@@ -68,12 +81,12 @@ jobs:
           for directory in target ~/.cargo ~/.cache ~/go; do
             [ ! -d "$directory" ] || sudo chown -R "$USER" "$directory"
           done
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: failure()
         with:
           name: logs-${{ inputs.parts }}
           path: target/ci/*.log
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: contains(inputs.parts, 'e2e')
         with:
           name: book

@@ -14,8 +14,11 @@ jobs:
     runs-on: ${{ matrix.runner }}
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
-      - run: rustup toolchain install 1.95 --profile minimal && rustup default 1.95
+      - uses: actions/checkout@v7
+      - run: rustup toolchain install 1.100 --profile minimal && rustup default 1.100
+      - uses: actions/setup-python@v7
+        with:
+          python-version-file: .python-version
       - name: Check that Cargo.toml has this tag's version and this repository's address
         run: |
           actual=$(cargo metadata --no-deps --format-version 1 |
@@ -24,7 +27,7 @@ jobs:
       - run: .ci/release
       - name: Test the binary
         run: cd "target/distrib/tribunal-$(uname -m)-linux" && ./tribunal run
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         with:
           name: ${{ matrix.runner }}
           path: target/distrib/*.tar.gz*
@@ -39,8 +42,8 @@ jobs:
     env:
       GH_TOKEN: ${{ github.token }}
     steps:
-      - uses: actions/checkout@v4
-      - uses: actions/download-artifact@v4
+      - uses: actions/checkout@v7
+      - uses: actions/download-artifact@v8
         with:
           path: distrib
           merge-multiple: true
