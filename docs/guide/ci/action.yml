@@ -24,7 +24,7 @@ runs:
         echo "digest=${digest%% *}" >>"$GITHUB_OUTPUT"
         echo "$RUNNER_TEMP/tribunal/bin" >>"$GITHUB_PATH"
     - id: cache
-      uses: actions/cache/restore@v4
+      uses: actions/cache/restore@v6
       with:
         path: ${{ runner.temp }}/tribunal
         key: tribunal-of-source-${{ runner.arch }}-${{ steps.source.outputs.digest }}
@@ -46,7 +46,7 @@ runs:
         esac
     # Saved at once, because a job that finds a bug fails.
     - if: steps.cache.outputs.cache-hit != 'true'
-      uses: actions/cache/save@v4
+      uses: actions/cache/save@v6
       with:
         path: ${{ runner.temp }}/tribunal
         key: ${{ steps.cache.outputs.cache-primary-key }}

@@ -14,18 +14,18 @@ jobs:
     runs-on: ubuntu-latest
     timeout-minutes: 60
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The private network and the volatile disk need user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - uses: OWNER/tribunal/docs/guide/ci@main
       # Failures that the nightly campaign knows do not fail the pull request, unless they were fixed since.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: baseline
           key: tribunal-baseline-${{ github.run_id }}
           restore-keys: tribunal-baseline-
       - run: tribunal campaign campaigns/pull-request.toml --baseline baseline --only-new --out results
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results
@@ -41,14 +41,14 @@ jobs:
       matrix:
         shard: [1, 2, 3, 4]
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v7
       # The private network and the volatile disk need user namespaces.
       - run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - uses: OWNER/tribunal/docs/guide/ci@main
       - run: >-
           tribunal campaign campaigns/nightly.toml --block "$GITHUB_RUN_NUMBER" --shard ${{ matrix.shard }}/4
           --budget 5h --fail-on harness --out results
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: shard-${{ matrix.shard }}
@@ -61,12 +61,12 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: OWNER/tribunal/docs/guide/ci@main
-      - uses: actions/download-artifact@v4
+      - uses: actions/download-artifact@v8
         with:
           pattern: shard-*
           path: shards
       # Last night's summary is the baseline for new failures.
-      - uses: actions/cache/restore@v4
+      - uses: actions/cache/restore@v6
         with:
           path: baseline
           key: tribunal-baseline-${{ github.run_id }}
@@ -74,12 +74,12 @@ jobs:
       - run: tribunal merge shards/* --baseline baseline --out results
       - run: mkdir -p baseline && cp results/summary.json baseline/
         if: always()
-      - uses: actions/cache/save@v4
+      - uses: actions/cache/save@v6
         if: always()
         with:
           path: baseline
           key: tribunal-baseline-${{ github.run_id }}
-      - uses: actions/upload-artifact@v4
+      - uses: actions/upload-artifact@v7
         if: always()
         with:
           name: results
